@@ -32,7 +32,7 @@ const COMPACTION_GROWTH_FACTOR: u64 = 4;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckpointError {
     /// The file system refused.
-    #[error("{action} {}: {source}", path.display())]
+    #[error("cannot {action} {}: {source}", path.display())]
     Io {
         /// What was tried.
         action: &'static str,
@@ -42,15 +42,15 @@ pub(crate) enum CheckpointError {
         source: io::Error,
     },
     /// Another process holds the lock.
-    #[error("{} is in use by another agent: each needs a --work_dir of its own", .0.display())]
+    #[error("{} is in use by another agent: each agent needs its own --work_dir", .0.display())]
     InUse(PathBuf),
     /// Not our file, or of a newer format.
-    #[error("{} is no checkpoint log of this version", .0.display())]
+    #[error("{} is not a checkpoint log, or was written by a newer release", .0.display())]
     UnknownFormat(PathBuf),
     /// Something in the middle is broken.
     #[error(
-        "{} is damaged at byte {offset}: repair it from a backup, or move the folder away to make \
-         this a new agent (its tasks are lost)",
+        "{} is corrupt at byte {offset}: restore it from a backup, or move the work directory \
+         away to start as a new agent (its tasks are lost)",
         path.display()
     )]
     Corrupt {
@@ -93,7 +93,7 @@ impl CheckpointLog {
     pub(crate) fn open(work_dir: &Path) -> Result<(CheckpointLog, Vec<Record>), CheckpointError> {
         let dir = work_dir.join("meta");
         // Tasks bring secrets, and others run here.
-        ensure_private_dir(&dir).map_err(file_error("make", &dir))?;
+        ensure_private_dir(&dir).map_err(file_error("create", &dir))?;
         let lock = lock_work_dir(&dir, work_dir)?;
         // What a crash left of a compaction was never the log.
         let _ = std::fs::remove_file(dir.join("checkpoint.new"));
@@ -116,11 +116,12 @@ impl CheckpointLog {
         if valid_len < bytes.len() {
             tracing::warn!(
                 bytes = bytes.len() - valid_len,
-                "the last checkpoint was cut off by a crash: nobody was told of it"
+                "discarding the last checkpoint, which a crash left incomplete; no sent message \
+                 depends on it"
             );
             file.set_len(valid_len as u64)
                 .and_then(|()| file.sync_all())
-                .map_err(file_error("cut", &path))?;
+                .map_err(file_error("truncate", &path))?;
         }
         let synced_len = valid_len as u64;
         file.seek(SeekFrom::Start(synced_len))
@@ -425,7 +426,7 @@ mod tests {
         let contents = std::fs::read(log_path(&dir)).unwrap();
         for end in valid_len..contents.len() {
             std::fs::write(log_path(&dir), &contents[..end]).unwrap();
-            assert_eq!(reopen(&dir), [record("kept")], "cut at {end}");
+            assert_eq!(reopen(&dir), [record("kept")], "truncated at {end}");
             let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
             log.append(&[record("later")]).unwrap();
             drop(log);

@@ -107,7 +107,7 @@ fn authorization_header(flags: &AgentFlags) -> Result<Option<String>> {
     };
     let display_path = path.display();
     let text = std::fs::read_to_string(path)
-        .with_context(|| format!("--credential: {display_path} cannot be read"))?;
+        .with_context(|| format!("--credential: cannot read {display_path}"))?;
     let (principal, secret) =
         parse_credential(&text).with_context(|| format!("--credential: {display_path}"))?;
     let pair = BASE64_STANDARD.encode(format!("{principal}:{secret}"));
@@ -137,7 +137,7 @@ fn resolve_work_dir(flag_value: Option<&Path>, check_only: bool) -> Result<PathB
     }
     // Tasks reach their sandboxes through it.
     tepui_beneath::create_shared_dir(&dir)
-        .with_context(|| format!("--work_dir: {display_path} cannot be made"))?;
+        .with_context(|| format!("--work_dir: cannot create {display_path}"))?;
     dir.canonicalize()
         .with_context(|| format!("--work_dir: {display_path}"))
 }
@@ -257,7 +257,7 @@ impl AgentSettings {
 
     fn persist_identity(&self, file: &str, text: &str) {
         if let Err(error) = std::fs::write(self.work_dir.join(file), text) {
-            tracing::warn!(%error, file, "who this agent is cannot be written down");
+            tracing::warn!(%error, file, "cannot save the agent's address or host name");
         }
     }
 
@@ -427,13 +427,13 @@ fn device_rules(list: Option<&DeviceWhitelist>) -> Result<Vec<DeviceRule>> {
             mknod: access.mknod(),
         };
         let allows_any = access != DeviceAccess::default();
-        ensure!(allows_any, describe("access: say read, write or both"));
+        ensure!(allows_any, describe("access: set read, write or both"));
         if let Some(path) = &device.path {
             let rule = DeviceRule::from_node(Path::new(path), access);
             return rule.with_context(|| describe(&format!("device.path: {path}")));
         }
         let number = device.number.as_ref();
-        let number = number.with_context(|| describe("device: say its path or its number"))?;
+        let number = number.with_context(|| describe("device: set either path or number"))?;
         let to_u32 = |number: u64| u32::try_from(number).with_context(|| describe("device.number"));
         Ok(DeviceRule {
             // As with Mesos, only a path tells of a block device.
@@ -474,7 +474,7 @@ fn read_docker_config(flag_value: Option<&SecretJson>) -> Result<Option<String>>
         Some(text) if text.trim_start().starts_with('{') => Ok(Some(text.to_owned())),
         Some(path) => std::fs::read_to_string(path)
             .map(Some)
-            .with_context(|| format!("--docker_config: {path} cannot be read")),
+            .with_context(|| format!("--docker_config: cannot read {path}")),
     }
 }
 
@@ -482,7 +482,8 @@ fn read_docker_config(flag_value: Option<&SecretJson>) -> Result<Option<String>>
 /// come from an installation of Mesos, and name the folder of its programs.
 fn find_shim(dir: Option<&Path>) -> Result<PathBuf> {
     const NAME: &str = "tepui-shim";
-    let program = std::env::current_exe().context("the path of this program")?;
+    let program =
+        std::env::current_exe().context("cannot determine the path of this executable")?;
     // Test programs lie a folder below the others.
     let executable_dirs = program.ancestors().skip(1).take(2);
     let mut candidates = dir
@@ -490,10 +491,10 @@ fn find_shim(dir: Option<&Path>) -> Result<PathBuf> {
         .chain(executable_dirs)
         .map(|it| it.join(NAME));
     let found = candidates.find(|it| it.is_file()).with_context(|| {
-        let flag_hint = dir.map(|it| format!("in --launcher_dir={} nor ", it.display()));
+        let flag_hint = dir.map(|it| format!("in --launcher_dir={} or ", it.display()));
         format!(
-            "{NAME} is not {}beside {}: name its folder with --launcher_dir, or run tasks as \
-             containers alone, with --containerizers=docker",
+            "{NAME} not found {}next to {}: set --launcher_dir to its directory, or run only \
+             Docker tasks with --containerizers=docker",
             flag_hint.unwrap_or_default(),
             program.display()
         )
@@ -504,7 +505,7 @@ fn find_shim(dir: Option<&Path>) -> Result<PathBuf> {
         tracing::warn!(
             dir,
             found,
-            "--launcher_dir has no {NAME}: another one is taken"
+            "{NAME} not found in --launcher_dir; using the one next to this executable"
         );
     }
     found.canonicalize().context("--launcher_dir")

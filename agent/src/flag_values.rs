@@ -67,11 +67,11 @@ impl FlagValue for EnvironmentVariables {
     const KIND: ValueKind = ValueKind::Json;
 
     fn parse(text: &str) -> Result<EnvironmentVariables, FlagValueError> {
-        let expected = "expected a JSON object of texts";
+        let expected = "expected a JSON object with string values";
         let object: serde_json::Map<String, Json> = serde_json::from_str(text).context(expected)?;
         let variables = object.into_iter().map(|(name, value)| match value {
             Json::String(value) => Ok((name, value)),
-            _ => bail!("{expected}, {name:?} is none"),
+            _ => bail!("{expected}, but {name:?} is not a string"),
         });
         Ok(EnvironmentVariables(variables.collect::<Result<_>>()?))
     }

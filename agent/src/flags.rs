@@ -16,148 +16,149 @@ use tepui_server::{
 };
 
 flags! {
-    /// What an agent is told.
+    /// Command-line flags of the agent.
     pub(crate) struct AgentFlags {
-        /// Who may do what here, as JSON or a file with it, which is read again when it changes.
+        /// Access control lists, as JSON or the path of a JSON file. The file is reloaded when it
+        /// changes.
         pub acls: Option<AclSource>,
-        /// IP address told to masters and frameworks; not bound.
+        /// IP address advertised to masters and frameworks. The agent does not bind to it.
         pub advertise_ip: Option<IpAddr>,
-        /// Port told to masters and frameworks; not bound.
+        /// Port advertised to masters and frameworks. The agent does not bind to it.
         pub advertise_port: Option<u16>,
-        /// Devices that tasks of other users than root may open beside those that are everybody's and
-        /// GPUs: DeviceWhitelist as JSON.
+        /// Devices that non-root tasks may open in addition to GPUs and devices open to all users,
+        /// as a JSON DeviceWhitelist.
         pub allowed_devices: Option<DeviceWhitelist>,
-        /// Attributes, such as rack:r1;zone:z2;cores:8.
+        /// Agent attributes, such as rack:r1;zone:z2;cores:8.
         pub attributes: AttributesFlag,
-        /// Let only those with credentials read.
+        /// Require authentication for read-only HTTP endpoints.
         pub authenticate_http_readonly: Option<bool>,
-        /// Let only those with credentials write.
+        /// Require authentication for read-write HTTP endpoints.
         pub authenticate_http_readwrite: Option<bool>,
-        /// Limit tasks to the cpus they asked for.
+        /// Enforce a hard CPU limit (CFS quota) equal to each task's cpus.
         pub cgroups_enable_cfs: bool = "false",
-        /// Where the cgroups are mounted.
+        /// Mount point of the cgroup hierarchy.
         pub cgroups_hierarchy: PathBuf = "/sys/fs/cgroup",
-        /// Let the memory limit cover swap, too.
+        /// Apply the memory limit to swap as well.
         pub cgroups_limit_swap: bool = "false",
-        /// Name of the cgroup below which tasks run.
+        /// Name of the parent cgroup of all tasks.
         pub cgroups_root: String = "tepui",
-        /// Time between two looks at the disk that tasks use.
+        /// Interval between checks of each task's disk usage.
         pub container_disk_watch_interval: Duration = "15secs",
-        /// How tasks may run: docker, process (also called mesos), separated by commas; docker when
-        /// its engine answers, and process, when not given.
+        /// Comma-separated list of containerizers: docker, process (alias mesos). By default,
+        /// process is used, and docker too if the Docker engine is reachable.
         pub containerizers: ContainerizerSelection,
-        /// File with the principal and secret for the masters: `principal secret`, or JSON.
+        /// File with the credential for authenticating to masters: `principal secret`, or JSON.
         pub credential: Option<PathBuf>,
-        /// Role of resources that name none.
+        /// Role for resources that do not specify one.
         pub default_role: String = "*",
-        /// Time between two looks at the disk's usage.
+        /// Interval between checks of the overall disk usage.
         pub disk_watch_interval: Duration = "1mins",
-        /// Registries and their credentials: Docker's config.json; that of the agent's own user
-        /// when not given.
+        /// Docker config.json with registry credentials. Defaults to that of the user running the
+        /// agent.
         pub docker_config: Option<SecretJson>,
-        /// Remove containers of lost tasks at start.
+        /// Remove orphaned Docker containers at startup.
         pub docker_kill_orphans: bool = "true",
-        /// How long the container of an ended task stays at the engine.
+        /// How long to keep a Docker container after its task terminates.
         pub docker_remove_delay: Duration = "0ns",
-        /// Socket of the Docker engine.
+        /// Path of the Docker engine's socket.
         pub docker_socket: PathBuf = "/var/run/docker.sock",
         /// Fault domain of this agent, as JSON.
         pub domain: Option<DomainInfo>,
-        /// End tasks that use more disk than they asked for.
+        /// Kill tasks that exceed their disk allocation.
         pub enforce_container_disk_quota: bool = "false",
-        /// Variables of every task's environment, as a JSON object.
+        /// Environment variables to set for every task, as a JSON object.
         pub executor_environment_variables: EnvironmentVariables,
-        /// How long an executor of a framework may take to subscribe when it runs.
+        /// How long to wait for a custom executor to subscribe after it starts.
         pub executor_registration_timeout: Duration = "1mins",
-        /// How long an executor of a framework may take to come back to an agent that was started again.
+        /// How long to wait for a custom executor to resubscribe after the agent restarts.
         pub executor_reregistration_timeout: Duration = "15secs",
-        /// Time between SIGTERM and SIGKILL for Docker tasks that name none, and for executors between the word
-        /// and the deed.
+        /// Time between SIGTERM and SIGKILL for Docker tasks without a kill policy, and how long an
+        /// executor has to shut down before it is killed.
         pub executor_shutdown_grace_period: Duration = "5secs",
-        /// Folder in which relative URIs of tasks are found.
+        /// Base directory for relative task URIs.
         pub frameworks_home: String = "",
-        /// How long sandboxes of ended tasks stay.
+        /// How long to keep the sandboxes of terminated tasks.
         pub gc_delay: Duration = "1weeks",
-        /// Part of the disk to keep free: sandboxes go earlier when it fills.
+        /// Fraction of the disk to keep free. Sandboxes are deleted sooner as the disk fills.
         pub gc_disk_headroom: f64 = "0.1" from "0.0" to "1.0",
-        /// Host name told to masters and frameworks.
+        /// Host name advertised to masters and frameworks.
         pub hostname: Option<String>,
-        /// When --hostname is not given: the machine's own name, unless it does not lead to
+        /// If --hostname is not set, use the host's own name, unless it does not resolve to
         /// --advertise_ip.
         pub hostname_lookup: bool = "true",
-        /// File with principals and secrets, as JSON or a line `principal secret` each. Without any
-        /// --authenticate_http_* everybody needs one.
+        /// File with HTTP credentials, as JSON or one `principal secret` per line. If no
+        /// --authenticate_http_* flag is set, all clients must authenticate.
         pub http_credentials: Option<PathBuf>,
-        /// IP address to listen on; 0.0.0.0 for all of them.
+        /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
-        /// Folder of tepui-shim; that of this program when not given.
+        /// Directory that contains tepui-shim. Defaults to the directory of this executable.
         pub launcher_dir: Option<PathBuf>,
-        /// Masters, host:port (5050 when left out), separated by commas; required. A name stands
-        /// for all of its addresses, file://PATH for what the file holds, zk://HOST:PORT,.../PATH
-        /// for the leader that is published there. One master leads to the others.
+        /// Comma-separated list of masters as host:port (default port 5050); required. A host name
+        /// expands to all its addresses, file://PATH to the file's contents, and
+        /// zk://HOST:PORT,.../PATH to the leader published in ZooKeeper. One master is enough to
+        /// discover the others.
         pub master: Option<String>,
-        /// Time between two estimates of what can be oversubscribed.
+        /// Interval between estimates of oversubscribed resources.
         pub oversubscribed_resources_interval: Duration = "15secs",
         /// Port to listen on.
         pub port: u16 = "5051",
-        /// Changes of resources and attributes between starts: equal (none) or additive.
+        /// Changes to resources and attributes allowed across restarts: equal (none) or additive.
         pub reconfiguration_policy: ReconfigurationPolicy = "equal",
-        /// What to do with tasks of an earlier life: reconnect, or cleanup (end them and exit).
+        /// How to handle the tasks of the previous run: reconnect, or cleanup (kill them and exit).
         pub recover: RecoverMode = "reconnect",
-        /// Bound of the first wait between two registrations; it doubles up to a minute.
+        /// Maximum initial backoff between registration attempts. It doubles up to one minute.
         pub registration_backoff_factor: Duration = "1secs",
-        /// What may be given away once more, to frameworks that bear losing it: fixed:RESOURCES,
-        /// such as fixed:cpus:4;mem:1024, or usage, for the cpus that tasks hold and do not use;
-        /// nothing when not given.
+        /// Revocable resources to offer through oversubscription: fixed:RESOURCES, such as
+        /// fixed:cpus:4;mem:1024, or usage, for allocated but unused cpus. Disabled by default.
         pub resource_estimator: Option<ResourceEstimator>,
-        /// Resources, such as cpus:8;mem:8192;ports:[31000-32000], or a JSON array; what is not
-        /// named of cpus, mem, disk, ports and gpus is detected.
+        /// Total resources, such as cpus:8;mem:8192;ports:[31000-32000], or a JSON array. Any of
+        /// cpus, mem, disk, ports and gpus that is omitted is detected.
         pub resources: Option<String>,
-        /// Let tasks on revocable cpus come last when the processors are contended.
+        /// Give tasks with revocable cpus the lowest priority under CPU contention.
         pub revocable_cpu_low_priority: bool = "true",
-        /// Folder for the state of containers; when not given, in work_dir, and in memory for
-        /// processes.
+        /// Directory for container runtime state. By default it is in work_dir, and in memory for
+        /// process containers.
         pub runtime_dir: Option<PathBuf>,
-        /// Where a container with an image sees its sandbox.
+        /// Mount point of the sandbox in containers that have an image.
         pub sandbox_directory: String = "/mnt/mesos/sandbox",
-        /// Taken, and always so: unreadable state stops the agent.
+        /// Accepted for compatibility. Recovery is always strict: the agent exits if its state is
+        /// unreadable.
         pub strict: bool = "true",
-        /// Run tasks as their users, when this agent is root.
+        /// Run each task as its configured user, if the agent runs as root.
         pub switch_user: bool = "true",
-        /// How often the leader is told what tasks and the machine really use.
+        /// Interval between reports of actual task and host usage to the leading master.
         pub usage_interval: Duration = "30secs" from "100ms",
-        /// Folder for sandboxes and state; required.
+        /// Directory for sandboxes and agent state; required.
         pub work_dir: Option<PathBuf>,
-        /// With --master=zk://: how long a silent connection to ZooKeeper is kept, 1secs to 1mins.
+        /// ZooKeeper session timeout for --master=zk://, from 1secs to 1mins.
         pub zk_session_timeout: Duration = "10secs",
     }
 }
 
-const MODULES_REASON: &str = "there are no modules; what they did has to be built in";
+const MODULES_REASON: &str = "modules are not supported; their functionality has to be built in";
 const ISOLATION_REASON: &str =
-    "tasks are kept apart by namespaces and cgroups alone, and by what the Docker engine does";
-const IMAGES_REASON: &str = "images are the Docker engine's business: use the docker containerizer";
-const PORTS_REASON: &str = "ports are not policed";
-const EXECUTORS_REASON: &str =
-    "tasks that name no executor are run by the agent itself, without a program between them";
+    "tasks are isolated only by namespaces, cgroups and the Docker engine";
+const IMAGES_REASON: &str = "images are managed by the Docker engine; use the docker containerizer";
+const PORTS_REASON: &str = "port allocations are not enforced";
+const EXECUTORS_REASON: &str = "the agent runs command tasks directly, without a command executor";
 const TOKENS_REASON: &str =
-    "executors prove themselves by a token wherever --http_credentials is given";
-const LINK_AUTH_REASON: &str = "credentials go with the link's first request";
+    "executors must authenticate with a token whenever --http_credentials is set";
+const LINK_AUTH_REASON: &str = "credentials are sent with the first request of the agent link";
 const PORT_MAPPING_REASON: &str =
-    "it belongs to the isolator network/port_mapping, of which --isolation decides";
-const FETCHER_CACHE_REASON: &str = "URIs are fetched anew for each task";
+    "applies only to the network/port_mapping isolator; see --isolation";
+const FETCHER_CACHE_REASON: &str = "there is no fetcher cache; URIs are fetched for each task";
 const NETWORKS_REASON: &str =
-    "networks are the Docker engine's business; a process that asks for one is refused";
+    "networks are managed by the Docker engine; a process task that requests one is rejected";
 
 /// Flags of Mesos' agent that are not there; `docs/mesos-flags.md` has all of them.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored(
         "agent_features",
-        "what an agent can do is what it is built for",
+        "agent capabilities are fixed at build time",
     ),
     UnsupportedFlag::ignored(
         "agent_subsystems",
-        "the agent stays in the cgroups that it was started in",
+        "the agent stays in the cgroups in which it was started",
     )
     .alias("slave_subsystems"),
     UnsupportedFlag::ignored("appc_simple_discovery_uri_prefix", IMAGES_REASON),
@@ -166,7 +167,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::allow_only(
         "authenticatee",
         &["crammd5"],
-        "agents authenticate with --credential, over the link's HTTP header",
+        "agents authenticate with --credential, sent in an HTTP header of the agent link",
     ),
     UnsupportedFlag::ignored("authentication_backoff_factor", LINK_AUTH_REASON),
     UnsupportedFlag::ignored("authentication_timeout_max", LINK_AUTH_REASON),
@@ -175,33 +176,36 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected("bounding_capabilities", ISOLATION_REASON),
     UnsupportedFlag::ignored(
         "cgroups_cpu_enable_pids_and_tids_count",
-        "statistics have what cgroups measure",
+        "statistics contain only what cgroups measure",
     ),
     UnsupportedFlag::ignored(
         "cgroups_destroy_timeout",
-        "a cgroup is removed when it is empty, however long that takes",
+        "a cgroup is removed once it is empty, without a timeout",
     ),
     UnsupportedFlag::rejected("cgroups_net_cls_primary_handle", ISOLATION_REASON),
     UnsupportedFlag::rejected("cgroups_net_cls_secondary_handles", ISOLATION_REASON),
     UnsupportedFlag::ignored("check_agent_port_range_only", PORTS_REASON),
     UnsupportedFlag::ignored(
         "container_logger",
-        "output is written to bounded, rotated files in the sandbox",
+        "output is written to size-limited, rotated files in the sandbox",
     ),
     UnsupportedFlag::ignored("container_ports_isolated_range", PORTS_REASON),
     UnsupportedFlag::ignored("container_ports_watch_interval", PORTS_REASON),
-    UnsupportedFlag::rejected("csi_plugin_config_dir", "there are no resource providers"),
+    UnsupportedFlag::rejected(
+        "csi_plugin_config_dir",
+        "resource providers are not supported",
+    ),
     UnsupportedFlag::rejected(
         "default_container_dns",
-        "give the Docker engine its DNS servers in its own settings",
+        "configure DNS servers in the Docker engine",
     ),
     UnsupportedFlag::rejected(
         "default_container_info",
-        "let frameworks say how their tasks run",
+        "set ContainerInfo in the framework's tasks",
     ),
     UnsupportedFlag::ignored(
         "default_container_shm_size",
-        "the Docker engine's own default holds",
+        "the Docker engine's default applies",
     ),
     UnsupportedFlag::allow_only(
         "disallow_sharing_agent_ipc_namespace",
@@ -213,27 +217,30 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
         &["false"],
         ISOLATION_REASON,
     ),
-    UnsupportedFlag::rejected("disk_profile_adaptor", "there are no resource providers"),
+    UnsupportedFlag::rejected(
+        "disk_profile_adaptor",
+        "resource providers are not supported",
+    ),
     UnsupportedFlag::ignored(
         "docker",
-        "the engine is spoken to over --docker_socket, without its command",
+        "the agent uses the Docker API at --docker_socket, not the docker command",
     ),
     UnsupportedFlag::ignored("docker_ignore_runtime", IMAGES_REASON),
     UnsupportedFlag::ignored(
         "docker_mesos_image",
-        "the agent needs no image: tasks survive it without one",
+        "no agent image is needed for tasks to survive an agent restart",
     ),
     UnsupportedFlag::ignored("docker_registry", IMAGES_REASON),
     UnsupportedFlag::ignored(
         "docker_stop_timeout",
-        "it is the task's kill policy that says how long a kill may take",
+        "the task's kill policy sets the grace period",
     ),
     UnsupportedFlag::ignored("docker_store_dir", IMAGES_REASON),
     UnsupportedFlag::ignored("docker_volume_checkpoint_dir", IMAGES_REASON),
     UnsupportedFlag::allow_only(
         "docker_volume_chown",
         &["false"],
-        "volumes of the Docker engine keep their owners",
+        "the ownership of Docker volumes is not changed",
     ),
     UnsupportedFlag::ignored("domain_socket_location", EXECUTORS_REASON),
     UnsupportedFlag::rejected("effective_capabilities", ISOLATION_REASON)
@@ -249,35 +256,35 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("eth0_name", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored(
         "executor_reregistration_retry_interval",
-        "executors come back by themselves",
+        "executors reconnect on their own",
     ),
     UnsupportedFlag::ignored("fetcher_cache_dir", FETCHER_CACHE_REASON),
     UnsupportedFlag::ignored("fetcher_cache_size", FETCHER_CACHE_REASON),
     UnsupportedFlag::ignored(
         "fetcher_stall_timeout",
-        "a download that stands still is given up after a time of its own",
+        "stalled downloads are aborted after a fixed timeout",
     ),
     UnsupportedFlag::rejected(
         "firewall_rules",
-        "no endpoint can be switched off: let a proxy do it",
+        "endpoints cannot be disabled; use a reverse proxy",
     ),
     UnsupportedFlag::ignored(
         "gc_non_executor_container_sandboxes",
-        "there are no nested containers",
+        "nested containers are not supported",
     ),
     UnsupportedFlag::ignored(
         "hadoop_home",
-        "a task with an hdfs:// URI fails and says so",
+        "hdfs:// URIs are not supported; a task that uses one fails with an error",
     ),
     UnsupportedFlag::rejected("hooks", MODULES_REASON),
     UnsupportedFlag::ignored(
         "host_path_volume_force_creation",
-        "folders of the host are not made for tasks",
+        "missing host directories are not created for tasks",
     ),
     UnsupportedFlag::allow_only("http_authenticators", &["basic"], MODULES_REASON),
     UnsupportedFlag::ignored("http_command_executor", EXECUTORS_REASON),
     UnsupportedFlag::ignored("http_executor_domain_sockets", EXECUTORS_REASON),
-    UnsupportedFlag::ignored("http_heartbeat_interval", "heartbeats come every 30 s"),
+    UnsupportedFlag::ignored("http_heartbeat_interval", "the heartbeat interval is fixed"),
     UnsupportedFlag::ignored("image_gc_config", IMAGES_REASON),
     UnsupportedFlag::ignored("image_providers", IMAGES_REASON),
     UnsupportedFlag::ignored("image_provisioner_backend", IMAGES_REASON),
@@ -286,16 +293,19 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("ingress_isolate_existing_containers", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("ingress_rate_limit_per_container", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("ingress_rate_per_cpu", PORT_MAPPING_REASON),
-    UnsupportedFlag::ignored("initialize_driver_logging", "there are no drivers in it"),
+    UnsupportedFlag::ignored(
+        "initialize_driver_logging",
+        "the agent contains no Mesos drivers",
+    ),
     UnsupportedFlag::ignored(
         "ip6",
-        "tasks on the host's network find its addresses themselves",
+        "tasks on the host network discover its addresses themselves",
     ),
     UnsupportedFlag::ignored(
         "ip6_discovery_command",
-        "tasks on the host's network find its addresses themselves",
+        "tasks on the host network discover its addresses themselves",
     ),
-    UnsupportedFlag::rejected("ip_discovery_command", "give the address itself, with --ip"),
+    UnsupportedFlag::rejected("ip_discovery_command", "set the address with --ip"),
     UnsupportedFlag::allow_only(
         "isolation",
         &[
@@ -326,19 +336,20 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
             "volume/sandbox_path",
             "volume/secret",
         ],
-        "tasks are kept apart by pid and mount namespaces and cgroups for cpu and memory, wherever the kernel allows it; a task that asks for more is refused",
+        "tasks are isolated by PID and mount namespaces and by CPU and memory cgroups, where the \
+         kernel allows it; a task that requires more is rejected",
     ),
     UnsupportedFlag::ignored("jwt_secret_key", TOKENS_REASON).alias("executor_secret_key"),
     UnsupportedFlag::allow_only("launcher", &["linux", "posix"], MODULES_REASON),
     UnsupportedFlag::ignored("lo_name", PORT_MAPPING_REASON),
-    UnsupportedFlag::rejected("master_detector", "name the masters with --master"),
+    UnsupportedFlag::rejected("master_detector", "specify the masters with --master"),
     UnsupportedFlag::ignored(
         "max_completed_executors_per_framework",
-        "what is over is remembered up to a number of its own",
+        "the number of completed executors retained is fixed",
     ),
     UnsupportedFlag::ignored("maximum_egress_rate_limit", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("maximum_ingress_rate_limit", PORT_MAPPING_REASON),
-    UnsupportedFlag::ignored("memory_profiling", "there is no profiler in it"),
+    UnsupportedFlag::ignored("memory_profiling", "there is no built-in memory profiler"),
     UnsupportedFlag::ignored("minimum_egress_rate_limit", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("minimum_ingress_rate_limit", PORT_MAPPING_REASON),
     UnsupportedFlag::rejected("modules", MODULES_REASON),
@@ -362,57 +373,57 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("network_rate_statistics_window", PORT_MAPPING_REASON),
     UnsupportedFlag::rejected(
         "nvidia_gpu_devices",
-        "say how many GPUs are offered with --resources=gpus:N",
+        "set the number of GPUs with --resources=gpus:N",
     ),
-    UnsupportedFlag::ignored("perf_duration", "perf is not sampled"),
-    UnsupportedFlag::ignored("perf_events", "perf is not sampled"),
-    UnsupportedFlag::ignored("perf_interval", "perf is not sampled"),
+    UnsupportedFlag::ignored("perf_duration", "perf sampling is not supported"),
+    UnsupportedFlag::ignored("perf_events", "perf sampling is not supported"),
+    UnsupportedFlag::ignored("perf_interval", "perf sampling is not supported"),
     UnsupportedFlag::rejected("qos_controller", MODULES_REASON),
     UnsupportedFlag::ignored(
         "qos_correction_interval_min",
-        "there are no QoS controllers",
+        "QoS controllers are not supported",
     ),
     UnsupportedFlag::ignored(
         "recovery_timeout",
-        "tasks wait for their agent however long it is away",
+        "tasks keep running however long the agent is down",
     ),
     UnsupportedFlag::rejected(
         "resource_provider_config_dir",
-        "there are no resource providers",
+        "resource providers are not supported",
     ),
     UnsupportedFlag::rejected("seccomp_config_dir", ISOLATION_REASON),
     UnsupportedFlag::rejected("seccomp_profile_name", ISOLATION_REASON),
     UnsupportedFlag::rejected("secret_resolver", MODULES_REASON),
     UnsupportedFlag::ignored(
         "systemd_enable_support",
-        "tasks are kept apart from the agent's unit by shims",
+        "shims separate tasks from the agent's systemd unit",
     ),
     UnsupportedFlag::ignored(
         "systemd_runtime_directory",
-        "tasks are kept apart from the agent's unit by shims",
+        "shims separate tasks from the agent's systemd unit",
     ),
     UnsupportedFlag::rejected(
         "volume_gid_range",
-        "shared volumes keep the group that they have",
+        "the group of shared volumes is not changed",
     ),
     UnsupportedFlag::ignored(
         "xfs_kill_containers",
-        "it belongs to the isolator disk/xfs, of which --isolation decides",
+        "applies only to the disk/xfs isolator; see --isolation",
     ),
     UnsupportedFlag::ignored(
         "xfs_project_range",
-        "it belongs to the isolator disk/xfs, of which --isolation decides",
+        "applies only to the disk/xfs isolator; see --isolation",
     ),
     UnsupportedFlag::ignored(
         "xfs_quota_headroom",
-        "it belongs to the isolator disk/xfs, of which --isolation decides",
+        "applies only to the disk/xfs isolator; see --isolation",
     ),
 ];
 
 /// The table of `tepui-agent`.
 pub(crate) const FLAG_TABLE: FlagTable<AgentFlags> = FlagTable {
     binary: "tepui-agent",
-    about: "The agent of a Tepui cluster: offers a machine's resources and runs tasks on it.",
+    about: "The Tepui agent: offers a host's resources to the cluster and runs tasks on it.",
     flags: AgentFlags::DECLARED,
     upstream: UpstreamProgram::MESOS,
     unsupported: UNSUPPORTED_FLAGS,

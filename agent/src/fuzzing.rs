@@ -36,7 +36,7 @@ pub fn flags(data: &[u8]) {
             .map(|(name, it)| format!("--{name}={it}"))
             .collect();
         let reparsed = FLAG_TABLE.parse(arguments.clone(), [], None);
-        let reparsed = reparsed.expect("no flag that is shown asks for help");
+        let reparsed = reparsed.expect("displayed flags never include --help");
         assert!(
             parsed.errors.is_empty() <= reparsed.errors.is_empty(),
             "{arguments:?}: {:?}",

@@ -87,9 +87,9 @@ pub async fn start(flags: &[String]) -> Result<AgentHandle> {
     let mut errors = StartupErrors::default();
     let settings = AgentSettings::from_flags(parsed, &mut errors);
     errors.finish()?;
-    start_with_settings(settings)
-        .await?
-        .context("--recover=cleanup ends the tasks of an earlier life and starts no agent")
+    start_with_settings(settings).await?.context(
+        "--recover=cleanup only kills the tasks of the previous run; it does not start an agent",
+    )
 }
 
 /// The binary: flags of the command line, of the environment and of a folder, until a signal.
@@ -143,14 +143,15 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
     let accounts = settings.auth_config.clone();
     let scheme = tls::scheme(settings.tls.as_ref());
     let Some(agent) = start_with_settings(settings).await? else {
-        startup::print_line("what an earlier agent left has ended");
+        startup::print_line("cleaned up the tasks of the previous run");
         return Ok(ExitCode::SUCCESS);
     };
     let address = agent.address();
     startup::log_unauthenticated_access(&accounts, address);
     match address.ip().is_loopback() {
         true => startup::print_line(&format!(
-            "tepui-agent at {scheme}://{address} (this machine only; --ip=0.0.0.0 opens it to others)"
+            "tepui-agent at {scheme}://{address} (local connections only; use --ip=0.0.0.0 to \
+             listen on all interfaces)"
         )),
         false => startup::print_line(&format!("tepui-agent at {scheme}://{address}")),
     }
@@ -164,7 +165,7 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
                 agent.unregister().await;
             }
             reason = agent.exited() => {
-                startup::print_line(&format!("tepui-agent ends: {reason}"));
+                startup::print_line(&format!("tepui-agent is exiting: {reason}"));
                 agent.finish().await;
                 return Ok(if leaving { ExitCode::SUCCESS } else { ExitCode::FAILURE });
             }
@@ -185,7 +186,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
     let (mut log, records) = CheckpointLog::open(&settings.work_dir)?;
     let listener = Listener::bind(settings.listen)
         .await
-        .context("--ip and --port")?;
+        .context("cannot listen on --ip and --port")?;
     let (events, container_events) = mpsc::channel(containers::EVENT_QUEUE_CAPACITY);
     let identity = settings.identity(listener.address());
     let containerizer = create_containerizer(&settings, &identity, events).await?;
@@ -193,7 +194,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
         containerizer
             .recover(&[])
             .await
-            .context("ending the containers of an earlier life")?;
+            .context("cannot destroy the containers of the previous run")?;
         containerizer.detach();
         return Ok(None);
     }
@@ -209,7 +210,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
         CheckpointBarrier::new(machine, initial_output, machine_thread::MAX_HELD_RECORDS);
     if !compacted_records.is_empty() {
         log.compact(&compacted_records)
-            .context("writing the checkpoints")?;
+            .context("cannot write the checkpoint log")?;
     }
     let expected = barrier.machine().expected_containers();
     let known_masters = barrier.machine().masters().to_vec();
@@ -299,7 +300,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
         }
         inbox.stop().await;
         containers.detach();
-        return Err(error).context("looking for the containers of an earlier life");
+        return Err(error).context("cannot recover the containers of the previous run");
     }
     let recovery_us = u64::try_from(recovery_start.elapsed().as_micros()).unwrap_or(u64::MAX);
     counters.recovery_us.store(recovery_us, Ordering::Relaxed);
@@ -341,13 +342,13 @@ async fn create_containerizer(
     let wanted = flags.containerizers;
     match (&docker, &process) {
         (Some(docker), Some(process)) => {
-            bail!("tasks can run neither with Docker ({docker}) nor as processes ({process})")
+            bail!("no containerizer is available: docker ({docker}), process ({process})")
         }
         (Some(docker), _) if wanted.docker && !wanted.docker_optional => {
-            bail!("--containerizers names docker, but {docker}")
+            bail!("--containerizers includes docker, which is unavailable: {docker}")
         }
         (_, Some(process)) if wanted.process && !wanted.docker_optional => {
-            bail!("--containerizers names process, but {process}")
+            bail!("--containerizers includes process, which is unavailable: {process}")
         }
         _ => {}
     }
@@ -357,8 +358,8 @@ async fn create_containerizer(
     ] {
         if let (true, Some(reason)) = (*is_set, containerizer.no_limits_reason()) {
             bail!(
-                "--{flag}: tasks cannot be limited on this machine ({reason}); leave the flag out, \
-                 or run tasks as containers alone, with --containerizers=docker"
+                "--{flag}: resource limits cannot be enforced on this host ({reason}); remove \
+                 the flag, or run only Docker tasks with --containerizers=docker"
             )
         }
     }
@@ -370,7 +371,7 @@ async fn create_containerizer(
         if let Some(reason) = reason
             && wanted
         {
-            tracing::info!(containerizer = name, reason, "not used");
+            tracing::info!(containerizer = name, reason, "containerizer is unavailable");
         }
     }
     Ok(containerizer)
@@ -414,7 +415,9 @@ impl AgentHandle {
         let mut exited = self.exited.clone();
         let reason = exited.wait_for(Option::is_some).await;
         let reason = reason.ok().and_then(|it| it.clone());
-        reason.unwrap_or_else(|| "the agent's thread has ended, which is a fault of it".to_owned())
+        reason.unwrap_or_else(|| {
+            "the state machine thread exited unexpectedly; this is a bug".to_owned()
+        })
     }
 
     /// Ends the agent after [`exited`](Handle::exited): tasks that were told to end get the
@@ -422,7 +425,7 @@ impl AgentHandle {
     pub async fn finish(self) {
         if !self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await {
             tracing::warn!(
-                "some tasks did not end in time: the next start of this agent ends them"
+                "timed out waiting for tasks to exit; the agent will kill them at its next start"
             );
         }
         self.flush_master_links().await;

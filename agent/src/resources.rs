@@ -51,8 +51,8 @@ pub(crate) fn total_resources(
             detected.push(format!("gpus:{gpus}"));
         }
     }
-    let detected =
-        Resources::parse(&detected.join(";"), default_role).context("detected resources")?;
+    let detected = Resources::parse(&detected.join(";"), default_role)
+        .context("invalid detected resources")?;
     resources.add(&detected);
     Ok(resources)
 }

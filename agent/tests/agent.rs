@@ -19,7 +19,10 @@ use tepui_agent_machine::model::{
 async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "never: {description}");
+        assert!(
+            start.elapsed() < TIMEOUT,
+            "timed out waiting for: {description}"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -226,7 +229,10 @@ async fn tasks_survive_an_agent_crash() {
     // The acknowledgements of before may have come too late.
     let ended = master.wait_for_state("ends", TaskState::TaskFailed).await;
     assert_eq!(ended.message(), "Command exited with status 7");
-    assert!(is_alive(surviving_pid), "the same process");
+    assert!(
+        is_alive(surviving_pid),
+        "the task's process survived the restart"
+    );
     master.kill("stays").await;
     master.wait_for_state("stays", TaskState::TaskKilled).await;
     eventually("the process is gone", || !is_alive(surviving_pid)).await;
@@ -271,13 +277,15 @@ async fn sigterm_keeps_tasks_and_sigusr1_kills_them() {
     .await;
     assert_eq!(agent.signal("-USR1"), Some(0));
     let unregistered = |it| matches!(it, agent_message::Kind::Unregister(_)).then_some(());
-    master.wait_for_message("farewell", unregistered).await;
+    master
+        .wait_for_message("unregistration", unregistered)
+        .await;
     assert!(!is_alive(pid));
     let _agent = AgentProcess::start(dir.path(), &master);
     assert_eq!(
         master.accept_registration().await.agent_id,
         "",
-        "a new agent"
+        "registers as a new agent"
     );
 }
 
@@ -293,7 +301,7 @@ async fn commands_from_a_deposed_leader_are_fenced() {
     master.term = 4;
     master.kill("t").await;
     let rejection = master
-        .wait_for_message("refusal", |it| match it {
+        .wait_for_message("fence rejection", |it| match it {
             agent_message::Kind::FenceRefused(it) => it.seen,
             _ => None,
         })
@@ -316,7 +324,7 @@ async fn full_disk_rejects_tasks_until_space_is_freed() {
         .arg(dir.path())
         .status();
     if !mounted.is_ok_and(|it| it.success()) {
-        eprintln!("not tried: a small file system can only be mounted by root");
+        eprintln!("skipped: mounting a small tmpfs requires root");
         return;
     }
     let mut master = FakeMaster::start().await;
@@ -334,7 +342,7 @@ async fn full_disk_rejects_tasks_until_space_is_freed() {
     // Until the end of its last block the log has room for some.
     let mut ids = (0..100).map(|it| format!("refused-{it}"));
     let rejected = loop {
-        let id = ids.next().expect("a task is refused");
+        let id = ids.next().expect("one of the tasks is rejected");
         master.launch(TestTask::new(&id, "true")).await;
         let mut status = master.next_update(&id).await;
         while !is_terminal(status.state()) {

@@ -127,22 +127,26 @@ impl Allocator {
 
     pub(crate) fn agent(&self, agent: u32) -> &AgentEntry {
         let slot = self.agents.get(agent as usize);
-        slot.and_then(Option::as_ref).expect("a live agent")
+        slot.and_then(Option::as_ref)
+            .expect("agent ordinal should be in use")
     }
 
     pub(crate) fn agent_mut(&mut self, agent: u32) -> &mut AgentEntry {
         let slot = self.agents.get_mut(agent as usize);
-        slot.and_then(Option::as_mut).expect("a live agent")
+        slot.and_then(Option::as_mut)
+            .expect("agent ordinal should be in use")
     }
 
     pub(crate) fn framework(&self, framework: u32) -> &FrameworkEntry {
         let slot = self.frameworks.get(framework as usize);
-        slot.and_then(Option::as_ref).expect("a live framework")
+        slot.and_then(Option::as_ref)
+            .expect("framework ordinal should be in use")
     }
 
     pub(crate) fn framework_mut(&mut self, framework: u32) -> &mut FrameworkEntry {
         let slot = self.frameworks.get_mut(framework as usize);
-        slot.and_then(Option::as_mut).expect("a live framework")
+        slot.and_then(Option::as_mut)
+            .expect("framework ordinal should be in use")
     }
 
     pub(crate) fn find_agent(&self, id: &AgentId) -> Option<u32> {
@@ -164,7 +168,9 @@ impl Allocator {
 
     /// Someone may be given something of the agent.
     pub(crate) fn mark_pending(&mut self, agent: u32) {
-        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        let entry = self.agents[agent as usize]
+            .as_mut()
+            .expect("agent ordinal should be in use");
         self.dirty_agents
             .mark_pending(agent, entry, self.interrupted_cycle.is_some());
     }
@@ -183,7 +189,9 @@ impl Allocator {
 
     /// What the agent has available is to be computed anew.
     pub(crate) fn mark_stale(&mut self, agent: u32) {
-        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        let entry = self.agents[agent as usize]
+            .as_mut()
+            .expect("agent ordinal should be in use");
         self.dirty_agents.mark_stale(agent, entry);
         self.mark_pending(agent);
     }

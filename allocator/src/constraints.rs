@@ -37,7 +37,9 @@ const NON_ASCII_COST_FACTOR: usize = 32;
 
 /// An expression of an offer constraint that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("offer_constraints.role_constraints[{role:?}]: the expression {expression:?} {problem}")]
+#[error(
+    "offer_constraints.role_constraints[{role:?}]: regular expression {expression:?} {problem}"
+)]
 pub struct InvalidRegexError {
     /// The role that it is for.
     pub role: String,
@@ -71,7 +73,8 @@ pub fn validate_constraint_regexes(
             let result = match count <= MAX_REGEXES && bytes <= MAX_TOTAL_REGEX_BYTES {
                 true => check_complexity(expression).and_then(|()| compile(expression)),
                 false => Err(format!(
-                    "is one more than the {MAX_REGEXES} of {MAX_TOTAL_REGEX_BYTES} bytes together that a framework may have"
+                    "exceeds the per-framework limit of {MAX_REGEXES} regular expressions or \
+                     {MAX_TOTAL_REGEX_BYTES} bytes in total"
                 )),
             };
             result.map_err(|problem| InvalidRegexError {
@@ -120,9 +123,9 @@ fn compile(expression: &str) -> Result<Regex, String> {
 
 fn describe_build_error(error: &BuildError) -> String {
     match (error.size_limit(), error.syntax_error()) {
-        (Some(limit), _) => format!("takes more than {limit} bytes when compiled"),
-        (None, Some(error)) => format!("cannot be read: {error}"),
-        (None, None) => format!("cannot be used: {error}"),
+        (Some(limit), _) => format!("exceeds the compiled size limit of {limit} bytes"),
+        (None, Some(error)) => format!("has invalid syntax: {error}"),
+        (None, None) => format!("cannot be compiled: {error}"),
     }
 }
 

@@ -317,7 +317,9 @@ impl Allocator {
         self.refresh_available(agent);
         self.tree.sort();
         let mut remaining = std::mem::take(&mut self.remaining);
-        let entry = self.agents[agent as usize].as_ref().expect("a live agent");
+        let entry = self.agents[agent as usize]
+            .as_ref()
+            .expect("agent ordinal should be in use");
         remaining.begin(entry, self.round);
         let work = match remaining.is_empty() {
             true => 0,
@@ -337,7 +339,9 @@ impl Allocator {
             }
         }
         let (round, changed_mid_cycle) = (self.round, self.dirty_agents.changed_mid_cycle);
-        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        let entry = self.agents[agent as usize]
+            .as_mut()
+            .expect("agent ordinal should be in use");
         entry
             .refusal_cache
             .add(&remaining.refusals, &entry.available);
@@ -405,7 +409,9 @@ impl Allocator {
     pub(crate) fn add_mismatched_clients(&mut self, agent: u32, skip: &mut BitSet) {
         if !self.classes.is_empty() {
             let class = self.agent_class(agent);
-            let it = self.agents[agent as usize].as_ref().expect("a live agent");
+            let it = self.agents[agent as usize]
+                .as_ref()
+                .expect("agent ordinal should be in use");
             let rules = &self.rules;
             let constraints = |client: u32| {
                 let rules = rules.get(client as usize).and_then(Option::as_ref);
@@ -528,7 +534,9 @@ impl Allocator {
         allocations: &mut Vec<OfferAllocation>,
     ) -> bool {
         self.stats.clients_evaluated += 1;
-        let agent_entry = self.agents[agent as usize].as_ref().expect("a live agent");
+        let agent_entry = self.agents[agent as usize]
+            .as_ref()
+            .expect("agent ordinal should be in use");
         match self.select_offer(
             agent_entry,
             client,
@@ -569,7 +577,8 @@ impl Allocator {
 
     pub(crate) fn rules(&self, client: u32) -> &ClientRules {
         let slot = self.rules.get(client as usize);
-        slot.and_then(Option::as_ref).expect("a subscribed client")
+        slot.and_then(Option::as_ref)
+            .expect("a subscribed client should have rules")
     }
 
     /// Whether the client would also refuse the most that was available lately.
@@ -607,7 +616,9 @@ impl Allocator {
                 entry.class = None;
             }
         }
-        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        let entry = self.agents[agent as usize]
+            .as_mut()
+            .expect("agent ordinal should be in use");
         let class = self.classes.class_of(&entry.spec);
         entry.class = Some(class);
         class

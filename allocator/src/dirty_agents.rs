@@ -148,11 +148,11 @@ impl DirtyAgents {
         let is_refreshed_on_visit = without_quotas && agent.pending;
         assert!(
             !agent.stale || is_refreshed_on_visit || self.stale.contains(&ordinal),
-            "{id} is forgotten"
+            "{id} is stale but not in the stale list"
         );
         assert!(
             !agent.pending || self.pending.contains(&ordinal),
-            "{id} is pending, but not listed"
+            "{id} is pending but not in the pending list"
         );
     }
 }

@@ -126,11 +126,13 @@ impl AllocationReason {
         match self {
             AllocationReason::Claimed { framework, role } => {
                 let client_name = client_name(framework, role);
-                format!("the agent is kept for {client_name}, for which tasks were preempted")
+                format!("the agent is claimed by {client_name}, for which tasks were preempted")
             }
             AllocationReason::FullyAllocated { role, framework } => {
                 let client_name = client_name(framework, role);
-                format!("all is used or offered, most of it by {client_name}")
+                format!(
+                    "the agent's capacity is fully used or offered, most of it by {client_name}"
+                )
             }
             other => other.to_string(),
         }
@@ -140,12 +142,12 @@ impl AllocationReason {
 impl std::fmt::Display for AllocationReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            AllocationReason::Offered => f.write_str("is given something of it now"),
+            AllocationReason::Offered => f.write_str("resources are being offered now"),
             AllocationReason::OfferedNextCycle => {
-                f.write_str("is given something of it in the next cycle")
+                f.write_str("resources will be offered in the next allocation cycle")
             }
             AllocationReason::AgentInactive => {
-                f.write_str("the agent is deactivated, draining or away")
+                f.write_str("the agent is deactivated, draining or disconnected")
             }
             AllocationReason::NotWhitelisted => {
                 f.write_str("the agent's host is not on the whitelist")
@@ -154,39 +156,43 @@ impl std::fmt::Display for AllocationReason {
                 f.write_str(&self.describe(|framework, role| format!("{framework} in role {role}")))
             }
             AllocationReason::AgentLacksCapability(it) => {
-                write!(f, "the agent has no capability {it}")
+                write!(f, "the agent lacks the {it} capability")
             }
-            AllocationReason::FrameworkLacksCapability("GPU_RESOURCES") => {
-                f.write_str("the agent has GPUs, and the framework no capability GPU_RESOURCES")
-            }
+            AllocationReason::FrameworkLacksCapability("GPU_RESOURCES") => f.write_str(
+                "the agent has GPUs, but the framework lacks the GPU_RESOURCES capability",
+            ),
             AllocationReason::FrameworkLacksCapability(it) => write!(
                 f,
-                "the agent is in another region, and the framework has no capability {it}"
+                "the agent is in another region, but the framework lacks the {it} capability"
             ),
             AllocationReason::ConstraintsNotMet(it) => {
-                write!(f, "the framework's offer constraints do not hold: {it}")
+                write!(f, "the framework's offer constraints are not met: {it}")
             }
             AllocationReason::NoResources => f.write_str("the agent has no resources"),
             AllocationReason::Reserved(roles) => {
                 let roles = roles.iter().map(ToString::to_string).collect();
-                write!(f, "what is left is reserved for {}", format_roles(roles))
+                write!(
+                    f,
+                    "the remaining resources are reserved for {}",
+                    format_roles(roles)
+                )
             }
             AllocationReason::ResourcesNeedCapability(it) => {
                 write!(
                     f,
-                    "what is left is only for frameworks with the capability {it}"
+                    "the remaining resources require the {it} framework capability"
                 )
             }
             AllocationReason::TooSmall { remaining, minimum } => {
                 let minimum = minimum.iter().map(ToString::to_string).collect::<Vec<_>>();
                 write!(
                     f,
-                    "{remaining} is left, the least useful is {}",
+                    "only {remaining} is available; the minimum offer is {}",
                     minimum.join(" or ")
                 )
             }
             AllocationReason::Filtered { refused, .. } => {
-                write!(f, "the framework refused {refused}")
+                write!(f, "the framework declined {refused}")
             }
             AllocationReason::QuotaLimit {
                 role,
@@ -195,7 +201,7 @@ impl std::fmt::Display for AllocationReason {
                 consumed,
             } => write!(
                 f,
-                "the limit of role {role} is {name}:{limit}, of which {consumed} is consumed"
+                "the quota limit of role {role} is {name}:{limit}, of which {consumed} is consumed"
             ),
             AllocationReason::QuotaHeadroom {
                 name,
@@ -207,7 +213,8 @@ impl std::fmt::Display for AllocationReason {
                     .map(|(role, it)| format!("{role} ({name}:{it})"));
                 write!(
                     f,
-                    "{name}:{free} is free in the cluster, and kept for guarantees of {}",
+                    "{name}:{free} is free in the cluster, but is withheld for the quota \
+                     guarantees of {}",
                     format_roles(shortfalls.collect())
                 )
             }
@@ -429,13 +436,13 @@ impl Allocator {
         Some(match &framework.spec {
             None => "the framework is not subscribed",
             Some(spec) if !spec.roles.contains(&entry.role) => {
-                "the framework left the role, and only holds something in it"
+                "the framework left the role but still has resources allocated in it"
             }
-            Some(spec) if !spec.active => "the framework is not connected or not active",
+            Some(spec) if !spec.active => "the framework is disconnected or inactive",
             Some(spec) if spec.suppressed.contains(&entry.role) => {
                 "the framework has suppressed offers for the role"
             }
-            Some(_) => "the framework is behind with reading its events",
+            Some(_) => "the framework is behind on reading its event stream",
         })
     }
 

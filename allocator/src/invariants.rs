@@ -33,9 +33,13 @@ impl Allocator {
         }
         for (client, count) in self.filter_counts.iter().enumerate() {
             let actual = filters.get(&(client as u32)).copied();
-            assert_eq!(actual.unwrap_or(0), *count, "filters of client {client}");
+            assert_eq!(
+                actual.unwrap_or(0),
+                *count,
+                "filter count of client {client}"
+            );
         }
-        assert_eq!(total, *self.tree.total(), "the cluster's total");
+        assert_eq!(total, *self.tree.total(), "cluster total");
         if !self.quotas.is_empty() {
             assert_eq!(headroom, *self.quotas.headroom(), "headroom");
         }
@@ -56,7 +60,7 @@ impl Allocator {
             assert_eq!(
                 Some(&consumed),
                 self.quotas.consumed(role),
-                "consumed by {role}"
+                "quota consumption of {role}"
             );
         }
         let held = |client: u32| {
@@ -89,7 +93,7 @@ impl Allocator {
             let holder = self.tree.client(*client);
             assert!(
                 !resources.is_empty(),
-                "{id}: nothing for {}",
+                "{id}: empty allocation for {}",
                 holder.framework_id
             );
             used.add(&resources.non_shared());
@@ -100,7 +104,7 @@ impl Allocator {
             return;
         }
         let (available, summary) = agent.compute_available();
-        assert_eq!(available, agent.available, "{id}: available");
+        assert_eq!(available, agent.available, "{id}: available resources");
         self.check_summary(id, &agent.available, &agent.available_summary);
         self.check_summary(id, &agent.total, &agent.total_summary);
         if let Some(summary) = summary {
@@ -110,7 +114,7 @@ impl Allocator {
             let sum = agent.available.union(&used);
             assert!(
                 sum.is_equivalent(&agent.total),
-                "{id}: {sum} is not {}",
+                "{id}: available plus allocated is {sum}, but the total is {}",
                 agent.total
             );
         }
@@ -119,11 +123,11 @@ impl Allocator {
         for client in clients {
             assert!(
                 self.refusing_clients.contains(client),
-                "{id}: a filter that is not known of"
+                "{id}: client has a filter but is not marked as refusing"
             );
             assert!(
                 self.tree.client(client).is_subscribed,
-                "{id}: a filter of nobody"
+                "{id}: filter belongs to an unsubscribed client"
             );
         }
     }
@@ -136,13 +140,17 @@ impl Allocator {
             "{id}: amounts"
         );
         let headroom = resources.filter(quota::is_headroom_resource);
-        assert_eq!(self.sum_amounts(&headroom), summary.headroom, "{id}: free");
+        assert_eq!(
+            self.sum_amounts(&headroom),
+            summary.headroom,
+            "{id}: headroom"
+        );
         let is_plain =
             |it: &tepui_model::Resource| it.is_unreserved() && !it.shared && !it.revocable;
         assert_eq!(
             resources.iter().all(is_plain),
             summary.is_plain,
-            "{id}: plain"
+            "{id}: is_plain"
         );
     }
 
@@ -150,7 +158,10 @@ impl Allocator {
         let mut amounts = ScalarAmounts::default();
         for resource in resources.iter() {
             if let Some(amount) = resource.amount() {
-                let dimension = self.dimensions.find(&resource.name).expect("a known name");
+                let dimension = self
+                    .dimensions
+                    .find(&resource.name)
+                    .expect("resource name should be interned");
                 amounts.add_to(dimension, amount.as_millis().into());
             }
         }

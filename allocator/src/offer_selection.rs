@@ -327,7 +327,10 @@ impl Allocator {
         indexes.sort_unstable();
         indexes.retain(|at| {
             let index = *at as usize;
-            let it = remaining.list.get(index).expect("a place of the list");
+            let it = remaining
+                .list
+                .get(index)
+                .expect("index should be within the resource list");
             !remaining.taken[index]
                 && (!it.shared || visibility.shared && !remaining.shared_withheld)
                 && (!it.revocable || visibility.revocable)

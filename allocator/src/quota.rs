@@ -81,12 +81,14 @@ impl QuotaTracker {
 
     fn account(&self, index: u32) -> &QuotaAccount {
         let slot = self.accounts.get(index as usize);
-        slot.and_then(Option::as_ref).expect("a live account")
+        slot.and_then(Option::as_ref)
+            .expect("quota account index should be in use")
     }
 
     fn account_mut(&mut self, index: u32) -> &mut QuotaAccount {
         let slot = self.accounts.get_mut(index as usize);
-        slot.and_then(Option::as_mut).expect("a live account")
+        slot.and_then(Option::as_mut)
+            .expect("quota account index should be in use")
     }
 
     /// The account and those around it, the nearest first.
@@ -494,7 +496,7 @@ impl QuotaTracker {
             );
             assert_eq!(
                 expected.required_by_children, actual.required_by_children,
-                "{}: below",
+                "{}: required by children",
                 expected.role
             );
         }

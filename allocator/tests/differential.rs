@@ -328,7 +328,7 @@ fn allocator_matches_oracle_on_random_histories() {
                 let shrunk = run_history(&options, &commands).map_err(|it| it.scenario);
                 failure = Some(format!(
                     "seed {seed}:\n{}",
-                    shrunk.expect_err("still fails")
+                    shrunk.expect_err("the shrunk history should still fail")
                 ));
                 break;
             }
@@ -341,6 +341,6 @@ fn allocator_matches_oracle_on_random_histories() {
     // Histories in which nothing is ever given would prove nothing.
     assert!(
         allocation_count as u64 > 10 * histories,
-        "only {allocation_count} allotments"
+        "only {allocation_count} allocations"
     );
 }

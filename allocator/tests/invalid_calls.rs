@@ -416,7 +416,9 @@ fn batched_role_sync_converges_despite_concurrent_updates() {
     // Some are new, some have gone, and of these one holds something.
     let allocations = allocator.allocate(Instant(1), u32::MAX).allocations;
     allocator.update_framework(&id, spec(100..1100));
-    let held = allocations.first().expect("an allotment");
+    let held = allocations
+        .first()
+        .expect("the cycle should have made an allocation");
     assert!(allocator.has_unsynced_roles());
     while allocator.sync_next_role_batch() {}
     allocator.check_invariants();

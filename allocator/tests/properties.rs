@@ -214,7 +214,7 @@ fn sharing_incentive() {
             let alone = tasks_fitting(&user.task, &slice);
             assert!(
                 pool.tasks[at] + 1 >= alone,
-                "seed {seed}: {at} has {} and alone {alone}",
+                "seed {seed}: {at} runs {} tasks, but would run {alone} in a private partition",
                 pool.tasks[at]
             );
         }
@@ -267,7 +267,8 @@ fn envy_freeness() {
                 let tasks_with_other_allocation = tasks_fitting(&user.task, &holds);
                 assert!(
                     tasks_with_other_allocation <= pool.tasks[one] + 1,
-                    "seed {seed}: {one} has {} tasks, and with what {other} has {tasks_with_other_allocation}",
+                    "seed {seed}: {one} runs {} tasks, but could run \
+                     {tasks_with_other_allocation} with the allocation of {other}",
                     pool.tasks[one]
                 );
             }
@@ -393,7 +394,11 @@ fn guarantee_prevents_hierarchical_starvation() {
     while pool.tasks[1] > 0 {
         pool.finish_task(1);
         pool = pool.fill();
-        assert_eq!(pool.tasks[0] + pool.tasks[1], 10, "the CPUs are used");
+        assert_eq!(
+            pool.tasks[0] + pool.tasks[1],
+            10,
+            "all CPUs should be in use"
+        );
     }
     assert_eq!(pool.tasks, [10, 0, 10]);
 

@@ -25,7 +25,9 @@ fn scenarios_match_expected_output() {
             fs::write(&path, &actual).unwrap();
         } else if expected != actual {
             let name = path.file_name().unwrap().display();
-            failures.push(format!("{name} gives:\n{actual}"));
+            failures.push(format!(
+                "{name} differs from the expected output; actual:\n{actual}"
+            ));
         }
     }
     assert!(

@@ -7,7 +7,8 @@ pub fn rules(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = Acls::parse(&text);
     if let Ok((principal, secret)) = parse_credential(&text) {
-        let credentials = Credentials::parse(&text).expect("one account is a file of accounts");
+        let credentials = Credentials::parse(&text)
+            .expect("a single credential is also a valid credentials file");
         assert!(credentials.verify(&principal, &secret));
     }
 }

@@ -27,8 +27,8 @@ pub mod users;
 pub enum CredentialsError {
     /// Neither Mesos' JSON nor its lines of `principal secret`.
     #[error(
-        "credentials: expected {{\"credentials\": [{{\"principal\": \"...\", \"secret\": \"...\"}}]}} \
-         or a line `principal secret` each: {0}"
+        "credentials: expected {{\"credentials\": [{{\"principal\": \"...\", \"secret\": \
+         \"...\"}}]}} or one `principal secret` pair per line: {0}"
     )]
     Syntax(String),
     /// One principal, two secrets.
@@ -39,12 +39,12 @@ pub enum CredentialsError {
     EmptyPrincipal,
     /// One is needed to be somebody.
     #[error(
-        "expected one principal and its secret, as `principal secret` or \
-         {{\"principal\": \"...\", \"secret\": \"...\"}}, and found {0}"
+        "expected exactly one credential, as `principal secret` or {{\"principal\": \"...\", \
+         \"secret\": \"...\"}}, but found {0}"
     )]
     NotExactlyOne(usize),
     /// A file that was cut off, most likely: nobody would be admitted any more.
-    #[error("credentials: there are none")]
+    #[error("credentials: the file has no entries")]
     NoCredentials,
 }
 
@@ -142,7 +142,7 @@ fn parse_lines(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
                     Ok((principal.to_owned(), secret.to_owned()))
                 }
                 _ => Err(CredentialsError::Syntax(format!(
-                    "entry {} has not two words",
+                    "entry {} must have two fields",
                     index + 1
                 ))),
             }
@@ -263,7 +263,7 @@ impl BasicAuthenticator {
         match self.credentials.verify(&principal, &secret) {
             true => Ok(Principal::from(principal)),
             false => Err(AuthenticationError {
-                reason: "the principal is not known, or the secret is not its",
+                reason: "unknown principal or wrong secret",
             }),
         }
     }
@@ -277,9 +277,13 @@ pub fn parse_basic_auth(
     authorization: Option<&str>,
 ) -> Result<(String, String), AuthenticationError> {
     let reject = |reason| AuthenticationError { reason };
-    let header = authorization
-        .ok_or_else(|| reject("expecting 'Authorization: Basic ...' to be present"))?;
-    let malformed = || reject("expecting 'Authorization' to be Basic with principal:secret");
+    let header =
+        authorization.ok_or_else(|| reject("missing 'Authorization: Basic ...' header"))?;
+    let malformed = || {
+        reject(
+            "malformed 'Authorization' header: expected Basic with base64-encoded principal:secret",
+        )
+    };
     let (scheme, encoded) = header.split_once(' ').ok_or_else(malformed)?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return Err(malformed());
@@ -359,8 +363,8 @@ mod tests {
         for (text, expected) in [
             ("", "found 0"),
             ("a hidden\nb hidden", "found 2"),
-            ("hidden", "two words"),
-            ("a b hidden", "two words"),
+            ("hidden", "two fields"),
+            ("a b hidden", "two fields"),
             (r#"{"principal": "a"}"#, "secret is not a string"),
             (r#"{"principal": "", "secret": "hidden"}"#, "empty"),
         ] {

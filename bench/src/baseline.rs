@@ -44,7 +44,7 @@ pub(crate) fn concurrent_appends(
         let join = |handle: std::thread::ScopedJoinHandle<'_, Result<Vec<Duration>>>| {
             handle
                 .join()
-                .map_err(|_| anyhow::anyhow!("a thread that appends panicked"))?
+                .map_err(|_| anyhow::anyhow!("an append thread panicked"))?
         };
         threads.into_iter().map(join).collect::<Result<Vec<_>>>()
     })?;

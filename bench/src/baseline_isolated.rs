@@ -52,7 +52,7 @@ impl SandboxRoot {
             clone_and_wait::<INIT_STACK>(init_main, libc::CLONE_NEWPID | libc::CLONE_NEWNS)?;
         ensure!(
             status == 0,
-            "`true` in namespaces ended with wait status {status}"
+            "`true` in new namespaces exited with wait status {status}"
         );
         Ok(())
     }

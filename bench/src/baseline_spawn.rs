@@ -55,7 +55,7 @@ fn spawn_processes(command: &str, count: u64, concurrency: u64) -> Result<Durati
         let mut shell = Command::new("/bin/sh");
         let status = shell.args(["-c", command]).stdin(Stdio::null()).status()?;
         if !status.success() {
-            bail!("{command:?} ended with {status}");
+            bail!("{command:?} failed with {status}");
         }
         Ok(())
     })
@@ -95,7 +95,7 @@ fn repeat_in_parallel(
         let threads: Vec<_> = (0..concurrency).map(|_| scope.spawn(worker)).collect();
         for thread in threads {
             let joined = thread.join();
-            joined.unwrap_or_else(|_| bail!("a thread that spawns panicked"))?;
+            joined.unwrap_or_else(|_| bail!("a spawner thread panicked"))?;
         }
         anyhow::Ok(())
     })?;
@@ -106,7 +106,9 @@ async fn run_containers(image: &str, count: u64, concurrency: u64) -> Result<Dur
     let docker =
         Docker::connect_with_unix("/var/run/docker.sock", 120, bollard::API_DEFAULT_VERSION)?;
     let inspected = docker.inspect_image(image).await;
-    inspected.with_context(|| format!("no Docker engine that has the image {image}"))?;
+    inspected.with_context(|| {
+        format!("cannot inspect the image {image}; check that Docker is running and has the image")
+    })?;
     let started_at = Instant::now();
     stream::iter((0..count).map(Ok))
         .try_for_each_concurrent(concurrency as usize, |number| {
@@ -136,7 +138,7 @@ async fn run_container(docker: &Docker, image: &str, number: u64) -> Result<()> 
     exits
         .next()
         .await
-        .context("the engine does not say how a container ended")??;
+        .context("the Docker engine did not report the container's exit status")??;
     let force = RemoveContainerOptionsBuilder::default().force(true).build();
     docker.remove_container(&name, Some(force)).await?;
     Ok(())

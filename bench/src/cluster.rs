@@ -250,7 +250,7 @@ async fn spawn_and_wait(
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()
-        .with_context(|| format!("starting {name}"))?;
+        .with_context(|| format!("failed to start {name}"))?;
     let process = ChildProcess {
         child,
         graceful_shutdown: false,
@@ -266,7 +266,7 @@ async fn spawn_and_wait(
         }
         if started.elapsed() > Duration::from_secs(30) {
             let log = std::fs::read_to_string(&path)?;
-            bail!("{name} does not serve; it said:\n{log}");
+            bail!("{name} did not start listening within 30 s; its log:\n{log}");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

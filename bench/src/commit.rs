@@ -19,16 +19,16 @@ use tokio::task::JoinSet;
 /// Options of `tepui-bench commit`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CommitOptions {
-    /// Writers at once, with commas between the numbers
+    /// Numbers of concurrent writers, comma-separated
     #[arg(long, value_delimiter = ',', default_values_t = [1, 100, 1_000])]
     writers: Vec<usize>,
-    /// Bytes of a value
+    /// Size of each value, in bytes
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     bytes: u32,
-    /// Seconds that are measured for each number of writers, after one tenth of them as warm-up
+    /// Seconds to measure for each number of writers, after a warm-up of one tenth of that time
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Masters
+    /// Number of masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
     masters: u8,
 }
@@ -68,12 +68,13 @@ pub(crate) async fn run(options: CommitOptions) -> Result<Value> {
         let after = http_client::fetch_metrics(leader).await?;
         let counter_delta = |name: &str| -> Result<f64> {
             let both = after.get(name).zip(before.get(name));
-            let (after, before) = both.with_context(|| format!("the master lacks {name}"))?;
+            let (after, before) =
+                both.with_context(|| format!("the master does not report metric {name}"))?;
             Ok(after - before)
         };
         let quantile_us = |fraction: f64| duration_quantile(&latencies, fraction) * 1e6;
         let committed = after.get("registrar/state_store_ms/p50");
-        let committed = committed.context("the leader measured no commit")? * 1e3;
+        let committed = committed.context("the leader reported no commit latency")? * 1e3;
         let over_baseline = |us: f64| us / (baseline_latency.as_secs_f64() * 1e6);
         let (writes, entries) = (
             counter_delta("tepui/log/writes")?,
@@ -129,7 +130,7 @@ async fn run_writers(
                 let value = vec![b'v'; bytes];
                 match state.set(&name, value, Expect::Any).await? {
                     Written::Done(_) => latencies.push(started.elapsed()),
-                    Written::Conflict(_) => bail!("a write without a condition met a conflict"),
+                    Written::Conflict(_) => bail!("an unconditional write returned a conflict"),
                 }
             }
             anyhow::Ok(latencies)

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// CPU time that a process has used so far, user and system.
 pub(crate) fn process_cpu_time(pid: u32) -> Result<Duration> {
     let process = procfs::process::Process::new(i32::try_from(pid)?)
-        .with_context(|| format!("process {pid}"))?;
+        .with_context(|| format!("cannot inspect process {pid}"))?;
     let stat = process.stat()?;
     let ticks = stat.utime + stat.stime;
     Ok(Duration::from_secs_f64(
@@ -22,7 +22,7 @@ pub(crate) fn host_cpu_time() -> Result<Duration> {
     let ticks = ticks.collect::<Result<Vec<_>, _>>()?;
     // user, nice, system, idle, waiting for disks, interrupts of two kinds.
     let [user, nice, system, _, _, irq, softirq, ..] = ticks[..] else {
-        bail!("/proc/stat begins with {line:?}");
+        bail!("unexpected first line in /proc/stat: {line:?}");
     };
     let busy_ticks = user + nice + system + irq + softirq;
     Ok(Duration::from_secs_f64(

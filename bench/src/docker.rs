@@ -20,13 +20,13 @@ use tepui_scheduler_api::{Driver, Event, Events, Session, task, v1};
 /// Options of `tepui-bench docker`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DockerOptions {
-    /// Launches of each kind
+    /// Number of launches per method (direct and through the agent)
     #[arg(long, default_value_t = 20)]
     launches: usize,
-    /// An image that the engine has already, with a `sleep`
+    /// Image to run; it must already be present and contain `sleep`
     #[arg(long, default_value = "tepui-test:1")]
     image: String,
-    /// The engine's socket
+    /// Path of the Docker engine's socket
     #[arg(long, default_value = "/var/run/docker.sock")]
     docker_socket: String,
 }
@@ -37,13 +37,13 @@ pub(crate) async fn run(options: DockerOptions) -> Result<Value> {
         Docker::connect_with_unix(&options.docker_socket, 120, bollard::API_DEFAULT_VERSION)?
             .negotiate_version()
             .await
-            .context("no Docker engine answers; scripts/docker.sh starts one")?;
+            .context("cannot connect to the Docker engine; start one with scripts/docker.sh")?;
     docker
         .inspect_image(&options.image)
         .await
         .with_context(|| {
             format!(
-                "the engine has no image {}; scripts/test-image.sh makes it",
+                "the Docker engine has no image {}; build it with scripts/test-image.sh",
                 options.image
             )
         })?;
@@ -147,17 +147,22 @@ async fn launch_via_agent(
             }
             Event::Update(status) if status.task_id.value == id => {
                 if status.state() == v1::TaskState::TaskRunning {
-                    let accepted_at = accepted_at.context("running before it was accepted")?;
+                    let accepted_at =
+                        accepted_at.context("received TASK_RUNNING before accepting an offer")?;
                     return Ok(accepted_at.elapsed());
                 }
                 if task::is_terminal(status.state()) {
-                    bail!("{id} ended: {:?} {:?}", status.state(), status.message);
+                    bail!(
+                        "task {id} terminated: {:?} {:?}",
+                        status.state(),
+                        status.message
+                    );
                 }
             }
             _ => {}
         }
     }
-    bail!("the session ended")
+    bail!("the scheduler session ended unexpectedly")
 }
 
 /// Waits until the agent has removed what this run started.

@@ -35,22 +35,23 @@ use tokio::{
 /// Options of `tepui-bench failover`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct FailoverOptions {
-    /// Sizes of the cluster, with commas between them
+    /// Cluster sizes in agents, comma-separated
     #[arg(long, value_delimiter = ',', default_values_t = [100, 1_000, 10_000])]
     agents: Vec<usize>,
-    /// Running tasks on each agent
+    /// Number of running tasks per agent
     #[arg(long, default_value_t = 10)]
     tasks_per_agent: usize,
-    /// Agents that share a connection to each master; real ones do not, but each takes a descriptor
+    /// Agents that share one connection to each master, to save file descriptors (real agents do
+    /// not share)
     #[arg(long, default_value_t = AGENTS_PER_CONNECTION as u8, value_parser = clap::value_parser!(u8).range(1..=100))]
     agents_per_connection: u8,
-    /// Deaths of a leader for each size
+    /// Number of failovers per cluster size
     #[arg(long, default_value_t = 20)]
     rounds: usize,
-    /// Masters
+    /// Number of masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
     masters: u8,
-    /// Let the leader hand over to another instead of killing it
+    /// Transfer leadership instead of killing the leader
     #[arg(long)]
     planned: bool,
 }
@@ -79,7 +80,7 @@ pub(crate) async fn run(options: FailoverOptions) -> Result<Value> {
     let mut sizes = Vec::new();
     for agents in &options.agents {
         let size = measure_cluster_size(&options, *agents, &progress).await;
-        sizes.push(size.with_context(|| format!("with {agents} agents"))?);
+        sizes.push(size.with_context(|| format!("benchmark failed with {agents} agents"))?);
     }
     progress.finish_and_clear();
     Ok(json!({
@@ -141,7 +142,7 @@ async fn measure_cluster_size(
             .enable_all()
             .build();
         let result = runtime
-            .context("a runtime for the framework")
+            .context("failed to create the framework's runtime")
             .and_then(|it| it.block_on(run));
         // Nobody listens when the measurement is over.
         let _ = result_tx.send(result);
@@ -186,7 +187,7 @@ async fn measure_cluster_size(
         &mut workload,
         &counters,
         progress,
-        "tasks run",
+        "tasks running",
         |it| it.running.load(Ordering::Relaxed),
         running,
     )
@@ -232,7 +233,7 @@ async fn measure_cluster_size(
             .wait_for(|it| it.subscriptions > subscriptions && it.first_offer_at.is_some());
         let framework_status = tokio::time::timeout(STEP_TIMEOUT, next_offer)
             .await
-            .context("no offer after the death of the leader")??
+            .context("timed out waiting for an offer after the failover")??
             .clone();
         subscribe_delays.push(framework_status.subscribed_at.unwrap_or(failed_at) - failed_at);
         offer_delays.push(framework_status.first_offer_at.unwrap_or(failed_at) - failed_at);
@@ -240,7 +241,7 @@ async fn measure_cluster_size(
             &mut workload,
             &counters,
             progress,
-            "attached again",
+            "reattached",
             |it| it.attached.load(Ordering::Relaxed) - attached,
             count,
         )
@@ -293,7 +294,10 @@ impl AgentRuntime {
     }
 
     fn handle(&self) -> &tokio::runtime::Handle {
-        self.0.as_ref().expect("it lives").handle()
+        self.0
+            .as_ref()
+            .expect("the runtime exists until drop")
+            .handle()
     }
 }
 
@@ -307,7 +311,7 @@ impl Drop for AgentRuntime {
 }
 
 fn master_memory(masters: &LocalMasters, index: usize) -> Result<u64> {
-    cpu::private_memory(masters.id(index).context("the leader lives")?)
+    cpu::private_memory(masters.id(index).context("the leader is not running")?)
 }
 
 /// Memory of a master that has come to rest: what a burst needed is given back after a while.
@@ -320,7 +324,7 @@ async fn steady_state_memory(
     const STABLE_READINGS: usize = 5;
     const READING_INTERVAL: Duration = Duration::from_secs(1);
     const MAX_READINGS: usize = 60;
-    progress.set_message("waiting until the leader's memory rests");
+    progress.set_message("waiting for the leader's memory usage to stabilize");
     let mut readings = vec![master_memory(masters, index)?];
     while readings.len() < MAX_READINGS {
         tokio::time::sleep(READING_INTERVAL).await;
@@ -333,12 +337,12 @@ async fn steady_state_memory(
             break;
         }
     }
-    readings.pop().context("there is one")
+    readings.pop().context("no memory reading was taken")
 }
 
 fn index_of(addresses: &[SocketAddr], port: u16) -> Result<usize> {
     let found = addresses.iter().position(|it| it.port() == port);
-    found.with_context(|| format!("no master of ours has port {port}"))
+    found.with_context(|| format!("no master in this cluster listens on port {port}"))
 }
 
 fn distribution(samples: &[Duration]) -> Value {
@@ -362,7 +366,7 @@ async fn wait_for_count(
         }
         if let Some(result) = workload.try_join_next() {
             result??;
-            bail!("the framework or an agent ended");
+            bail!("the framework or an agent exited unexpectedly");
         }
         if started.elapsed() > STEP_TIMEOUT {
             bail!("only {reached} of {target} {description} within {STEP_TIMEOUT:?}");
@@ -380,7 +384,7 @@ async fn wait_for_known_leader(address: SocketAddr) -> Result<()> {
             return Ok(());
         }
         if started.elapsed() > STEP_TIMEOUT {
-            bail!("the master at {address} knows of no leader");
+            bail!("timed out waiting for the master at {address} to discover a leader");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -440,7 +444,7 @@ async fn run_framework(
         let is_waiting = !*started.borrow();
         let event = tokio::select! {
             biased;
-            event = events.next() => event.context("the session ended")??,
+            event = events.next() => event.context("the scheduler session ended unexpectedly")??,
             changed = started.changed(), if is_waiting => {
                 changed?;
                 continue;

@@ -26,9 +26,10 @@ pub(crate) async fn send_request(
     stream.read_to_string(&mut response).await?;
     let (head, body) = response
         .split_once("\r\n\r\n")
-        .with_context(|| format!("{address} broke off its answer to {path}"))?;
+        .with_context(|| format!("{address} sent a truncated response to {path}"))?;
     let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
-    let status = status.with_context(|| format!("{address} answered {path} by {head:?}"))?;
+    let status = status
+        .with_context(|| format!("{address} sent an invalid response to {path}: {head:?}"))?;
     Ok((status, body.to_owned()))
 }
 
@@ -36,7 +37,7 @@ pub(crate) async fn send_request(
 pub(crate) async fn fetch_metrics(address: SocketAddr) -> Result<BTreeMap<String, f64>> {
     let (status, body) = send_request(address, "GET", "/metrics/snapshot", "").await?;
     if status != 200 {
-        bail!("{address} answered {status} to /metrics/snapshot: {body}");
+        bail!("{address} returned status {status} for /metrics/snapshot: {body}");
     }
     Ok(serde_json::from_str(&body)?)
 }
@@ -63,7 +64,7 @@ pub(crate) async fn find_leader(masters: &[SocketAddr]) -> Result<usize> {
             return Ok(index);
         }
     }
-    bail!("none of the masters leads")
+    bail!("no master is the leader")
 }
 
 /// Hands leadership over to any other master; returns when it is done.
@@ -71,7 +72,7 @@ pub(crate) async fn transfer_leadership(leader: SocketAddr) -> Result<Value> {
     let path = "/tepui/v1/masters/transfer";
     let (status, body) = send_request(leader, "POST", path, "{}").await?;
     if status != 200 {
-        bail!("the leader answered {status} to a transfer: {body}");
+        bail!("leadership transfer failed with status {status}: {body}");
     }
     Ok(serde_json::from_str(&body)?)
 }

@@ -88,7 +88,7 @@ pub(crate) fn apply(state: &mut ClusterState, kind: Kind) -> Result<()> {
     let operation = log::Operation { kind: Some(kind) };
     state
         .apply(&operation)
-        .context("an operation of this release")
+        .context("cannot apply a generated operation")
 }
 
 pub(crate) fn put_framework_op(index: usize) -> Kind {

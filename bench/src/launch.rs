@@ -24,25 +24,25 @@ use tokio::task::JoinSet;
 /// Options of `tepui-bench launch`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LaunchOptions {
-    /// Agents that run nothing, each on a connection of its own
+    /// Number of no-op agents, each with its own connection
     #[arg(long, default_value_t = 1000)]
     agents: usize,
-    /// Frameworks, each on a connection of its own
+    /// Number of frameworks, each with its own connection
     #[arg(long, default_value_t = 1)]
     frameworks: usize,
-    /// Most tasks of one ACCEPT
+    /// Maximum number of tasks per ACCEPT call
     #[arg(long, default_value_t = 10)]
     tasks_per_accept: usize,
-    /// Seconds that are measured, after one tenth of them as warm-up
+    /// Measurement duration in seconds; a warm-up of a tenth of it runs first
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// Masters to start
+    /// Number of masters to start
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
     masters: u8,
-    /// Masters that run already, instead of those started here
+    /// Use these running masters instead of starting any
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     master: Vec<SocketAddr>,
-    /// Speak the v1 HTTP API instead of gRPC
+    /// Use the v1 HTTP API instead of gRPC
     #[arg(long)]
     http: bool,
 }
@@ -74,7 +74,7 @@ pub(crate) async fn run(options: LaunchOptions) -> Result<Value> {
     progress.set_style(ProgressStyle::with_template(
         "{msg:32} {bar:30} {pos}/{len}",
     )?);
-    progress.set_message("agents register");
+    progress.set_message("registering agents");
     let counters = Arc::new(NoopAgentCounters::default());
     // Ended before the master is, so that its end is no news to them.
     let mut workload = JoinSet::new();
@@ -189,7 +189,7 @@ async fn run_unless_workload_exits<T>(
         done = done => Ok(done),
         Some(ended) = workload.join_next() => {
             ended??;
-            bail!("an agent or a framework ended while it was measured")
+            bail!("an agent or a framework exited during the measurement")
         }
     }
 }

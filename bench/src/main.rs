@@ -43,33 +43,33 @@ struct BenchCli {
 
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
-    /// The workloads with their parameters and bounds
+    /// List the workloads with their parameters and limits
     List,
-    /// Runs a workload
+    /// Run a workload
     Run(runner::WorkloadRunOptions),
-    /// Says whether two results, or two binaries run in turn, differ by more than noise
+    /// Test whether two result files, or two binaries run alternately, differ by more than noise
     Compare(compare::CompareOptions),
-    /// Draws results
+    /// Plot results as SVG
     Plot(plot::PlotOptions),
-    /// Writes a page of results, as HTML
+    /// Write an HTML report from result files
     Report(page::ReportOptions),
-    /// Runs the workloads for some minutes and writes a page of what they gave
+    /// Run the benchmark suite (takes a few minutes) and write an HTML report
     Tour(suite::SuiteOptions),
-    /// Draws a trace of jobs, for the workload `trace`
+    /// Generate a random job trace for the `trace` workload
     GenerateTrace(trace::GenerateTraceOptions),
-    /// Drives the allocator alone from JSON lines
+    /// Drive a standalone allocator with commands in JSON lines
     Replay(replay::ReplayOptions),
-    /// Accepted launches to acknowledged TASK_RUNNING, with agents that run nothing
+    /// Measure task launches from ACCEPT to acknowledged TASK_RUNNING, with no-op agents
     Launch(launch::LaunchOptions),
-    /// Death of the leader to the next offer, over the size of the cluster
+    /// Measure the time from leader failure to the next offer, by cluster size
     Failover(failover::FailoverOptions),
-    /// Writes that are durable on a majority of the masters, beside bare appends
+    /// Measure writes committed by a quorum of masters, compared with raw disk appends
     Commit(commit::CommitOptions),
-    /// A master that joins a large cluster and is sent all of its state
+    /// Measure the snapshot transfer to a master that joins a large cluster
     Snapshot(snapshot::SnapshotOptions),
-    /// Launches through the agent beside bare create and start on the same engine
+    /// Compare launches through the agent with direct create and start on the same Docker engine
     Docker(docker::DockerOptions),
-    /// Any other word names a workload, as in `run`.
+    /// Any other subcommand is treated as a workload name, as in `run`.
     #[command(external_subcommand)]
     Workload(Vec<String>),
 }

@@ -321,7 +321,10 @@ impl NoopAgent {
             };
             for kind in replies {
                 let frame = AgentMessage { kind: Some(kind) };
-                sender.send(frame).await.context("the link ended")?;
+                sender
+                    .send(frame)
+                    .await
+                    .context("the agent link is closed")?;
             }
         }
     }

@@ -24,13 +24,13 @@ use tepui_scheduler_api::state::{Expect, State};
 /// Options of `tepui-bench snapshot`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SnapshotOptions {
-    /// Agents
+    /// Number of agents
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
     agents: u32,
-    /// Running tasks on each agent
+    /// Running tasks per agent
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     tasks_per_agent: u32,
-    /// Seconds of writes before the other master joins
+    /// Seconds of writes before the second master joins
     #[arg(long, default_value_t = 5)]
     before: u64,
 }
@@ -45,14 +45,14 @@ pub(crate) async fn run(options: SnapshotOptions) -> Result<Value> {
     let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let work_dir = temp_dir.path().join("master-0");
     let (agents, tasks) = (options.agents as usize, options.tasks_per_agent as usize);
-    eprintln!("making the store of {agents} agents with {tasks} tasks each");
+    eprintln!("generating a store of {agents} agents with {tasks} tasks each");
     let store = tokio::task::spawn_blocking({
         let work_dir = work_dir.clone();
         move || large_state::generate_store(&work_dir, agents, tasks)
     })
     .await??;
 
-    eprintln!("starting a master on {} rows", store.records);
+    eprintln!("starting a master on {} records", store.records);
     let started_at = Instant::now();
     let raft = cluster::free_address()?;
     let leader = cluster::start_master(temp_dir.path(), &work_dir, raft, &[]).await?;
@@ -63,7 +63,7 @@ pub(crate) async fn run(options: SnapshotOptions) -> Result<Value> {
     };
     tokio::time::timeout(STARTUP_TIMEOUT, elected)
         .await
-        .context("the master does not lead")?;
+        .context("timed out waiting for the master to become leader")?;
     let startup_time = started_at.elapsed();
 
     let stop = Arc::new(AtomicBool::new(false));
@@ -71,7 +71,7 @@ pub(crate) async fn run(options: SnapshotOptions) -> Result<Value> {
     tokio::time::sleep(Duration::from_secs(options.before)).await;
     let leader_idle_memory = cpu::private_memory(leader.id())?;
 
-    eprintln!("another master joins");
+    eprintln!("adding a second master");
     let join_started_at = Instant::now();
     let follower_raft = cluster::free_address()?;
     let join = format!("--join={raft}");
@@ -137,7 +137,7 @@ async fn wait_until_voter(leader: &ChildProcess, follower: &ChildProcess) -> Res
             return Ok(peaks);
         }
         if started_at.elapsed() > STARTUP_TIMEOUT {
-            bail!("the other master did not catch up within {STARTUP_TIMEOUT:?}: {list}");
+            bail!("the second master did not catch up within {STARTUP_TIMEOUT:?}: {list}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

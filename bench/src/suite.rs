@@ -7,13 +7,13 @@ use std::{path::PathBuf, time::Instant};
 /// Options of `tepui-bench tour`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SuiteOptions {
-    /// The folder for the page and the results
+    /// Output directory for the HTML report and the result files
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
-    /// Smaller sizes, for a look at the page: half a minute
+    /// Use smaller sizes to preview the report; takes about half a minute
     #[arg(long)]
     quick: bool,
-    /// Only workloads whose name contains one of these
+    /// Run only workloads whose name contains one of these strings
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
 }
@@ -163,7 +163,8 @@ const SUITE: &[SuiteEntry] = &[
 /// The folder cannot be written. A workload that fails is named on the page.
 pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Result<i32> {
     let out_dir = &options.out;
-    std::fs::create_dir_all(out_dir).with_context(|| format!("making {}", out_dir.display()))?;
+    std::fs::create_dir_all(out_dir)
+        .with_context(|| format!("cannot create {}", out_dir.display()))?;
     let report_path = out_dir.join("index.html");
     let mut all_results: Vec<RunResults> = Vec::new();
     let mut failures = Vec::new();
@@ -208,7 +209,7 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Re
     }
     print!("{}", table::format_goal_results(&all_results));
     for (name, error) in &failures {
-        println!("{name} was not measured: {error}");
+        println!("{name} failed: {error}");
     }
     println!("{}", report_path.display());
     Ok(match interrupt::is_requested() {
@@ -226,7 +227,7 @@ mod tests {
         let workloads = crate::all_workloads();
         for entry in SUITE {
             let found = workloads.iter().find(|it| it.name == entry.workload);
-            let workload = found.unwrap_or_else(|| panic!("no workload {}", entry.workload));
+            let workload = found.unwrap_or_else(|| panic!("unknown workload {}", entry.workload));
             for sizes in [entry.sizes, entry.quick_sizes] {
                 let checked = runner::validate_arguments(workload, entry.parameters, sizes);
                 assert!(checked.is_ok(), "{}: {checked:?}", entry.workload);

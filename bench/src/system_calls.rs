@@ -52,7 +52,7 @@ impl SyscallCounter {
         let text = std::fs::read_to_string(&self.output_path)?;
         let line = text.lines().find(|it| it.contains("sys_enter"));
         let count = line.and_then(|it| it.split(',').next()?.parse().ok());
-        count.with_context(|| format!("perf counted nothing: {text}"))
+        count.with_context(|| format!("no system call count in the perf output: {text}"))
     }
 }
 

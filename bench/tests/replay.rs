@@ -141,7 +141,8 @@ impl ReferenceDrf {
             if other_share < served_share - 1e-9 {
                 let (served_node, other_node) = (&path[fork], &other_path[fork]);
                 return Some(format!(
-                    "{served_node} has {served_share} and was served before {other_node} with {other_share}"
+                    "{served_node} with share {served_share} was served before {other_node} with \
+                     share {other_share}"
                 ));
             }
         }
@@ -199,10 +200,7 @@ fn offers_go_to_the_lowest_share_at_every_role_level() {
             for it in &allotments {
                 let text = |name: &str| it[name].as_str().unwrap().to_owned();
                 let (agent, framework) = (text("agent"), text("framework"));
-                assert!(
-                    previous_agent < agent,
-                    "agents are not in the order of their ids"
-                );
+                assert!(previous_agent < agent, "agents are not in ID order");
                 previous_agent = agent;
                 let candidates = reference.frameworks.keys();
                 let candidates: Vec<_> = candidates
@@ -210,7 +208,7 @@ fn offers_go_to_the_lowest_share_at_every_role_level() {
                     .collect();
                 assert!(
                     candidates.contains(&&framework),
-                    "{framework} wants nothing"
+                    "{framework} is suppressed"
                 );
                 if let Some(violation) = reference.find_violation(&framework, &candidates) {
                     panic!("seed {seed}: {violation}");

@@ -92,7 +92,7 @@ impl SafeDir {
         for component in path.components() {
             let Component::Normal(name) = component else {
                 return Err(SafeFsError::Escape(format!(
-                    "{} must be a path without `..`",
+                    "{} must be a relative path without `..`",
                     path.display()
                 )));
             };
@@ -218,7 +218,7 @@ impl SafeDir {
         let location = PathWalker::new(self, path, true)?.resolve_parent()?;
         match location.is_dir_itself() {
             true => Err(SafeFsError::Unusable(
-                "the path must name something within the folder".into(),
+                "the path must name an entry inside the base directory".into(),
             )),
             false => Ok(location),
         }
@@ -229,7 +229,7 @@ impl SafeDir {
 fn dir_open_error(error: Errno, name: &OsStr) -> SafeFsError {
     match error {
         Errno::NOTDIR | Errno::LOOP => {
-            SafeFsError::Unusable(format!("{} is in the way and not a folder", name.display()))
+            SafeFsError::Unusable(format!("{} exists and is not a directory", name.display()))
         }
         other => other.into(),
     }
@@ -242,7 +242,7 @@ fn unlink_entry(dir_fd: BorrowedFd<'_>, location: &EntryLocation<'_>) -> Result<
         Err(Errno::ISDIR | Errno::PERM) => {
             match fs::unlinkat(dir_fd, &location.name, AtFlags::REMOVEDIR) {
                 Err(Errno::NOTEMPTY) => Err(SafeFsError::Unusable(
-                    "a folder that is not empty is in the way".into(),
+                    "a non-empty directory exists at this path".into(),
                 )),
                 other => Ok(other?),
             }

@@ -55,7 +55,7 @@ impl SafeDir {
             }
             if entries.len() == MAX_ENTRIES {
                 return Err(SafeFsError::Unusable(format!(
-                    "the folder has more than {MAX_ENTRIES} entries"
+                    "the directory has more than {MAX_ENTRIES} entries"
                 )));
             }
             let Ok(mut stat) = fs::statat(&dir, &name, AtFlags::SYMLINK_NOFOLLOW) else {

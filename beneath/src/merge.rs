@@ -29,7 +29,7 @@ impl SafeDir {
 
 fn merge_dirs(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> Result<(), SafeFsError> {
     let Some(depth) = depth.checked_sub(1) else {
-        let message = format!("more than {MAX_DEPTH} folders within one another");
+        let message = format!("directories are nested more than {MAX_DEPTH} levels deep");
         return Err(SafeFsError::Unusable(message));
     };
     for entry in Dir::read_from(from)? {
@@ -100,7 +100,11 @@ fn move_across_filesystems(
             let target = fs::readlinkat(from, name, Vec::new())?;
             fs::symlinkat(&target, to, name)?;
         }
-        _ => return Err(SafeFsError::Unusable("neither a file nor a link".into())),
+        _ => {
+            return Err(SafeFsError::Unusable(
+                "only regular files and symlinks can be moved to another file system".into(),
+            ));
+        }
     }
     Ok(fs::unlinkat(from, name, AtFlags::empty())?)
 }

@@ -97,10 +97,10 @@ impl SafeDir {
         let reject =
             |reason: &str| SafeFsError::Unusable(format!("{} is {reason}", path.display()));
         if !fs::FileType::from_raw_mode(stat.st_mode).is_file() {
-            return Err(reject("no regular file"));
+            return Err(reject("not a regular file"));
         }
         if self.is_foreign_hard_link(&stat) && stat.st_mode & 0o004 == 0 {
-            return Err(reject("another name of a file that is somebody else's"));
+            return Err(reject("a hard link to another user's file"));
         }
         let proc_path = format!("/proc/self/fd/{}", fd.as_raw_fd());
         let file = fs::openat(

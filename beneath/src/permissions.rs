@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn private_dir_restricts_existing_entries() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let private = dir.path().join("private");
         let inner = private.join("inner");
         fs::create_dir_all(&inner).expect("create");
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn shared_dir_and_parents_are_world_readable() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let shared = dir.path().join("a/b/c");
         for _ in 0..2 {
             create_shared_dir(&shared).expect("make");

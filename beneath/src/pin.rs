@@ -34,7 +34,7 @@ impl SafeDir {
         let fd = self.resolve(path, OFlags::PATH)?;
         let stat = fstat(&fd)?;
         if self.is_foreign_hard_link(&stat) && !FileType::from_raw_mode(stat.st_mode).is_dir() {
-            let reason = "is another name of a file that is somebody else's";
+            let reason = "is a hard link to another user's file";
             return Err(SafeFsError::Unusable(format!(
                 "{} {reason}",
                 path.display()

@@ -68,7 +68,7 @@ impl<'a> PathWalker<'a> {
     ) -> Result<PathWalker<'a>, SafeFsError> {
         if path.as_os_str().len() > MAX_PATH {
             return Err(SafeFsError::Unusable(format!(
-                "a path of {} bytes: expected at most {MAX_PATH}",
+                "the path is {} bytes long; the maximum is {MAX_PATH}",
                 path.as_os_str().len()
             )));
         }
@@ -123,7 +123,7 @@ impl<'a> PathWalker<'a> {
                 return Ok(component);
             }
             if self.dir_stack.len() == MAX_DEPTH {
-                let message = format!("more than {MAX_DEPTH} folders within one another");
+                let message = format!("directories are nested more than {MAX_DEPTH} levels deep");
                 return Err(SafeFsError::Unusable(message));
             }
             match self.open_child(&component) {
@@ -151,7 +151,7 @@ impl<'a> PathWalker<'a> {
         let Ok(target) = fs::readlinkat(self.current_dir(), name, Vec::new()) else {
             return Err(match error {
                 Errno::NOTDIR => SafeFsError::Unusable(format!(
-                    "{} is in the way and not a folder",
+                    "{} exists and is not a directory",
                     name.display()
                 )),
                 other => other.into(),
@@ -170,7 +170,7 @@ impl<'a> PathWalker<'a> {
             Some(target) => self.remaining.extend(reversed_components(target)),
             None => {
                 return Err(SafeFsError::Escape(format!(
-                    "{} is a link to {}: links that leave the folder are not followed",
+                    "{} is a link to {}: links that leave the base directory are not followed",
                     name.display(),
                     target.display()
                 )));
@@ -181,7 +181,7 @@ impl<'a> PathWalker<'a> {
 }
 
 fn escape_error() -> SafeFsError {
-    SafeFsError::Escape("the path would leave the folder".into())
+    SafeFsError::Escape("the path escapes the base directory".into())
 }
 
 /// Makes a folder, unless there is one, and opens it for reading, links not followed.

@@ -35,7 +35,7 @@ impl SandboxFixture {
     /// `sandbox/here/file` is the task's, `outside/file` is not.
     fn new() -> SandboxFixture {
         let fixture = SandboxFixture {
-            temp_dir: tempfile::tempdir().expect("a temporary folder"),
+            temp_dir: tempfile::tempdir().expect("create a temporary directory"),
         };
         let world_readable = fs::Permissions::from_mode(0o755);
         fs::set_permissions(fixture.temp_dir.path(), world_readable).expect("chmod");
@@ -84,7 +84,10 @@ impl SandboxFixture {
                 outcomes[usize::from(operation(&sandbox))] += 1;
                 attempts += 1;
             }
-            assert!(attempts < MAX_ATTEMPTS, "{outcomes:?}: no race");
+            assert!(
+                attempts < MAX_ATTEMPTS,
+                "{outcomes:?}: the race was not triggered"
+            );
         });
         let outside = fs::read_dir(self.path("outside")).expect("read").flatten();
         let outside: Vec<_> = outside.map(|it| it.file_name()).collect();
@@ -157,8 +160,8 @@ fn pin_distinguishes_inaccessible_path_from_denied_mount() {
     let sandbox = fixture.sandbox();
     let _credentials = CredentialsGuard::switch_to(NOBODY, NOBODY, &[]).expect("rights");
     let pin = |path: &str| sandbox.pin(Path::new(path), mount_dir.join("name"));
-    assert!(pin("here").expect("it is there").is_none());
-    let error = pin("closed/below").expect_err("it is root's");
+    assert!(pin("here").expect("the path exists").is_none());
+    let error = pin("closed/below").expect_err("only root can access the path");
     assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied);
     assert_eq!(fs::read_dir(&mount_dir).expect("read").count(), 0);
 }
@@ -191,8 +194,10 @@ fn hard_links_to_other_users_files_are_rejected() {
     // As `nobody` can where `fs.protected_hardlinks` is off.
     fs::hard_link(fixture.path("outside/file"), fixture.path("sandbox/name")).expect("link");
     let (sandbox, name) = (fixture.sandbox(), Path::new("name"));
-    let error = sandbox.open_read(name).expect_err("it is root's");
-    assert!(error.to_string().contains("somebody else's"), "{error}");
+    let error = sandbox
+        .open_read(name)
+        .expect_err("the file belongs to root");
+    assert!(error.to_string().contains("another user's file"), "{error}");
     assert!(sandbox.open_no_follow(name).is_none());
     assert!(sandbox.open_append(name).is_err());
     // What everybody may read he may read through us.
@@ -302,7 +307,7 @@ fn remove_all_deletes_deep_tree_and_nothing_outside() {
         .expect("enter");
     let sandbox = fixture.path("sandbox");
     symlink(fixture.path("outside"), sandbox.join("out")).expect("link");
-    fs::create_dir(sandbox.join(".deep-1")).expect("a name that is needed");
+    fs::create_dir(sandbox.join(".deep-1")).expect("occupy the name that remove_all tries first");
     fs::write(sandbox.join(".deep-1/file"), "").expect("write");
     // A call for each level, or a descriptor, would end the process.
     for _ in 0..20_000 {

@@ -14,15 +14,14 @@ pub(crate) fn parse_masters(input: &str) -> Result<Vec<String>> {
     let parts = input.split(',').map(str::trim).filter(|it| !it.is_empty());
     let masters = parts.map(parse_master).collect::<Result<Vec<String>>>()?;
     if masters.is_empty() {
-        return Err(invalid_address(input, "it names no master"));
+        return Err(invalid_address(input, "no address given"));
     }
     Ok(masters)
 }
 
 fn invalid_address(input: &str, reason: &str) -> anyhow::Error {
     FailureKind::Usage.error(format!(
-        "--master {input:?}: {reason}; expected HOST:PORT, several separated by commas, or \
-         zk://HOST:PORT/PATH"
+        "--master {input:?}: {reason}; expected HOST:PORT[,HOST:PORT...] or zk://HOST:PORT/PATH"
     ))
 }
 
@@ -34,12 +33,13 @@ fn parse_master(input: &str) -> Result<String> {
     if !["http", "https"].contains(&scheme.to_ascii_lowercase().as_str()) {
         return Err(invalid_address(
             input,
-            &format!("masters do not speak {scheme}"),
+            &format!("unsupported scheme {scheme}"),
         ));
     }
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     if authority.contains('@') {
-        let reason = "accounts are given by --principal and --secret_file";
+        let reason =
+            "credentials are not allowed in the address (use --principal and --secret_file)";
         // Without the text, which may hold a secret.
         return Err(invalid_address("...@...", reason));
     }
@@ -52,7 +52,7 @@ fn parse_master(input: &str) -> Result<String> {
         Some(rest) => match rest.split_once(']') {
             Some((host, "")) => (host, None),
             Some((host, port)) => (host, Some(port.strip_prefix(':').unwrap_or("?"))),
-            None => return Err(invalid_address(input, "a bracket is not closed")),
+            None => return Err(invalid_address(input, "missing closing bracket")),
         },
         None => match authority.split_once(':') {
             Some((host, port)) => (host, Some(port)),
@@ -65,20 +65,20 @@ fn parse_master(input: &str) -> Result<String> {
         Some(_) => {
             return Err(invalid_address(
                 input,
-                "the port is no number from 1 to 65535",
+                "port must be a number from 1 to 65535",
             ));
         }
     };
     if authority.starts_with('[') {
         return match host.parse::<Ipv6Addr>() {
             Ok(address) => Ok(format!("[{address}]:{port}")),
-            Err(_) => Err(invalid_address(input, "in the brackets is no IPv6 address")),
+            Err(_) => Err(invalid_address(input, "invalid IPv6 address in brackets")),
         };
     }
     let is_host_char = |it: char| it.is_alphanumeric() || matches!(it, '-' | '_' | '.');
     match !host.is_empty() && host.chars().all(is_host_char) {
         true => Ok(format!("{host}:{port}")),
-        false => Err(invalid_address(input, "there is no host in it")),
+        false => Err(invalid_address(input, "missing or invalid host name")),
     }
 }
 

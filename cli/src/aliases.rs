@@ -19,18 +19,20 @@ enum AliasAction {
 }
 use AliasAction::{Execute, Suggest, Unsupported};
 
-const SERVICES_HINT: &str = "services are described in JSON or YAML, as Marathon takes them: `tepui service create -f FILE` runs \
-    one, `tepui service --help` lists what else can be done";
-const SCALE_HINT: &str = "`tepui service scale SERVICE INSTANCES` does this";
-const RESTART_HINT: &str = "`tepui service restart SERVICE` replaces instances, `tepui service rollback SERVICE` goes back";
-const EXEC_HINT: &str =
-    "commands within tasks come with a later release; `tepui logs -f TASK` follows a task";
+const SERVICES_HINT: &str = "services are defined in JSON or YAML, in Marathon's format; create one with `tepui service \
+     create -f FILE`, or see `tepui service --help`";
+const SCALE_HINT: &str = "use `tepui service scale SERVICE INSTANCES`";
+const RESTART_HINT: &str = "use `tepui service restart SERVICE` for a rolling restart, or `tepui service rollback \
+     SERVICE` to roll back";
+const EXEC_HINT: &str = "running commands inside tasks is planned for a later release; use `tepui logs -f TASK` to \
+     follow a task's output";
 
-const PORTS_HINT: &str = "ports of tasks are open on their machines: `tepui task show TASK` names the machine and the ports, \
-    `tepui run -p 8080:80` publishes one";
-const IMAGES_HINT: &str =
-    "images are kept by the Docker engines of the agents, which fetch them when a task needs them";
-const CLEANUP_HINT: &str = "nothing has to be cleaned up by hand: masters forget what is over, agents delete old sandboxes";
+const PORTS_HINT: &str = "task ports are exposed directly on the agent's host; use `tepui task show TASK` to see the \
+     host and ports, or `tepui run -p 8080:80` to publish a port";
+const IMAGES_HINT: &str = "images are managed by the Docker engines on the agents, which pull them when a task needs \
+     them";
+const CLEANUP_HINT: &str =
+    "cleanup is automatic: masters prune terminated objects, and agents delete old sandboxes";
 
 /// Patterns and what they are here; the first that fits counts. `a|b` is either, `X` any word, which stands
 /// for `X` on the right.
@@ -116,7 +118,7 @@ const COMMAND_ALIASES: &[(&str, AliasAction)] = &[
     ("namespace list|status", Execute("role list")),
     (
         "eval|evaluation|deployment",
-        Unsupported("`tepui explain FRAMEWORK` says why tasks wait"),
+        Unsupported("use `tepui explain FRAMEWORK` to see why tasks are pending"),
     ),
     ("monitor", Execute("events --follow")),
     // Docker
@@ -132,8 +134,8 @@ const COMMAND_ALIASES: &[(&str, AliasAction)] = &[
     (
         "start|restart X",
         Unsupported(
-            "a task that has ended does not run again: `tepui run` starts a new one, `tepui service \
-             restart` replaces those of a service",
+            "a terminated task cannot be restarted; use `tepui run` to start a new task, or \
+             `tepui service restart` to replace the tasks of a service",
         ),
     ),
 ];
@@ -183,7 +185,9 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, String> {
         let is_format = |it: &String| ["--format", "--output", "-o"].contains(&it.as_str());
         if unknown.as_ref().is_some_and(is_format) {
             return Err(
-                "nothing was done: here --json chooses JSON, and --columns what a table has".into(),
+                "unsupported output option; use --json for JSON output, or --columns to select \
+                 table columns"
+                    .into(),
             );
         }
         error.exit()
@@ -205,7 +209,7 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, String> {
         Translation::Unknown => error.exit(),
         Translation::Message(message) => Err(message),
         Translation::Run(line) => {
-            eprintln!("tepui: here this is `tepui {line}`");
+            eprintln!("tepui: running the equivalent command `tepui {line}`");
             let translated = line.split(' ').map(OsString::from);
             Ok(Cli::parse_from(
                 global_args.iter().cloned().chain(translated),
@@ -238,7 +242,7 @@ fn translate(words: &[String]) -> Translation {
                 Translation::Run(parts.join(" "))
             }
             Suggest(template) => Translation::Message(format!(
-                "nothing was done: here this is `tepui {}`",
+                "no changes were made; the equivalent command is `tepui {}`",
                 substitute(template)
             )),
             Unsupported(hint) => Translation::Message((*hint).to_owned()),
@@ -407,7 +411,7 @@ mod tests {
             ("operator snapshot save a.snap", "--output=a.snap`"),
             ("port-forward web 8080:80", "`tepui task show TASK`"),
             ("images", "Docker engines"),
-            ("system gc", "by hand"),
+            ("system gc", "cleanup is automatic"),
         ] {
             let translation = translate(&split_words(foreign));
             let has_hint =

@@ -23,7 +23,7 @@ pub(crate) fn prompt(context: &Context, impact: Impact, question: &str) -> Resul
         return Ok(());
     }
     if !is_interactive {
-        let message = format!("{question} The context wants to be asked: say --yes");
+        let message = format!("{question} The context requires confirmation: pass --yes");
         return Err(FailureKind::Usage.error(message));
     }
     eprint!("{question} [y/N] ");
@@ -32,6 +32,6 @@ pub(crate) fn prompt(context: &Context, impact: Impact, question: &str) -> Resul
     io::stdin().read_line(&mut reply)?;
     match reply.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(FailureKind::Interrupted.error("nothing was done")),
+        _ => Err(FailureKind::Interrupted.error("aborted; no changes were made")),
     }
 }

@@ -45,23 +45,23 @@ impl ConnectionOptions {
 
 /// Options of every command.
 #[derive(Debug, Clone, Default, clap::Args)]
-#[command(next_help_heading = "Which cluster, and how to answer")]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct GlobalOptions {
-    /// Masters to talk to, separated by commas; any one of the cluster will do, more keep the
-    /// command going when one is down. Or zk://[USER:PASSWORD@]HOST:PORT,.../PATH, where they
-    /// publish the one that leads. Or file://PATH of a file that holds one of these. 127.0.0.1:5050
-    /// when neither this nor a context says anything
+    /// Comma-separated master addresses. One master is enough; listing more allows failover when
+    /// one is down. Also accepts zk://[USER:PASSWORD@]HOST:PORT,.../PATH to find the leader in
+    /// ZooKeeper, or file://PATH to read the value from a file (default: from the context,
+    /// otherwise 127.0.0.1:5050)
     #[arg(long, global = true, env = MASTER_ENV, value_name = "HOST:PORT,...")]
     pub(crate) master: Option<String>,
-    /// The cluster of this name, as `tepui context list` has them
+    /// Name of the saved context to use (see `tepui context list`)
     #[arg(long, global = true, env = "TEPUI_CONTEXT", value_name = "NAME")]
     pub(crate) context: Option<String>,
     #[command(flatten)]
     pub(crate) access: ConnectionOptions,
-    /// Print JSON: fields are added in later releases, never taken away
+    /// Print output as JSON; later releases may add fields but never remove them
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Do not ask before something is done
+    /// Skip confirmation prompts
     #[arg(short, long, global = true)]
     pub(crate) yes: bool,
 }
@@ -125,7 +125,7 @@ async fn saved_credentials(saved: &SavedContext) -> Result<Option<Credentials>> 
     };
     let secret = saved.run_secret_command().await?.with_context(|| {
         FailureKind::Usage.with_message(format!(
-            "the context's account {principal:?} has no secret_command"
+            "the context sets principal {principal:?} but no secret_command"
         ))
     })?;
     Ok(Some(Credentials { principal, secret }))
@@ -134,8 +134,9 @@ async fn saved_credentials(saved: &SavedContext) -> Result<Option<Credentials>> 
 /// Reads masters' addresses; asks ZooKeeper who leads where that knows it.
 async fn resolve_masters(addresses: &str, tls: Option<&Tls>) -> Result<String> {
     let addresses = match addresses.trim().strip_prefix("file://") {
-        Some(path) => std::fs::read_to_string(path)
-            .with_context(|| FailureKind::Usage.with_message(format!("--master=file://{path}")))?,
+        Some(path) => std::fs::read_to_string(path).with_context(|| {
+            FailureKind::Usage.with_message(format!("cannot read --master=file://{path}"))
+        })?,
         None => addresses.to_owned(),
     };
     let addresses = addresses.trim();

@@ -71,7 +71,7 @@ fn read_config_text() -> Result<String> {
         Ok(text) => Ok(text),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         Err(error) => Err(error)
-            .context(FailureKind::Usage.with_message(format!("{} cannot be read", path.display()))),
+            .context(FailureKind::Usage.with_message(format!("cannot read {}", path.display()))),
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn load() -> Result<ContextsFile> {
     let parsed = toml_edit::de::from_str(&read_config_text()?);
     parsed.with_context(|| {
         let path = config_path().unwrap_or_default();
-        FailureKind::Usage.with_message(format!("{} makes no sense", path.display()))
+        FailureKind::Usage.with_message(format!("invalid configuration file {}", path.display()))
     })
 }
 
@@ -98,8 +98,11 @@ impl ContextsFile {
         };
         let names: Vec<&str> = self.all.keys().map(String::as_str).collect();
         let message = match names.is_empty() {
-            true => format!("there is no context {name:?}; `tepui context add` makes one"),
-            false => format!("there is no context {name:?}, but {}", names.join(", ")),
+            true => format!("unknown context {name:?}; create it with `tepui context add`"),
+            false => format!(
+                "unknown context {name:?}; available contexts: {}",
+                names.join(", ")
+            ),
         };
         let name = name.to_owned();
         let context = self.all.remove(&name);
@@ -124,7 +127,7 @@ impl SavedContext {
             .stdout(Stdio::piped())
             .kill_on_drop(true);
         let error_context =
-            || FailureKind::Usage.with_message(format!("secret_command {command:?}"));
+            || FailureKind::Usage.with_message(format!("secret_command {command:?} failed"));
         let output = shell
             .spawn()
             .with_context(error_context)?
@@ -135,12 +138,16 @@ impl SavedContext {
         let output = output.with_context(error_context)?;
         let secret = String::from_utf8(output.stdout).with_context(error_context)?;
         let secret = secret.trim_end_matches(['\r', '\n']);
-        let failed =
-            || FailureKind::Usage.error(format!("secret_command {command:?}: {}", output.status));
+        let failed = || {
+            FailureKind::Usage.error(format!(
+                "secret_command {command:?} failed: {}",
+                output.status
+            ))
+        };
         ensure!(output.status.success(), failed());
         ensure!(
             !secret.is_empty(),
-            FailureKind::Usage.error(format!("secret_command {command:?} printed nothing"))
+            FailureKind::Usage.error(format!("secret_command {command:?} produced no output"))
         );
         Ok(Some(secret.to_owned()))
     }
@@ -148,12 +155,15 @@ impl SavedContext {
 
 /// Changes the file and leaves the rest of it, comments too, as it is.
 fn edit_config(change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<PathBuf> {
-    let path = config_path().context("there is no home folder: set HOME or XDG_CONFIG_HOME")?;
+    let path = config_path()
+        .context("cannot locate the configuration directory: set HOME or XDG_CONFIG_HOME")?;
     // Nothing is written into what was not understood.
     load()?;
     let mut document: DocumentMut = read_config_text()?.parse()?;
     change(&mut document)?;
-    let dir = path.parent().context("the file is in no folder")?;
+    let dir = path
+        .parent()
+        .context("the configuration file has no parent directory")?;
     std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
     file.write_all(document.to_string().as_bytes())?;
@@ -210,7 +220,9 @@ pub(crate) fn insert_context(
         contexts.set_implicit(true);
         Item::Table(contexts)
     });
-    let contexts = contexts.as_table_mut().context("context is no table")?;
+    let contexts = contexts
+        .as_table_mut()
+        .context("`context` in the configuration file is not a table")?;
     contexts.insert(name, Item::Table(table));
     if file.get("current").is_none() {
         file["current"] = value(name);
@@ -233,7 +245,10 @@ mod tests {
         assert_eq!(masters(None)?, "m1");
         assert_eq!(masters(Some("b"))?, "m2");
         let error = masters(Some("c")).unwrap_err().to_string();
-        assert!(error.ends_with("\"c\", but a, b"), "{error}");
+        assert!(
+            error.ends_with("\"c\"; available contexts: a, b"),
+            "{error}"
+        );
         assert_eq!(ContextsFile::default().select(None)?, None);
         assert!(toml_edit::de::from_str::<ContextsFile>("[context.a]\nmaster = 'm'").is_err());
         Ok(())

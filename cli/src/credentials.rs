@@ -22,11 +22,11 @@ pub(crate) fn add_credentials_hint(error: anyhow::Error) -> anyhow::Error {
 /// Options of every command.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct CredentialOptions {
-    /// Name of your account, where masters or agents ask for one
+    /// Principal to authenticate as, if masters or agents require authentication
     #[arg(long, global = true, env = "TEPUI_PRINCIPAL", value_name = "NAME")]
     pub(crate) principal: Option<String>,
-    /// File with its secret, or with both, as agents take it for --credential: `NAME SECRET`, or
-    /// JSON. The secret itself may also be in TEPUI_SECRET
+    /// File containing the secret, or both principal and secret in the format of the agent's
+    /// --credential flag (`NAME SECRET` or JSON). Alternatively, set TEPUI_SECRET to the secret
     #[arg(
         long = "secret_file",
         alias = "secret-file",
@@ -58,7 +58,7 @@ impl CredentialOptions {
         if let Some(file) = file {
             let contents = std::fs::read_to_string(&file)
                 .with_context(|| format!("--secret_file {}", file.display()))
-                .context(FailureKind::Usage.with_message("the secret cannot be read"))?;
+                .context(FailureKind::Usage.with_message("cannot read the secret file"))?;
             let json: Option<serde_json::Value> = serde_json::from_str(&contents).ok();
             let field = |name: &str| json.as_ref()?[name].as_str().map(str::to_owned);
             // A newline at the end is the editor's.
@@ -73,14 +73,12 @@ impl CredentialOptions {
         match (principal.filter(is_set), secret.filter(is_set)) {
             (Some(principal), Some(secret)) => Ok(Some(Credentials { principal, secret })),
             (None, None) => Ok(None),
-            (Some(_), None) => {
-                Err(FailureKind::Usage
-                    .error(format!("the account has no secret: {CREDENTIALS_HINT}")))
-            }
-            (_, Some(_)) => {
-                Err(FailureKind::Usage
-                    .error(format!("the secret has no account: {CREDENTIALS_HINT}")))
-            }
+            (Some(_), None) => Err(FailureKind::Usage.error(format!(
+                "a principal was given without a secret: {CREDENTIALS_HINT}"
+            ))),
+            (_, Some(_)) => Err(FailureKind::Usage.error(format!(
+                "a secret was given without a principal: {CREDENTIALS_HINT}"
+            ))),
         }
     }
 }

@@ -13,7 +13,8 @@ pub(crate) fn parse_env_var(argument: &str) -> Result<(String, String)> {
     let inherited = || Some((argument.to_owned(), std::env::var(argument).ok()?));
     pair.or_else(inherited).ok_or_else(|| {
         FailureKind::Usage.error(format!(
-            "--env {argument:?} is not of the form NAME=VALUE, and there is no such variable here"
+            "invalid --env {argument:?}: expected NAME=VALUE, or the name of a variable set in \
+             the current environment"
         ))
     })
 }
@@ -27,7 +28,7 @@ mod tests {
         let pair = |name: &str, value: &str| Some((name.to_owned(), value.to_owned()));
         assert_eq!(parse_env_var("A=b=c").ok(), pair("A", "b=c"));
         assert_eq!(parse_env_var("A=").ok(), pair("A", ""));
-        let path = std::env::var("PATH").expect("a path");
+        let path = std::env::var("PATH").expect("PATH is set");
         assert_eq!(parse_env_var("PATH").ok(), pair("PATH", &path));
         assert!(parse_env_var("NO_SUCH_VARIABLE").is_err());
     }

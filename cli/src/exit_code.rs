@@ -64,13 +64,16 @@ impl FailureKind {
 
 /// An error and its causes in one line, with what a person at a command line can do about them.
 pub(crate) fn format_error(error: &anyhow::Error) -> String {
-    let parts = error.chain().map(|cause| match cause.downcast_ref::<Error>() {
-        Some(Error::Unreachable { .. }) => format!(
-            "{cause}; is it running? (`tepui local` starts one, --master or TEPUI_MASTER names another)"
-        ),
-        Some(Error::NoAccount(_)) => format!("{cause}: {}", credentials::CREDENTIALS_HINT),
-        _ => cause.to_string(),
-    });
+    let parts = error
+        .chain()
+        .map(|cause| match cause.downcast_ref::<Error>() {
+            Some(Error::Unreachable { .. }) => format!(
+                "{cause}; is it running? (start one with `tepui local`, or select another with \
+             --master or TEPUI_MASTER)"
+            ),
+            Some(Error::NoAccount(_)) => format!("{cause}: {}", credentials::CREDENTIALS_HINT),
+            _ => cause.to_string(),
+        });
     parts.collect::<Vec<_>>().join(": ")
 }
 
@@ -114,7 +117,7 @@ mod tests {
         let wrap = |error: Error| anyhow::Error::new(error).context("tasks");
         let error = wrap(Error::NoAccount("master m:1".into()));
         let expected = format!(
-            "tasks: master m:1 asks for an account: {}",
+            "tasks: master m:1 requires authentication: {}",
             credentials::CREDENTIALS_HINT
         );
         assert_eq!(
@@ -125,12 +128,12 @@ mod tests {
             masters: "m:1".into(),
             source: None,
         });
-        assert!(format_error(&error).contains("m:1 cannot be asked; is it running?"));
+        assert!(format_error(&error).contains("m:1 is unreachable; is it running?"));
         assert_eq!(FailureKind::from_error(&error), Some(FailureKind::NoMaster));
         let error = wrap(Error::NoLeader("m:1: an election".into()));
         assert_eq!(
             format_error(&error),
-            "tasks: no master leads: m:1: an election"
+            "tasks: no leader elected: m:1: an election"
         );
         assert_eq!(FailureKind::from_error(&error), Some(FailureKind::NoMaster));
     }

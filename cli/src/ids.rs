@@ -75,7 +75,7 @@ pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> 
     if rows.iter().any(|row| !(list.is_terminated)(row)) {
         rows.retain(|row| !(list.is_terminated)(row));
     }
-    ensure!(!rows.is_empty(), "{} {id} is gone", list.singular);
+    ensure!(!rows.is_empty(), "{} {id} no longer exists", list.singular);
     ensure_single_framework(list, &id, &rows)?;
     Ok(rows.swap_remove(0))
 }
@@ -122,8 +122,9 @@ pub(crate) fn require_unique(
     matches.sort_unstable();
     matches.dedup();
     match matches.as_slice() {
-        [] => Err(FailureKind::NotFound
-            .error(format!("no {kind} {input:?}; `{list_command}` lists them"))),
+        [] => Err(FailureKind::NotFound.error(format!(
+            "{kind} {input:?} not found; run `{list_command}` to list them"
+        ))),
         [id] => Ok((*id).to_owned()),
         several => {
             let listed = several[..several.len().min(MAX_LISTED_MATCHES)].join(", ");
@@ -131,7 +132,7 @@ pub(crate) fn require_unique(
                 0 => String::new(),
                 more => format!(" and {more} more"),
             };
-            let message = format!("{kind} {input:?} may be any of {listed}{more}");
+            let message = format!("{kind} {input:?} is ambiguous; it matches {listed}{more}");
             Err(FailureKind::Usage.error(message))
         }
     }
@@ -195,8 +196,8 @@ mod tests {
         for (input, kind, fragment) in [
             ("15a9", FailureKind::Usage, "S0, "),
             ("15a9…", FailureKind::Usage, "S10"),
-            ("S1", FailureKind::NotFound, "`x` lists them"),
-            ("", FailureKind::NotFound, "no agent"),
+            ("S1", FailureKind::NotFound, "run `x` to list them"),
+            ("", FailureKind::NotFound, "not found"),
         ] {
             let error = resolve_input(input).unwrap_err();
             assert_eq!(FailureKind::from_error(&error), Some(kind), "{input}");

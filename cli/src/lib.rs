@@ -44,9 +44,9 @@ use exit_code::FailureKind;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 /// What programs go by.
-const EXIT_STATUS_HELP: &str = "\
-Exit status: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 no master answers, 123 a part of a \
-task's output was lost, 124 timed out, 125 a task could not be run; `run` returns its task's own.";
+const EXIT_STATUS_HELP: &str = "Exit status: 0 success, 1 failure, 2 usage error, 3 not found, 4 no master reachable, 123 \
+     task output partly lost, 124 timed out, 125 task could not be run. `run` exits with the \
+     status of its task.";
 
 /// Talk to a Tepui cluster, or start one.
 #[derive(Debug, Parser)]
@@ -60,86 +60,86 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Start a whole cluster in this process, for trying things out
+    /// Start a local cluster in this process, for development and evaluation
     Local(commands::local::LocalOptions),
-    /// Say how the cluster is and what needs attention; with a name, what that is
+    /// Show cluster status and alerts, or the status of a named object
     Status(commands::status::StatusOptions),
-    /// Run a task now, stream its output, return its exit status
+    /// Run a task, stream its output and exit with its status
     Run(commands::run::RunOptions),
-    /// List tasks: `task list`
+    /// List tasks (short for `task list`)
     Ps(commands::task::TaskListOptions),
-    /// Print what a task wrote
+    /// Print the logs of a task
     Logs(commands::logs::LogsOptions),
-    /// Kill a task of any framework
+    /// Kill tasks of any framework
     Kill(commands::kill::KillOptions),
-    /// Say why a framework or a role is offered what it is offered
+    /// Explain why a framework or role does or does not receive offers
     Explain(commands::explain::ExplainOptions),
-    /// List agents: `agent list`
+    /// List agents (short for `agent list`)
     Agents(commands::agent::AgentListOptions),
-    /// List frameworks: `framework list`
+    /// List frameworks (short for `framework list`)
     Frameworks(commands::framework::FrameworkListOptions),
-    /// Watch the cluster at work, on the whole screen
+    /// Show a live, full-screen view of the cluster
     Top(commands::top::TopOptions),
-    /// Say what happened, as far as seven days back: `event list`
+    /// List cluster events of the last seven days (short for `event list`)
     Events(commands::events::EventListOptions),
-    /// Wait until a task, an agent or a framework is as it should be
+    /// Wait for a task, agent or framework to reach a state
     Wait(commands::wait::WaitOptions),
-    /// Open the web interface, or print its address
+    /// Open the web UI, or print its URL
     Ui(commands::ui::UiOptions),
-    /// Run services: so many instances of each, wherever there is room
+    /// Manage long-running services
     #[command(visible_alias = "services")]
     Service(commands::service::ServiceOptions),
-    /// Run jobs: at times of the calendar, or one after the other
+    /// Manage scheduled and dependent jobs
     #[command(visible_alias = "jobs")]
     Job(commands::job::JobOptions),
-    /// See and end tasks
+    /// Inspect and kill tasks
     #[command(visible_alias = "tasks")]
     Task(commands::task::TaskOptions),
-    /// See agents, drain them, take them out and back in
+    /// Inspect, drain, deactivate and reactivate agents
     Agent(commands::agent::AgentCommandOptions),
-    /// See and tear down frameworks
+    /// Inspect and tear down frameworks
     Framework(commands::framework::FrameworkOptions),
-    /// See roles, and give them weights
+    /// Inspect roles and set their weights
     #[command(visible_alias = "roles")]
     Role(commands::role::RoleOptions),
-    /// See and change what roles may have
+    /// Manage role quotas
     Quota(commands::quota::QuotaOptions),
-    /// Plan when machines are away, and take them down
+    /// Manage host maintenance windows
     Maintenance(commands::maintenance::MaintenanceOptions),
-    /// See what happened
+    /// Inspect cluster events
     Event(commands::events::EventOptions),
-    /// See, add, remove, back up and restore masters
+    /// Manage masters: membership, leadership, backup and restore
     Master(commands::master::MasterCommandOptions),
-    /// Read and write variables that frameworks keep in the masters' log
+    /// Read and write variables in the frameworks' replicated state store
     State(commands::state::StateOptions),
-    /// Name clusters, and choose one
+    /// Manage contexts (saved cluster connections)
     Context(commands::context::ContextOptions),
-    /// Run a command within a task: not yet
+    /// Run a command inside a task (not supported yet)
     #[command(hide = true)]
     Exec {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<OsString>,
     },
-    /// Print a shell's completions, to be put where it looks for them
+    /// Generate a shell completion script
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
-    /// Answer at PORT0 with a page that says which instance this is
+    /// Serve a page on PORT0 that identifies this instance
     #[command(hide = true)]
     Hello,
-    /// Print words that fit in the place of the last one, for a shell
+    /// Print completions for the last word of a command line
     #[command(hide = true)]
     Complete {
-        /// The line so far, from the program's name on
+        /// Command line so far, starting with the program name
         #[arg(last = true)]
         words: Vec<String>,
     },
-    /// Write manual pages into a folder
+    /// Write man pages to a directory
     #[command(hide = true)]
     Manual {
-        /// The folder
+        /// Output directory
         folder: PathBuf,
     },
 }
@@ -159,7 +159,7 @@ pub fn main() -> ExitCode {
     {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("tepui: cannot start: {error}");
+            eprintln!("tepui: cannot start the async runtime: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -191,7 +191,8 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Manual { folder } => commands::completions::write_man_pages(&folder),
         Command::Hello => commands::service::hello::serve().await,
         Command::Exec { .. } => {
-            let message = "exec: commands within tasks come with a later release; `tepui logs -f` follows a task";
+            let message = "exec: running commands inside tasks is planned for a later release; use `tepui \
+                 logs -f` to follow a task's output";
             Err(FailureKind::Usage.error(message))
         }
         command => {
@@ -239,7 +240,9 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         | Command::Complete { .. }
         | Command::Manual { .. }
         | Command::Hello
-        | Command::Exec { .. } => unreachable!("they need no cluster"),
+        | Command::Exec { .. } => {
+            unreachable!("commands that need no cluster are handled in `run`")
+        }
     }
 }
 

@@ -44,12 +44,13 @@ pub(crate) async fn explain_pending(
     )];
     let query = [("framework", framework), ("role", role)];
     let explanation = api.master("/allocator/explain", &query).await?;
-    let explanation: Explanation =
-        json::from_value(&explanation).context("/allocator/explain is of another release")?;
+    let explanation: Explanation = json::from_value(&explanation).context(
+        "cannot parse the response of /allocator/explain; the master may run a different release",
+    )?;
     let names = DisplayNames::fetch(api, &explanation).await;
     for client in &explanation.clients {
         if let Some(reason) = &client.silent {
-            lines.push(format!("role {} gets nothing: {reason}", client.role));
+            lines.push(format!("role {} receives no offers: {reason}", client.role));
         }
         // Offers that were too small were declined: that is no reason of the master's.
         let master_reasons = client.reasons.iter().filter(|it| it.reason != "FILTERED");
@@ -71,12 +72,16 @@ fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> Strin
             .map(|(name, it)| format!("{name}={it}"));
         let required: Vec<String> = required.collect();
         return match agent_count {
-            0 if !required.is_empty() => format!("no agent has {}", required.join(" and ")),
-            0 => "there are no agents".to_owned(),
-            1 => "the only agent takes no tasks: it is away, drained or deactivated".to_owned(),
+            0 if !required.is_empty() => format!("no agent matches {}", required.join(" and ")),
+            0 => "no agents are registered".to_owned(),
+            1 => {
+                "the only agent is not accepting tasks: it is disconnected, drained or deactivated"
+                    .to_owned()
+            }
             agent_count => {
                 format!(
-                    "none of {agent_count} agents takes tasks: they are away, drained or deactivated"
+                    "none of the {agent_count} agents is accepting tasks: they are disconnected, \
+                     drained or deactivated"
                 )
             }
         };
@@ -99,8 +104,8 @@ fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> Strin
     if large_enough == 0 {
         let (has_cpus, has_mem) = closest(&totals);
         return format!(
-            "no agent is large enough for {cpus} cpus and {mem} MB: the nearest of {} has {has_cpus} \
-             cpus and {has_mem} MB",
+            "no agent is large enough for {cpus} cpus and {mem} MB: the closest match (of {} \
+             active) has {has_cpus} cpus and {has_mem} MB",
             active.len()
         );
     }
@@ -116,12 +121,12 @@ fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> Strin
         "agents are"
     };
     if free.iter().any(|it| fits(*it)) {
-        return format!("{large_enough} {agents} large enough, and there is room");
+        return format!("{large_enough} {agents} large enough, and resources are available");
     }
     let (has_cpus, has_mem) = closest(&free);
     format!(
-        "{large_enough} {agents} large enough for {cpus} cpus and {mem} MB, but in use: {has_cpus} cpus and \
-         {has_mem} MB are free on the emptiest"
+        "{large_enough} {agents} large enough for {cpus} cpus and {mem} MB but busy: {has_cpus} \
+         cpus and {has_mem} MB are free on the least loaded one"
     )
 }
 
@@ -144,10 +149,10 @@ mod tests {
             ..TaskRequirements::default()
         };
         for (agents, expected) in [
-            (vec![], "there are no agents"),
+            (vec![], "no agents are registered"),
             (
                 vec![agent(9.0, 900.0, 0.0, false)],
-                "the only agent takes no tasks",
+                "the only agent is not accepting tasks",
             ),
             (vec![agent(1.0, 900.0, 0.0, true)], "has 1 cpus and 900 MB"),
             (
@@ -158,7 +163,10 @@ mod tests {
                 vec![agent(4.0, 900.0, 3.9, true)],
                 "0.1 cpus and 900 MB are free",
             ),
-            (vec![agent(4.0, 900.0, 1.0, true)], "there is room"),
+            (
+                vec![agent(4.0, 900.0, 1.0, true)],
+                "resources are available",
+            ),
         ] {
             let line = describe_capacity(&agents, &requirements);
             assert!(line.contains(expected), "{line}");
@@ -168,6 +176,9 @@ mod tests {
             attributes,
             ..requirements
         };
-        assert_eq!(describe_capacity(&[], &requirements), "no agent has rack=b");
+        assert_eq!(
+            describe_capacity(&[], &requirements),
+            "no agent matches rack=b"
+        );
     }
 }

@@ -89,15 +89,16 @@ impl SchedulerClient {
         match error {
             Error::Unreachable { .. } => {
                 let message = format!(
-                    "{workload} at {} cannot be asked; is {binary} running? ({address_flag} names another \
-                     place)",
+                    "cannot connect to the scheduler for {workload} at {}; is {binary} running? \
+                     (use {address_flag} to select another address)",
                     self.host
                 );
                 FailureKind::NoMaster.error(message)
             }
             Error::NoAccount(_) => {
                 let message = format!(
-                    "{workload} at {host} wants to know who you are: say {address_flag}={host} if it may have your password",
+                    "the scheduler for {workload} at {host} requires authentication; if you \
+                     trust this address, pass {address_flag}={host} to send it your credentials",
                     host = self.host
                 );
                 FailureKind::Usage.error(message)
@@ -130,7 +131,7 @@ async fn discover_address(context: &Context, profile: &SchedulerProfile) -> Resu
         several => {
             let several = several.join(" or ");
             let message = format!(
-                "there are several of them: {}={several}",
+                "found multiple schedulers; select one with {}={several}",
                 profile.address_flag
             );
             Err(FailureKind::Usage.error(message))
@@ -170,16 +171,16 @@ fn rejection_error(status: StatusCode, body: &str, conflict_hint: Option<&str>) 
 /// Why an offer was of no use, in words and not in Marathon's.
 pub(crate) fn describe_decline_reason(reason: &str) -> &str {
     match reason {
-        "UnfulfilledRole" => "what is offered is reserved to others",
-        "UnfulfilledConstraint" => "a constraint keeps it from there",
-        "NoCorrespondingReservationFound" => "its volumes are elsewhere",
-        "AgentMaintenance" => "the machine is or will be taken down",
-        "InsufficientCpus" => "too few cpus",
-        "InsufficientMemory" => "too little memory",
-        "InsufficientDisk" => "too little disk",
-        "InsufficientGpus" => "too few gpus",
-        "InsufficientPorts" => "its ports are not free",
-        "DeclinedScarceResources" => "the agent has gpus, which it does not need",
+        "UnfulfilledRole" => "resources are reserved for other roles",
+        "UnfulfilledConstraint" => "placement constraint not satisfied",
+        "NoCorrespondingReservationFound" => "persistent volumes are on another agent",
+        "AgentMaintenance" => "host is in or scheduled for maintenance",
+        "InsufficientCpus" => "insufficient CPU",
+        "InsufficientMemory" => "insufficient memory",
+        "InsufficientDisk" => "insufficient disk",
+        "InsufficientGpus" => "insufficient GPUs",
+        "InsufficientPorts" => "required ports are unavailable",
+        "DeclinedScarceResources" => "agent has GPUs, which the task does not need",
         other => other,
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn parse_megabytes(text: &str) -> Result<f64, String> {
         .ok()
         .zip(factor)
         .map(|(it, factor)| it * factor);
-    amount.ok_or_else(|| format!("{text:?}: expected megabytes, or such as 4G"))
+    amount.ok_or_else(|| format!("invalid size {text:?}: expected a number of megabytes, or a size with a unit such as 4G"))
 }
 
 #[cfg(test)]

@@ -13,9 +13,11 @@ pub(crate) fn read(path: &Path) -> Result<Value> {
         Some("-") => std::io::stdin().read_to_string(&mut text).map(drop),
         _ => std::fs::read_to_string(path).map(|it| text = it),
     }
-    .with_context(|| FailureKind::Usage.with_message(format!("--file={display_path}")))?;
+    .with_context(|| {
+        FailureKind::Usage.with_message(format!("cannot read --file={display_path}"))
+    })?;
     parse(&text).with_context(|| {
-        FailureKind::Usage.with_message(format!("{display_path} is neither JSON nor YAML"))
+        FailureKind::Usage.with_message(format!("cannot parse {display_path} as JSON or YAML"))
     })
 }
 

@@ -50,7 +50,10 @@ fn parse_time_in_zone(input: &str, now: f64, zone: &TimeZone) -> Result<f64, Str
         _ => input.parse::<DateTime>().ok().and_then(to_epoch_seconds),
     };
     at.ok_or_else(|| {
-        format!("{input:?} is no time: expected such as 22:00, \"2026-12-24 22:00\" or 2026-12-24T22:00:00Z")
+        format!(
+            "{input:?} is not a valid time; expected a value such as 22:00, \"2026-12-24 22:00\" \
+             or 2026-12-24T22:00:00Z"
+        )
     })
 }
 
@@ -73,8 +76,9 @@ fn next_occurrence(
 /// # Errors
 /// What it is not, and what would do.
 pub(crate) fn parse_duration(input: &str) -> Result<Duration, String> {
-    let invalid =
-        || format!("{input:?} is no length of time: expected such as 90s, 5m, 2h or 1h30m");
+    let invalid = || {
+        format!("{input:?} is not a valid duration; expected a value such as 90s, 5m, 2h or 1h30m")
+    };
     let mut seconds = 0.0;
     let mut rest = input.trim();
     if rest.is_empty() {

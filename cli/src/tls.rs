@@ -9,15 +9,15 @@ use tepui_scheduler_api::Tls;
 /// Options of every command.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct TlsOptions {
-    /// Speak TLS, with those alone whose certificate one of these has signed (PEM)
+    /// CA certificates (PEM) for verifying masters and agents; enables TLS
     #[arg(long = "tls_ca_file", alias = "tls-ca-file", global = true, env = "TEPUI_TLS_CA_FILE",
           value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from), value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Your own certificate (PEM), for masters and agents that ask for one
+    /// Client certificate (PEM), for masters and agents that require one
     #[arg(long = "tls_cert_file", alias = "tls-cert-file", global = true, env = "TEPUI_TLS_CERT_FILE",
           value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from), value_name = "FILE")]
     pub(crate) certificate: Option<PathBuf>,
-    /// Its key (PEM)
+    /// Private key (PEM) of the client certificate
     #[arg(long = "tls_key_file", alias = "tls-key-file", global = true, env = "TEPUI_TLS_KEY_FILE",
           value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from), value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
@@ -47,14 +47,15 @@ impl TlsOptions {
                 Some(client.with_client_cert(certificate, key))
             }
             _ => {
-                let message = "--tls_cert_file needs --tls_key_file and --tls_ca_file, too";
+                let message = "a client certificate requires all of --tls_cert_file, --tls_key_file and \
+                     --tls_ca_file";
                 return Err(FailureKind::Usage.error(message));
             }
         };
         if let Some(client) = &client {
             let validation = client.settings(&[]).map(drop);
             validation.context(
-                FailureKind::Usage.with_message("TLS cannot be spoken with these files"),
+                FailureKind::Usage.with_message("cannot load the TLS certificate or key files"),
             )?;
         }
         Ok(client)
@@ -69,7 +70,7 @@ pub(crate) fn check_https_has_ca(masters: &str, tls: Option<&Tls>) -> Result<()>
     let uses_https = masters.to_ascii_lowercase().contains("https:");
     match uses_https && tls.is_none() {
         true => Err(FailureKind::Usage.error(
-            "--master: https needs --tls_ca_file, the file with who signs the masters' certificates",
+            "--master: https requires --tls_ca_file, the CA certificates for verifying the masters",
         )),
         false => Ok(()),
     }

@@ -113,7 +113,7 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
         }
     }
     println!(
-        "  {:.0} tasks of `true` a second",
+        "  {:.0} `true` tasks per second",
         RATE_TASKS as f64 / start_time.elapsed().as_secs_f64()
     );
 

@@ -82,7 +82,9 @@ pub(crate) fn extract(
     if format == ArchiveFormat::Compressed {
         let name = name.strip_suffix(".gz").unwrap_or(name);
         // At the top, wherever the compressed file lies: so does Mesos.
-        let name = Path::new(name).file_name().ok_or("no file name")?;
+        let name = Path::new(name)
+            .file_name()
+            .ok_or("the compressed file has no file name")?;
         let mut content = flate2::bufread::MultiGzDecoder::new(file);
         return extractor.write_file(Path::new(name), 0o644, None, &mut content);
     }
@@ -129,7 +131,7 @@ impl Extractor<'_> {
         let mut archive = tar::Archive::new(SizeLimitedReader {
             inner: first_block.chain(content),
             remaining: &remaining,
-            limit_error: "an entry with endless headers",
+            limit_error: "entry headers are too large",
         });
         let mut entries = archive.entries().map_err(io_error_message)?;
         let mut next = || {
@@ -144,12 +146,16 @@ impl Extractor<'_> {
         while let Some(entry) = next() {
             let mut entry = entry.map_err(io_error_message)?;
             let mut path = entry.path().map_err(io_error_message)?.into_owned();
-            let entry_error = |path: &Path, error: String| format!("entry {}: {error}", display_path(path));
+            let entry_error =
+                |path: &Path, error: String| format!("entry {}: {error}", display_path(path));
             self.count_entry().map_err(|it| entry_error(&path, it))?;
             let mode = entry.header().mode().unwrap_or(0o644);
             let modified = entry.header().mtime().ok();
-            let link = entry.link_name().map_err(io_error_message)?.map(|it| it.into_owned());
-            let target = || link.as_deref().ok_or("a link without a target");
+            let link = entry
+                .link_name()
+                .map_err(io_error_message)?
+                .map(|it| it.into_owned());
+            let target = || link.as_deref().ok_or("link has no target");
             // The oldest archives know folders by their last letter alone.
             let is_dir = entry.path_bytes().ends_with(b"/");
             let result = match entry.header().entry_type().as_byte() {
@@ -162,10 +168,11 @@ impl Extractor<'_> {
                         let target = target()?.to_owned();
                         pending_bytes += path.as_os_str().len() + target.as_os_str().len();
                         pending_links.push((path.clone(), target));
-                        match pending_bytes + pending_links.len() * size_of::<(PathBuf, PathBuf)>() {
+                        match pending_bytes + pending_links.len() * size_of::<(PathBuf, PathBuf)>()
+                        {
                             ..=MAX_PENDING_LINK_BYTES => Ok(()),
                             _ => Err(format!(
-                                "more than {} of hard links before their files",
+                                "more than {} of hard links precede their targets",
                                 crate::messages::format_bytes(MAX_PENDING_LINK_BYTES as u64)
                             )),
                         }
@@ -183,7 +190,12 @@ impl Extractor<'_> {
                     Ok(None) => self.write_file(&path, mode, modified, &mut entry),
                     Ok(Some((name, map))) => {
                         path = name.unwrap_or(path);
-                        self.write_file(&path, mode, modified, &mut SparseReader::new(map, &mut entry))
+                        self.write_file(
+                            &path,
+                            mode,
+                            modified,
+                            &mut SparseReader::new(map, &mut entry),
+                        )
                     }
                     Err(error) => Err(error),
                 },
@@ -194,7 +206,7 @@ impl Extractor<'_> {
             if !self.dir.hard_link(&path, &target)? {
                 let (path, target) = (display_path(&path), display_path(&target));
                 return Err(format!(
-                    "entry {path}: a hard link to {target}, which is not there"
+                    "entry {path}: hard link target {target} does not exist"
                 ));
             }
         }
@@ -207,7 +219,7 @@ impl Extractor<'_> {
         let inner = SizeLimitedReader {
             inner,
             remaining: &remaining,
-            limit_error: "a list of entries that is too long",
+            limit_error: "zip central directory is too large",
         };
         let mut archive = zip::ZipArchive::new(inner).map_err(|it| it.to_string())?;
         remaining.set(u64::MAX);
@@ -241,10 +253,12 @@ impl Extractor<'_> {
                     } else if matches!(mode & libc::S_IFMT, 0 | libc::S_IFREG) {
                         self.write_file(path, mode, modified.map(u64::from), &mut entry)
                     } else {
-                        Err("only files, folders and links are allowed".into())
+                        Err("only regular files, directories and symlinks are allowed".into())
                     }
                 })
-                .map_err(|error: String| format!("entry {}: {error}", truncate_str(&name, MAX_NAME)))?;
+                .map_err(|error: String| {
+                    format!("entry {}: {error}", truncate_str(&name, MAX_NAME))
+                })?;
         }
         Ok(())
     }
@@ -261,9 +275,11 @@ impl Extractor<'_> {
     /// not lend that right.
     fn create_device(&self, path: &Path, header: &tar::Header) -> Result<(), String> {
         if self.options.user.is_none_or(|it| it.uid != 0) {
-            return Err("devices are for tasks of root alone".into());
+            return Err("device nodes are allowed only for tasks that run as root".into());
         }
-        let number = |it: io::Result<Option<u32>>| it.map(Option::unwrap_or_default).map_err(io_error_message);
+        let number = |it: io::Result<Option<u32>>| {
+            it.map(Option::unwrap_or_default).map_err(io_error_message)
+        };
         let number = (
             number(header.device_major())?,
             number(header.device_minor())?,
@@ -308,10 +324,12 @@ impl Extractor<'_> {
             }
             // Holes stay holes.
             if count == buffer.len() && buffer.iter().all(|it| *it == 0) {
-                file.seek(SeekFrom::Current(count as i64)).map_err(io_error_message)?;
+                file.seek(SeekFrom::Current(count as i64))
+                    .map_err(io_error_message)?;
             } else {
                 let remaining = self.available_bytes.checked_sub(count as u64);
-                self.available_bytes = remaining.ok_or("unpacks to more than the disk has room for")?;
+                self.available_bytes =
+                    remaining.ok_or("unpacks to more than the disk has room for")?;
                 file.write_all(&buffer[..count]).map_err(io_error_message)?;
             }
         }
@@ -391,11 +409,18 @@ impl<R: Read> SparseReader<R> {
 
 impl SparseReader<()> {
     /// The true name and the map, if it is such a file. Reads the map off its content.
-    fn parse_headers(entry: &mut tar::Entry<'_, impl Read>) -> Result<Option<(Option<PathBuf>, SparseMap)>, String> {
+    fn parse_headers(
+        entry: &mut tar::Entry<'_, impl Read>,
+    ) -> Result<Option<(Option<PathBuf>, SparseMap)>, String> {
         let mut map_in_content = false;
         let (mut size, mut name) = (None, None);
         let mut numbers = Vec::new();
-        for extension in entry.pax_extensions().map_err(io_error_message)?.into_iter().flatten() {
+        for extension in entry
+            .pax_extensions()
+            .map_err(io_error_message)?
+            .into_iter()
+            .flatten()
+        {
             let extension = extension.map_err(io_error_message)?;
             match extension.key().unwrap_or_default() {
                 "GNU.sparse.major" => map_in_content = extension.value_bytes() == b"1",
@@ -438,13 +463,15 @@ impl SparseReader<()> {
                 match byte[0] {
                     b'\n' => return Ok((parse_sparse_number(&digits)?, bytes_read)),
                     digit if digits.len() < 20 => digits.push(digit),
-                    _ => return Err("a map of holes that is none".to_owned()),
+                    _ => return Err("invalid sparse file map".to_owned()),
                 }
             }
         };
         let (count, mut bytes_read) = read_line()?;
         if count > MAX_SPARSE_SEGMENTS {
-            return Err(format!("more than {MAX_SPARSE_SEGMENTS} holes"));
+            return Err(format!(
+                "more than {MAX_SPARSE_SEGMENTS} segments in a sparse file"
+            ));
         }
         let mut segments = Vec::new();
         for _ in 0..count {
@@ -461,8 +488,9 @@ impl SparseReader<()> {
 impl<R: Read> Read for SparseReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while let Some((offset, length)) = self.segments.last_mut() {
-            let max_len =
-                |remaining: u64| usize::try_from(remaining).map_or(buffer.len(), |it| it.min(buffer.len()));
+            let max_len = |remaining: u64| {
+                usize::try_from(remaining).map_or(buffer.len(), |it| it.min(buffer.len()))
+            };
             if self.position < *offset {
                 let count = max_len(*offset - self.position);
                 buffer[..count].fill(0);
@@ -490,7 +518,7 @@ fn parse_sparse_number(digits: &[u8]) -> Result<u64, String> {
     let digits = std::str::from_utf8(digits)
         .ok()
         .and_then(|it| it.parse().ok());
-    digits.ok_or_else(|| "a map of holes that is none".to_owned())
+    digits.ok_or_else(|| "invalid sparse file map".to_owned())
 }
 
 /// A name of the archive's, as a message may have it.
@@ -502,7 +530,8 @@ fn io_error_message(error: io::Error) -> String {
     let xz_error = error.get_ref().and_then(|it| it.downcast_ref());
     match xz_error {
         Some(xz2::stream::Error::MemLimit) => format!(
-            "it cannot be unpacked with {} of memory: pack it with `xz -9` at most",
+            "the archive cannot be extracted with {} of memory; compress it with `xz -9` or a \
+             lower level",
             crate::messages::format_bytes(MAX_XZ_MEMORY)
         ),
         _ => error.to_string(),

@@ -93,7 +93,11 @@ impl TestSandbox {
             .expect("outer")
             .map(|it| it.expect("entry").file_name())
             .collect();
-        assert_eq!(outside.len(), 2, "something appeared outside: {outside:?}");
+        assert_eq!(
+            outside.len(),
+            2,
+            "files were created outside the sandbox: {outside:?}"
+        );
         let precious = fs::read_to_string(self.parent.path().join("precious"));
         assert_eq!(precious.ok().as_deref(), Some("precious"));
         result
@@ -106,19 +110,19 @@ impl TestSandbox {
 
 #[test]
 fn malicious_entries_are_rejected() {
-    use TarEntry::{File, Dir, HardLink, OfType, Symlink};
+    use TarEntry::{Dir, File, HardLink, OfType, Symlink};
     let cases: Vec<(&str, Vec<TarEntry<'_>>)> = vec![
         ("parent", vec![File("../evil", b"x")]),
         ("deep parent", vec![File("a/../../evil", b"x")]),
-        ("behind the top", vec![File("/../evil", b"x")]),
-        ("parent folder", vec![Dir("..", 0o700)]),
-        ("link elsewhere", vec![Symlink("../evil", "x")]),
+        ("parent of the root", vec![File("/../evil", b"x")]),
+        ("parent directory", vec![Dir("..", 0o700)]),
+        ("symlink outside", vec![Symlink("../evil", "x")]),
         (
-            "pipe elsewhere",
+            "FIFO outside",
             vec![OfType("../evil", tar::EntryType::Fifo)],
         ),
         (
-            "through a link up",
+            "through a symlink to the parent",
             vec![Symlink("a", ".."), File("a/evil", b"x")],
         ),
         (
@@ -126,39 +130,42 @@ fn malicious_entries_are_rejected() {
             vec![Symlink("a", "/tmp"), File("a/tepui-evil", b"x")],
         ),
         (
-            "a folder through a link",
+            "directory through a symlink",
             vec![Symlink("a", ".."), Dir("a/evil", 0o755)],
         ),
         (
-            "up behind links",
+            "parent through chained symlinks",
             vec![
                 Symlink("d/e/s", "../.."),
                 Symlink("t", "d/e/s/.."),
                 File("t/evil", b"x"),
             ],
         ),
-        ("links in a circle", vec![Symlink("a", "a"), File("a/x", b"x")]),
+        ("symlink loop", vec![Symlink("a", "a"), File("a/x", b"x")]),
         ("hard link outside", vec![HardLink("a", "../precious")]),
         (
             "hard link through a link",
             vec![Symlink("l", ".."), HardLink("a", "l/precious")],
         ),
-        ("hard link to nothing", vec![HardLink("a", "b")]),
+        ("hard link to a missing file", vec![HardLink("a", "b")]),
         (
-            "hard link to a folder",
+            "hard link to a directory",
             vec![Dir("d", 0o755), HardLink("a", "d")],
         ),
         ("device", vec![OfType("a", tar::EntryType::Char)]),
         ("block device", vec![OfType("a", tar::EntryType::Block)]),
         ("empty path", vec![File(".", b"x")]),
         (
-            "a folder in the way",
+            "symlink over a non-empty directory",
             vec![File("d/a", b"x"), Symlink("d", "/etc")],
         ),
     ];
     for (name, entries) in cases {
         let fixture = TestSandbox::new();
-        assert!(fixture.extract("a.tar", &build_tar(&entries)).is_err(), "{name}");
+        assert!(
+            fixture.extract("a.tar", &build_tar(&entries)).is_err(),
+            "{name}"
+        );
     }
 }
 
@@ -179,7 +186,11 @@ fn list_tree(dir: &Path) -> Vec<String> {
                 format!("{name} -> {} {}", target.display(), metadata.nlink())
             } else if metadata.is_file() {
                 let content = fs::read_to_string(&path).expect("text");
-                format!("{name} {mode:o} {content:?} {} {}", metadata.nlink(), metadata.mtime())
+                format!(
+                    "{name} {mode:o} {content:?} {} {}",
+                    metadata.nlink(),
+                    metadata.mtime()
+                )
             } else {
                 format!("{name} {mode:o} {:o}", metadata.mode() & libc::S_IFMT)
             });
@@ -207,10 +218,10 @@ fn extract_with_system_tar(archive: &[u8]) -> Vec<String> {
 
 #[test]
 fn extraction_matches_system_tar() {
-    use TarEntry::{File, Dir, HardLink, OfType, Symlink};
+    use TarEntry::{Dir, File, HardLink, OfType, Symlink};
     let cases: Vec<(&str, Vec<TarEntry<'_>>)> = vec![
         (
-            "a packed environment",
+            "Python virtual environment",
             vec![
                 Dir("env/", 0o755),
                 Symlink("env/bin/python3", "/usr/bin/python3"),
@@ -228,13 +239,13 @@ fn extraction_matches_system_tar() {
             ],
         ),
         (
-            "links that leave",
+            "symlinks that point outside",
             vec![Symlink("a", ".."), Symlink("d/b", "../../../etc")],
         ),
-        ("a pipe", vec![OfType("run/pipe", tar::EntryType::Fifo)]),
+        ("FIFO", vec![OfType("run/pipe", tar::EntryType::Fifo)]),
         ("a dot", vec![Dir("./", 0o755), File("./x", b"x")]),
         (
-            "a link, later a folder",
+            "symlink replaced by a directory",
             vec![
                 Dir("real/", 0o755),
                 Symlink("d", "real"),
@@ -243,16 +254,20 @@ fn extraction_matches_system_tar() {
             ],
         ),
         (
-            "a link, later a file",
+            "symlink replaced by a file",
             vec![Symlink("a", "b"), File("a", b"x")],
         ),
         ("twice", vec![File("a", b"first"), File("a", b"second")]),
         (
-            "twice, and once by another name",
-            vec![File("a", b"first"), HardLink("b", "a"), File("a", b"second")],
+            "duplicate file with a hard link",
+            vec![
+                File("a", b"first"),
+                HardLink("b", "a"),
+                File("a", b"second"),
+            ],
         ),
         (
-            "a hard link to itself",
+            "duplicate hard link",
             vec![File("a", b"x"), HardLink("b", "a"), HardLink("b", "a")],
         ),
         (
@@ -260,17 +275,23 @@ fn extraction_matches_system_tar() {
             vec![Symlink("l", "/etc/hostname"), HardLink("h", "l")],
         ),
         (
-            "an empty folder, later a file",
+            "empty directory replaced by a file",
             vec![Dir("a/", 0o755), File("a", b"x")],
         ),
-        ("an old folder", vec![OfType("old/", tar::EntryType::Regular)]),
+        (
+            "old-style directory entry",
+            vec![OfType("old/", tar::EntryType::Regular)],
+        ),
     ];
     for (name, entries) in cases {
         let archive = build_tar(&entries);
         let fixture = TestSandbox::new();
         assert_eq!(fixture.extract("a.tar", &archive), Ok(()), "{name}");
         let without_setuid = |line: &String| line.replace(" 4755", " 755");
-        let expected: Vec<String> = extract_with_system_tar(&archive).iter().map(without_setuid).collect();
+        let expected: Vec<String> = extract_with_system_tar(&archive)
+            .iter()
+            .map(without_setuid)
+            .collect();
         assert_eq!(list_tree(&fixture.sandbox()), expected, "{name}");
     }
 }
@@ -305,7 +326,7 @@ fn device_nodes_are_created_only_for_root() {
     assert_eq!(metadata.mode(), libc::S_IFCHR | 0o666);
     let non_root = User { uid: 1, ..root };
     let error = TestSandbox::new().extract_as(Some(&non_root), "a.tar", archive);
-    assert!(error.is_err_and(|it| it.contains("root alone")));
+    assert!(error.is_err_and(|it| it.contains("run as root")));
 }
 
 /// Archives of `tar` itself in all of its formats: long names, holes, folders that may not be
@@ -362,7 +383,7 @@ fn all_tar_formats_are_supported() {
         let metadata = fs::metadata(fixture.sandbox().join("holes")).expect("stat");
         assert!(
             metadata.blocks() * 512 < 400_000,
-            "{options:?}: the holes are filled"
+            "{options:?}: the file is not sparse"
         );
     }
 }
@@ -445,7 +466,10 @@ fn zip_files_follow_the_same_rules() {
         ("/top", None, "hello"),
     ]);
     let self_extracting = [b"\x7fELF", good.as_slice()].concat();
-    assert_eq!(TestSandbox::new().extract("a.zip", &self_extracting), Ok(()));
+    assert_eq!(
+        TestSandbox::new().extract("a.zip", &self_extracting),
+        Ok(())
+    );
     assert_eq!(fixture.extract("a.zip", &good), Ok(()));
     for path in ["d/a", "l", "windows/of/old", "top"] {
         assert_eq!(fixture.read(path), "hello", "{path}");
@@ -485,10 +509,12 @@ fn decompression_bombs_are_rejected() {
     header.set_cksum();
     let long = [header.as_bytes(), name.as_slice()].concat();
     let error = TestSandbox::new().extract("a.tar", &long).unwrap_err();
-    assert!(error.contains("endless headers"), "{error}");
+    assert!(error.contains("headers are too large"), "{error}");
     let names: Vec<String> = (0..101).map(|it| format!("f{it}")).collect();
     let many: Vec<_> = names.iter().map(|it| TarEntry::File(it, b"")).collect();
-    let error = TestSandbox::new().extract("a.tar", &build_tar(&many)).unwrap_err();
+    let error = TestSandbox::new()
+        .extract("a.tar", &build_tar(&many))
+        .unwrap_err();
     assert!(error.contains("more than 100 entries"), "{error}");
 }
 
@@ -525,7 +551,10 @@ fn memory_is_bounded() {
             tar::EntryType::GNULongName,
             &format!("{name}{number}"),
         ));
-        links.extend(gnu_long_header(tar::EntryType::GNULongLink, &format!("{name}none")));
+        links.extend(gnu_long_header(
+            tar::EntryType::GNULongLink,
+            &format!("{name}none"),
+        ));
         let link = build_tar(&[TarEntry::HardLink("x", "y")]);
         links.extend_from_slice(&link[..512]);
     }
@@ -538,7 +567,7 @@ fn memory_is_bounded() {
         error.contains("more than 16MB of hard links"),
         "{error:.300}"
     );
-    assert!(error.len() < 1000, "the name is cut");
+    assert!(error.len() < 1000, "the name must be truncated");
 
     let mut options = xz2::stream::LzmaOptions::new_preset(0).expect("options");
     options.dict_size(256 << 20);
@@ -560,10 +589,7 @@ fn memory_is_bounded() {
     }
     let many = zip.finish().expect("finish").into_inner();
     let error = TestSandbox::new().extract("a.zip", &many).unwrap_err();
-    assert!(
-        error.contains("a list of entries that is too long"),
-        "{error}"
-    );
+    assert!(error.contains("central directory is too large"), "{error}");
 }
 
 #[test]
@@ -572,7 +598,7 @@ fn overlong_names_are_truncated_in_errors() {
     archive.extend(build_tar(&[TarEntry::File("x", b"x")]));
     let error = TestSandbox::new().extract("a.tar", &archive).unwrap_err();
     assert!(
-        error.contains("900000 bytes: expected at most 4096"),
+        error.contains("900000 bytes long; the maximum is 4096"),
         "{error:.300}"
     );
     assert!(error.len() < 1000);

@@ -20,7 +20,10 @@ pub(crate) async fn run_blocking_with_timeout<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {
     let work = async {
-        let permit = BLOCKING_IO_PERMITS.acquire().await.map_err(|error| error.to_string())?;
+        let permit = BLOCKING_IO_PERMITS
+            .acquire()
+            .await
+            .map_err(|error| error.to_string())?;
         let work = move || {
             let _permit = permit;
             work()
@@ -31,8 +34,11 @@ pub(crate) async fn run_blocking_with_timeout<T: Send + 'static>(
     let timed_out = |_| {
         let seconds = BLOCKING_IO_TIMEOUT.as_secs();
         Err(format!(
-            "the disk of one of its volumes, or that of another task's, has not answered within {seconds} s"
+            "disk I/O timed out after {seconds} s: a volume of this task or of another task is \
+             not responding"
         ))
     };
-    timeout(BLOCKING_IO_TIMEOUT, work).await.unwrap_or_else(timed_out)
+    timeout(BLOCKING_IO_TIMEOUT, work)
+        .await
+        .unwrap_or_else(timed_out)
 }

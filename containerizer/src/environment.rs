@@ -60,7 +60,9 @@ impl Extend<(String, String)> for Environment {
 ///
 /// # Errors
 /// The name that is none, or the secret that is not here.
-pub(crate) fn command_variables(command: &wire::CommandInfo) -> Result<Vec<(String, String)>, LaunchError> {
+pub(crate) fn command_variables(
+    command: &wire::CommandInfo,
+) -> Result<Vec<(String, String)>, LaunchError> {
     use wire::environment::variable::Type;
     command
         .environment
@@ -81,8 +83,8 @@ pub(crate) fn command_variables(command: &wire::CommandInfo) -> Result<Vec<(Stri
                     .and_then(|it| String::from_utf8(it.data.to_vec()).ok())
                     .ok_or_else(|| {
                         LaunchError::invalid(format!(
-                            "environment variable {name}: only secrets given by value, as text, \
-                             are supported"
+                            "environment variable {name}: only UTF-8 secrets given by value are \
+                             supported"
                         ))
                     })?
             } else {

@@ -7,10 +7,10 @@ use std::{io, path::PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum ContainerizerError {
     /// No container of this id is known.
-    #[error("container {0} is not known")]
+    #[error("unknown container {0}")]
     NotFound(String),
     /// A container of this id is there already.
-    #[error("container {0} was launched before")]
+    #[error("container {0} already exists")]
     Duplicate(String),
     /// The id cannot name a file.
     #[error(
@@ -18,13 +18,13 @@ pub enum ContainerizerError {
     )]
     InvalidId(String),
     /// That containerizer is not there.
-    #[error("no {0:?} containerizer on this agent: {1}")]
+    #[error("the {0:?} containerizer is not available on this agent: {1}")]
     Unavailable(ContainerizerKind, String),
     /// The container does not run, so it cannot be asked.
     #[error("container {0} is not running")]
     NotRunning(String),
     /// A file of our own could not be read or written.
-    #[error("{action} {}", path.display())]
+    #[error("failed to {action} {}", path.display())]
     File {
         /// What was tried: `write`, `create`...
         action: &'static str,
@@ -38,7 +38,7 @@ pub enum ContainerizerError {
     #[error("docker engine: {0}")]
     Engine(String),
     /// A command could not be run inside a container.
-    #[error("running a command in container {0}: {1}")]
+    #[error("failed to run a command in container {0}: {1}")]
     Exec(String, String),
 }
 

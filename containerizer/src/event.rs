@@ -1,6 +1,6 @@
 //! What the containerizer tells the agent.
 
-use crate::{spec::ContainerSpec, messages};
+use crate::{messages, spec::ContainerSpec};
 use serde::{Deserialize, Serialize};
 use tepui_model::{probes::ProbeStatus, wire};
 

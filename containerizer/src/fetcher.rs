@@ -5,7 +5,7 @@
 //! a URI is taken and has no effect.
 
 use crate::{
-    archive::{self, ExtractOptions, ArchiveFormat},
+    archive::{self, ArchiveFormat, ExtractOptions},
     users::User,
 };
 use futures_util::StreamExt;
@@ -23,7 +23,7 @@ use std::{
     },
     time::Duration,
 };
-use tepui_beneath::{SafeDir, CredentialsGuard};
+use tepui_beneath::{CredentialsGuard, SafeDir};
 use tepui_model::{
     truncate::{MAX_NAME, truncate_str},
     wire::command_info::Uri,
@@ -93,7 +93,7 @@ pub async fn fetch(
     match tokio::time::timeout(limits.total_timeout, fetch_all).await {
         Ok(result) => result,
         Err(_) => Err(format!(
-            "Failed to fetch URIs: not done within {} s",
+            "Failed to fetch URIs: timed out after {} s",
             limits.total_timeout.as_secs()
         )),
     }
@@ -128,7 +128,8 @@ async fn fetch_uri(
         UriSource::Local(path) => {
             let user = user.cloned();
             let cancelled = cancelled.clone();
-            run_blocking(move || copy_local_file(&path, to, user.as_ref(), limit, &cancelled)).await?;
+            run_blocking(move || copy_local_file(&path, to, user.as_ref(), limit, &cancelled))
+                .await?;
         }
     }
     if uri.executable.unwrap_or(false) {
@@ -157,7 +158,12 @@ async fn fetch_uri(
             archive::extract(file, &archive, format, &to)
         })
         .await
-        .map_err(|cause| format!("extracting {}: {cause}", truncate_str(&name, MAX_NAME)))?;
+        .map_err(|cause| {
+            format!(
+                "failed to extract {}: {cause}",
+                truncate_str(&name, MAX_NAME)
+            )
+        })?;
     }
     Ok(())
 }
@@ -175,12 +181,12 @@ impl FileSizeLimit {
     fn check(self, length: u64) -> Result<(), String> {
         if length > self.max_bytes {
             let limit = crate::messages::format_bytes(self.max_bytes);
-            return Err(format!("longer than the limit of {limit}"));
+            return Err(format!("file exceeds the size limit of {limit}"));
         }
         if length > self.available_bytes {
             let available = self.available_bytes;
             return Err(format!(
-                "longer than the {available} bytes that the disk has room for"
+                "file exceeds the available disk space of {available} bytes"
             ));
         }
         Ok(())
@@ -224,7 +230,7 @@ fn parse_source(value: &str, frameworks_home: Option<&Path>) -> Result<UriSource
         Some(_) if is_remote(value) => value
             .parse()
             .map(UriSource::Http)
-            .map_err(|error| format!("not a URL: {error}")),
+            .map_err(|error| format!("invalid URL: {error}")),
         Some((scheme, _)) => Err(format!(
             "scheme {scheme} is not supported; use http, https, file or an absolute path"
         )),
@@ -265,11 +271,11 @@ fn file_name(uri: &Uri) -> Result<String, String> {
         false => name,
     };
     if is_special(name) {
-        return Err("it must end in a file's name, or output_file must be given".into());
+        return Err("the URI must end in a file name, or output_file must be set".into());
     }
     if name.len() > MAX_FILE_NAME_BYTES {
         return Err(format!(
-            "it ends in a file name of more than {MAX_FILE_NAME_BYTES} bytes: give output_file"
+            "the URI's file name is longer than {MAX_FILE_NAME_BYTES} bytes; set output_file"
         ));
     }
     Ok(name.to_owned())
@@ -313,20 +319,32 @@ static CLIENT: LazyLock<Result<reqwest::Client, String>> = LazyLock::new(|| {
 fn error_message(error: &reqwest::Error) -> String {
     let message = tepui_errors::chain(error);
     if message.contains("UnknownIssuer") {
-        return format!("{message}; are this machine's CA certificates installed (ca-certificates)?");
+        return format!(
+            "{message}; check that CA certificates are installed on this host (ca-certificates)"
+        );
     }
     message
 }
 
-async fn download(url: url::Url, file: File, limit: FileSizeLimit, stall_timeout: Duration) -> Result<(), String> {
+async fn download(
+    url: url::Url,
+    file: File,
+    limit: FileSizeLimit,
+    stall_timeout: Duration,
+) -> Result<(), String> {
     let client = CLIENT.as_ref().map_err(String::clone)?;
-    let stalled = || format!("nothing arrived for {} s", stall_timeout.as_secs());
+    let stalled = || {
+        format!(
+            "download stalled: no data received for {} s",
+            stall_timeout.as_secs()
+        )
+    };
     let response = tokio::time::timeout(stall_timeout, client.get(url).send())
         .await
         .map_err(|_| stalled())?
         .map_err(|error| error_message(&error))?;
     if !response.status().is_success() {
-        return Err(format!("the server answered {}", response.status()));
+        return Err(format!("the server responded with {}", response.status()));
     }
     limit.check(response.content_length().unwrap_or(0))?;
     let mut file = tokio::fs::File::from_std(file);
@@ -374,19 +392,24 @@ fn copy_local_file(
     let mut buffer = vec![0; 256 << 10];
     let mut total = 0;
     loop {
-        let count = source.read(&mut buffer).map_err(|error| error.to_string())?;
+        let count = source
+            .read(&mut buffer)
+            .map_err(|error| error.to_string())?;
         if count == 0 {
             // As `cp`, which Mesos has do it: a program stays one.
             let mode = 0o644 | metadata.permissions().mode() & 0o111;
             let mode = std::fs::Permissions::from_mode(mode);
-            return destination.set_permissions(mode).map_err(|error| error.to_string());
+            return destination
+                .set_permissions(mode)
+                .map_err(|error| error.to_string());
         }
         total += count as u64;
         limit.check(total)?;
         if cancelled.load(Ordering::Relaxed) {
             return Err("cancelled".into());
         }
-        destination.write_all(&buffer[..count])
+        destination
+            .write_all(&buffer[..count])
             .map_err(|error| error.to_string())?;
     }
 }
@@ -397,7 +420,11 @@ const PROC_SUPER_MAGIC: FsWord = 0x9fa0;
 /// Opens a file for reading with the rights of a user.
 pub(crate) fn open_as(path: &Path, user: Option<&User>) -> io::Result<File> {
     let _credentials = match user.filter(|it| it.uid != 0) {
-        Some(user) => Some(CredentialsGuard::switch_to(user.uid, user.gid, &user.groups)?),
+        Some(user) => Some(CredentialsGuard::switch_to(
+            user.uid,
+            user.gid,
+            &user.groups,
+        )?),
         None => None,
     };
     // Seen from here, `/proc/self` is the agent: what it has open, for whomever, and how its memory lies.
@@ -405,7 +432,7 @@ pub(crate) fn open_as(path: &Path, user: Option<&User>) -> io::Result<File> {
     match fstatfs(&file)?.f_type {
         PROC_SUPER_MAGIC => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            "files of /proc are not fetched",
+            "files in /proc cannot be fetched",
         )),
         _ => Ok(file),
     }
@@ -514,7 +541,7 @@ mod tests {
             ("/no/such/file", "No such file"),
             ("s3://bucket/file", "scheme s3 is not supported"),
             ("relative", "frameworks_home"),
-            ("/dev/zero", "no regular file"),
+            ("/dev/zero", "not a regular file"),
             ("http://127.0.0.1:1/x", "onnection refused"),
         ] {
             let error = run(uri(value), sandbox.path(), FetchLimits::default())

@@ -1,6 +1,6 @@
 //! What the fuzz target and the test of its corpus do with an input. Not part of the interface.
 
-use crate::archive::{self, ExtractOptions, ArchiveFormat};
+use crate::archive::{self, ArchiveFormat, ExtractOptions};
 use std::{fs, path::Path, sync::atomic::AtomicBool};
 
 /// Unpacks an archive into a folder below this one, which nothing else of it appears in.
@@ -12,8 +12,8 @@ pub fn archive(dir: &Path, data: &[u8]) {
     let destination = dir.join("sandbox");
     let archive_path = dir.join("packed");
     let _ = fs::remove_dir_all(&destination);
-    fs::create_dir(&destination).expect("a folder");
-    fs::write(&archive_path, data).expect("a file");
+    fs::create_dir(&destination).expect("create destination directory");
+    fs::write(&archive_path, data).expect("write archive");
     let extraction = ExtractOptions {
         destination: &destination,
         user: None,
@@ -25,14 +25,17 @@ pub fn archive(dir: &Path, data: &[u8]) {
         Some(b'z') => ArchiveFormat::Compressed,
         _ => ArchiveFormat::Archive,
     };
-    let file = fs::File::open(&archive_path).expect("the file");
+    let file = fs::File::open(&archive_path).expect("open archive");
     let _ = archive::extract(file, "packed.gz", format, &extraction);
-    let entry_count = fs::read_dir(dir).expect("the folder").count();
-    assert_eq!(entry_count, 2, "something was unpacked outside");
+    let entry_count = fs::read_dir(dir).expect("read directory").count();
+    assert_eq!(
+        entry_count, 2,
+        "a file was extracted outside the destination"
+    );
 }
 
 #[test]
 fn corpus() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("create temp dir");
     tepui_model::fuzzing::replay("archive", |data| archive(dir.path(), data));
 }

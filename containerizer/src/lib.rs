@@ -46,12 +46,12 @@
 #![allow(unsafe_code)]
 
 mod archive;
-mod trash;
+mod async_fd;
+mod blocking_io;
 pub mod cgroups;
 pub mod checks;
 mod config;
 mod containerizer;
-mod blocking_io;
 pub mod docker;
 mod environment;
 mod error;
@@ -59,31 +59,32 @@ mod event;
 pub mod fetcher;
 #[doc(hidden)]
 pub mod fuzzing;
-mod tmpfs;
-pub mod output_interleaved;
+pub mod messages;
 pub mod output;
+pub mod output_interleaved;
 pub mod ownership_label;
-mod runtime_dirs;
 mod privileged_rlimits;
 pub mod process;
 mod readers;
 mod runtime;
+mod runtime_dirs;
 pub mod sandbox;
+pub mod sandbox_paths;
 mod secrets;
 mod spec;
-pub mod messages;
+mod tmpfs;
+mod trash;
 pub mod users;
-pub mod sandbox_paths;
-mod async_fd;
 
 pub use config::{ContainerizerConfig, DockerConfig, LogLimits, ProcessConfig};
 pub use containerizer::Containerizer;
 pub use error::ContainerizerError;
 pub use event::{
-    ContainerEvent, Exit, FailureClass, Limitation, RecoveredContainer, RecoveredState, StartedContainer, Termination,
+    ContainerEvent, Exit, FailureClass, Limitation, RecoveredContainer, RecoveredState,
+    StartedContainer, Termination,
 };
 pub use readers::OutputReaders;
-pub use spec::{ResourceAmounts, ContainerSpec, ContainerizerKind, ResourceLimit};
+pub use spec::{ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit};
 
 #[cfg(test)]
 mod stored_format_tests;

@@ -28,7 +28,7 @@ pub fn format_exit(exit: Exit, core_dumped: bool) -> String {
             signal_description(number),
             if core_dumped { " (core dumped)" } else { "" }
         ),
-        Exit::Unknown => "ended and its exit status is not known".into(),
+        Exit::Unknown => "exited with an unknown status".into(),
     }
 }
 

@@ -94,7 +94,8 @@ impl StreamFiles {
             let segments = open_segments(sandbox, name);
             // After the files: a record that names none of them is of a later rotation.
             let record = PositionRecord::read(sandbox, name);
-            let is_consistent = record.is_none_or(|it| segments.iter().any(|segment| segment.inode == it.inode));
+            let is_consistent =
+                record.is_none_or(|it| segments.iter().any(|segment| segment.inode == it.inode));
             opened = Some((segments, record));
             if is_consistent {
                 break;
@@ -120,7 +121,10 @@ impl StreamFiles {
     /// Finds where each part begins.
     fn assign_positions(&mut self, record: Option<PositionRecord>) {
         let recorded = record.and_then(|record| {
-            let index = self.segments.iter().position(|it| it.inode == record.inode)?;
+            let index = self
+                .segments
+                .iter()
+                .position(|it| it.inode == record.inode)?;
             Some((index, record.begin))
         });
         // Of an unknown beginning only that is known that it is not before the recorded one.
@@ -131,7 +135,9 @@ impl StreamFiles {
             self.segments[i].begin = self.segments[i + 1].begin + self.segments[i + 1].size;
         }
         for i in index + 1..self.segments.len() {
-            self.segments[i].begin = self.segments[i - 1].begin.saturating_sub(self.segments[i].size);
+            self.segments[i].begin = self.segments[i - 1]
+                .begin
+                .saturating_sub(self.segments[i].size);
         }
     }
 
@@ -162,9 +168,14 @@ impl StreamFiles {
         let indexed = read_time_index(sandbox, name).unwrap_or_default();
         let indexed = indexed.lines().filter_map(|line| {
             let (timestamp, position) = line.split_once(' ')?;
-            Some((timestamp.parse::<i64>().ok()?, position.parse::<u64>().ok()?))
+            Some((
+                timestamp.parse::<i64>().ok()?,
+                position.parse::<u64>().ok()?,
+            ))
         });
-        let indexed = indexed.take_while(|(timestamp, _)| *timestamp <= time).last();
+        let indexed = indexed
+            .take_while(|(timestamp, _)| *timestamp <= time)
+            .last();
         let indexed = indexed.map_or(0, |(_, position)| position);
         indexed.max(since).min(self.end())
     }
@@ -177,7 +188,10 @@ impl StreamFiles {
         let mut data = Vec::new();
         for segment in self.segments.iter().rev() {
             let next_position = position + data.len() as u64;
-            let Some(offset) = next_position.checked_sub(segment.begin).filter(|it| *it < segment.size) else {
+            let Some(offset) = next_position
+                .checked_sub(segment.begin)
+                .filter(|it| *it < segment.size)
+            else {
                 continue;
             };
             let read_len = (segment.size - offset).min((length - data.len()) as u64) as usize;
@@ -229,7 +243,9 @@ fn read_time_index(sandbox: &Path, name: &str) -> Option<String> {
     let sandbox = SafeDir::open(sandbox).ok()?;
     let file = sandbox.open_no_follow(Path::new(&format!("{name}.times")))?;
     let mut text = Vec::new();
-    file.take(MAX_TIME_INDEX_BYTES as u64).read_to_end(&mut text).ok()?;
+    file.take(MAX_TIME_INDEX_BYTES as u64)
+        .read_to_end(&mut text)
+        .ok()?;
     String::from_utf8(text).ok()
 }
 
@@ -237,7 +253,12 @@ fn read_time_index(sandbox: &Path, name: &str) -> Option<String> {
 ///
 /// # Errors
 /// What the disk says; readers reckon from the last record then.
-pub(crate) fn write_position(sandbox: &SafeDir, name: &str, inode: u64, begin: u64) -> io::Result<()> {
+pub(crate) fn write_position(
+    sandbox: &SafeDir,
+    name: &str,
+    inode: u64,
+    begin: u64,
+) -> io::Result<()> {
     write_position_file(sandbox, name, &format!("{inode} {begin}\n"))
 }
 
@@ -326,7 +347,7 @@ mod tests {
 
     #[test]
     fn positions_are_stable_across_rotation() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let dir = dir.path();
         rotate(dir, 2);
         append(dir, "0123456789");
@@ -343,13 +364,16 @@ mod tests {
             append(dir, "0123456789");
             let oldest = 10 * u64::saturating_sub(round, 2);
             assert_eq!(read_from(dir, 0).0, oldest);
-            assert_eq!(read_from(dir, begin - 3), (begin - 3, "7890123456789".into()));
+            assert_eq!(
+                read_from(dir, begin - 3),
+                (begin - 3, "7890123456789".into())
+            );
         }
     }
 
     #[test]
     fn rotation_is_followed_without_position_file() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let dir = dir.path();
         rotate(dir, 3);
         let mut written = 0;
@@ -368,7 +392,7 @@ mod tests {
 
     #[test]
     fn timestamp_maps_to_position() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let dir = dir.path();
         rotate(dir, 2);
         append(dir, "0123456789");
@@ -377,7 +401,8 @@ mod tests {
         let set_mtime = |name: &str, seconds: u64| {
             let file = File::options().append(true).open(dir.join(name));
             let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
-            file.and_then(|it| it.set_modified(time)).expect("a time");
+            file.and_then(|it| it.set_modified(time))
+                .expect("set mtime");
         };
         set_mtime("stdout.1", 1000);
         set_mtime("stdout", 2000);
@@ -390,11 +415,7 @@ mod tests {
             [500, 1000, 1001, 2000, 2001].map(position),
             [0, 0, 10, 10, 20]
         );
-        fs::write(
-            dir.join("stdout.times"),
-            "900 4\n1500 12\nrubbish\n1900 18",
-        )
-        .expect("write");
+        fs::write(dir.join("stdout.times"), "900 4\n1500 12\nrubbish\n1900 18").expect("write");
         assert_eq!(
             [500, 900, 1001, 1600, 1950].map(position),
             [0, 4, 10, 12, 18]
@@ -406,11 +427,11 @@ mod tests {
     #[test]
     fn huge_sparse_files_do_not_overflow_positions() {
         // Few file systems have files of that length; those in memory do.
-        let dir = tempfile::tempdir_in("/dev/shm").expect("a temporary directory");
+        let dir = tempfile::tempdir_in("/dev/shm").expect("create temp dir");
         let dir = dir.path();
         for name in ["stdout", "stdout.1", "stdout.2"] {
-            let file = File::create(dir.join(name)).expect("a file");
-            file.set_len(i64::MAX as u64).expect("a length");
+            let file = File::create(dir.join(name)).expect("create file");
+            file.set_len(i64::MAX as u64).expect("set length");
         }
         let newest = fs::metadata(dir.join("stdout")).expect("metadata");
         for record in [None, Some(format!("{} {MAX_POSITION}", newest.ino()))] {
@@ -425,7 +446,7 @@ mod tests {
 
     #[test]
     fn missing_file_and_symlink_are_not_read() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let dir = dir.path();
         assert!(StreamFiles::open(dir, "stdout").is_none());
         let other = dir.join("other");

@@ -7,7 +7,7 @@
 //! Nothing is lost or doubled by reading piece after piece, whatever becomes of the turns meanwhile: how far a reader has
 //! got is a [`Place`], which says it of each stream. What an engine's log brings after its relay was cut off has no turns.
 
-use crate::output::{StreamFiles, OutputStream};
+use crate::output::{OutputStream, StreamFiles};
 use std::{
     io::{self, Read},
     path::Path,
@@ -95,7 +95,12 @@ impl InterleavedOutput {
     ///
     /// # Errors
     /// What the disk says.
-    pub fn read(&self, from: OutputCursor, until: OutputCursor, length: usize) -> io::Result<Vec<OutputChunk>> {
+    pub fn read(
+        &self,
+        from: OutputCursor,
+        until: OutputCursor,
+        length: usize,
+    ) -> io::Result<Vec<OutputChunk>> {
         let mut cursor = self.skip_rotated(from);
         let mut remaining = length;
         let mut chunks: Vec<OutputChunk> = Vec::new();
@@ -112,7 +117,8 @@ impl InterleavedOutput {
                 // A line that had not ended: the other stream can wait for that.
                 if data.len() == read_len && !data.ends_with(b"\n") {
                     let next = cursor[index] + read_len as u64;
-                    let more = MAX_LINE_SCAN_BYTES.min(usize::try_from(last - next).unwrap_or(MAX_LINE_SCAN_BYTES));
+                    let more = MAX_LINE_SCAN_BYTES
+                        .min(usize::try_from(last - next).unwrap_or(MAX_LINE_SCAN_BYTES));
                     let more = self.read_stream(stream, next, more)?;
                     if let Some(end) = more.iter().position(|it| *it == b'\n') {
                         data.extend_from_slice(&more[..=end]);
@@ -151,8 +157,11 @@ impl InterleavedOutput {
         }
         for stream in STREAMS {
             let index = stream as usize;
-            let from = at[index].saturating_sub(MAX_LINE_SCAN_BYTES as u64).max(self.begin[index]);
-            let length = usize::try_from(at[index].saturating_sub(from)).unwrap_or(MAX_LINE_SCAN_BYTES);
+            let from = at[index]
+                .saturating_sub(MAX_LINE_SCAN_BYTES as u64)
+                .max(self.begin[index]);
+            let length =
+                usize::try_from(at[index].saturating_sub(from)).unwrap_or(MAX_LINE_SCAN_BYTES);
             let line = self.read_stream(stream, from, length)?;
             if let Some(end) = line.iter().rposition(|it| *it == b'\n') {
                 at[index] = from + end as u64 + 1;
@@ -166,10 +175,14 @@ impl InterleavedOutput {
     /// How far both were when one of them was at `position`.
     pub fn cursor_at(&self, stream: OutputStream, position: u64) -> OutputCursor {
         let index = stream as usize;
-        let next = self.switch_points.partition_point(|it| it[index] <= position);
+        let next = self
+            .switch_points
+            .partition_point(|it| it[index] <= position);
         // Until the next turn stdout comes first.
         let other = match stream {
-            OutputStream::Stdout => next.checked_sub(1).map_or(0, |it| self.switch_points[it][1]),
+            OutputStream::Stdout => next
+                .checked_sub(1)
+                .map_or(0, |it| self.switch_points[it][1]),
             OutputStream::Stderr => self.switch_points.get(next).map_or(self.end[0], |it| it[0]),
         };
         match stream {
@@ -178,7 +191,12 @@ impl InterleavedOutput {
         }
     }
 
-    fn read_stream(&self, stream: OutputStream, position: u64, length: usize) -> io::Result<Vec<u8>> {
+    fn read_stream(
+        &self,
+        stream: OutputStream,
+        position: u64,
+        length: usize,
+    ) -> io::Result<Vec<u8>> {
         match &self.files[stream as usize] {
             Some(files) if length > 0 => files.read(position, length),
             _ => Ok(Vec::new()),
@@ -210,7 +228,9 @@ fn read_switch_points(sandbox: &Path) -> Vec<OutputCursor> {
         let sandbox = SafeDir::open(sandbox).ok()?;
         let file = sandbox.open_no_follow(Path::new("output.order"))?;
         let mut text = Vec::new();
-        file.take(MAX_ORDER_FILE_BYTES).read_to_end(&mut text).ok()?;
+        file.take(MAX_ORDER_FILE_BYTES)
+            .read_to_end(&mut text)
+            .ok()?;
         String::from_utf8(text).ok()
     };
     let text = read().unwrap_or_default();
@@ -273,7 +293,12 @@ mod tests {
     }
 
     /// Frames as they are read, `1` before those of stdout.
-    fn read_chunks(output: &InterleavedOutput, from: OutputCursor, until: OutputCursor, length: usize) -> Vec<String> {
+    fn read_chunks(
+        output: &InterleavedOutput,
+        from: OutputCursor,
+        until: OutputCursor,
+        length: usize,
+    ) -> Vec<String> {
         let chunks = output.read(from, until, length).expect("read").into_iter();
         let chunks = chunks.map(|it| {
             let text = String::from_utf8(it.data).expect("text");
@@ -286,7 +311,7 @@ mod tests {
 
     #[test]
     fn streams_are_interleaved_in_order_without_splitting_lines() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let mut writer = TestWriter::new(dir.path());
         for (stream, text) in [
             (OutputStream::Stderr, "begin\n"),
@@ -321,7 +346,11 @@ mod tests {
             let until = output.end();
             let actual = read_chunks(&output, from, until, 1000);
             // The beginning of the last line belongs to it.
-            let expected = if length == 0 { &all_chunks[5..] } else { expected };
+            let expected = if length == 0 {
+                &all_chunks[5..]
+            } else {
+                expected
+            };
             assert_eq!(actual, expected, "{length}");
         }
         assert_eq!(output.seek_back([8, 11], 3).expect("read"), [4, 6]);
@@ -343,7 +372,7 @@ mod tests {
     #[test]
     fn concurrent_reader_gets_every_line_once_and_in_order() {
         const LINES: usize = 3000;
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let path = dir.path().to_owned();
         let writer = std::thread::spawn(move || {
             let mut writer = TestWriter::new(&path);
@@ -364,12 +393,12 @@ mod tests {
                 }
             }
         }
-        writer.join().expect("the writer");
+        writer.join().expect("join writer thread");
     }
 
     #[test]
     fn corrupt_order_file_is_tolerated() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let path = dir.path();
         let order = "2 9\n9 9\n1 1\nx\n99999 2\n7 99999999999\n18446744073709551615 18446744073709551615\n5";
         for (name, text) in [

@@ -20,7 +20,8 @@ use std::{fs, io, path::Path};
 /// # Errors
 /// When the directory cannot be made or its path not be read.
 pub fn for_work_dir(directory: &Path) -> Result<String, ContainerizerError> {
-    tepui_beneath::create_shared_dir(directory).map_err(ContainerizerError::file("create", directory))?;
+    tepui_beneath::create_shared_dir(directory)
+        .map_err(ContainerizerError::file("create", directory))?;
     let path = directory
         .canonicalize()
         .map_err(ContainerizerError::file("resolve", directory))?;
@@ -89,22 +90,26 @@ mod tests {
 
     #[test]
     fn label_survives_recreation_of_work_dir() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let work = dir.path().join("agent");
-        let before = for_work_dir(&work).expect("a name");
+        let before = for_work_dir(&work).expect("label");
         fs::remove_dir_all(&work).expect("remove");
         // Something else takes its inode.
         fs::create_dir(dir.path().join("other")).expect("create");
-        assert_eq!(for_work_dir(&work).expect("a name"), before);
+        assert_eq!(for_work_dir(&work).expect("label"), before);
         let link = dir.path().join("link");
         std::os::unix::fs::symlink(&work, &link).expect("link");
-        assert_eq!(for_work_dir(&link).expect("a name"), before, "another way to it");
+        assert_eq!(
+            for_work_dir(&link).expect("label"),
+            before,
+            "label via symlink"
+        );
         assert_eq!(before.len(), 32);
     }
 
     #[test]
     fn legacy_owner_must_be_a_single_path_component() {
-        let work = tempfile::tempdir().expect("a temporary directory");
+        let work = tempfile::tempdir().expect("create temp dir");
         assert_eq!(read_legacy(work.path()).expect("read"), None);
         fs::create_dir(work.path().join("meta")).expect("create");
         for (content, owner) in [("5f0e-11\n", Some("5f0e-11")), ("", None), ("..", None)] {
@@ -115,8 +120,9 @@ mod tests {
 
     #[test]
     fn different_directories_have_different_labels() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let labels = ["a", "b", "a/b", "a b"].map(|it| for_work_dir(&dir.path().join(it)).expect("a name"));
+        let dir = tempfile::tempdir().expect("create temp dir");
+        let labels =
+            ["a", "b", "a/b", "a b"].map(|it| for_work_dir(&dir.path().join(it)).expect("label"));
         for (i, label) in labels.iter().enumerate() {
             assert!(!labels[..i].contains(label), "{labels:?}");
         }
@@ -126,10 +132,10 @@ mod tests {
     fn same_path_in_two_containers_is_two_locations() {
         let mounts = |line: &str| {
             let root = "22 1 8:1 / / rw - ext4 /dev/sda1 rw";
-            [root, line].map(|it| MountInfo::from_line(it).expect("a line of mountinfo"))
+            [root, line].map(|it| MountInfo::from_line(it).expect("parse mountinfo line"))
         };
         let work = Path::new("/var/lib/tepui/agent");
-        let locate = |line: &str| resolve_on_device(mounts(line).into(), work).expect("a mount");
+        let locate = |line: &str| resolve_on_device(mounts(line).into(), work).expect("find mount");
         let one = locate("40 22 8:1 /volumes/one /var/lib/tepui rw - ext4 /dev/sda1 rw");
         let other = locate("40 22 8:1 /volumes/two /var/lib/tepui rw - ext4 /dev/sda1 rw");
         assert_eq!(one, ("8:1".into(), "/volumes/one/agent".into()));

@@ -26,7 +26,7 @@ pub(crate) fn validate(
         if let Some(max) = max_unprivileged_limit(limit.r#type()).filter(|it| requested > *it) {
             let (name, user) = (limit.r#type().as_str_name(), &user.name);
             return Err(LaunchError::invalid(format!(
-                "rlimit_info: {name} of user '{user}' must not exceed that of the agent, {max}"
+                "rlimit_info: {name} of user '{user}' must not exceed the agent's limit of {max}"
             )));
         }
     }
@@ -71,10 +71,11 @@ mod tests {
     #[test]
     fn only_root_may_raise_scheduling_priority() {
         for kind in [Type::RlmtRtprio, Type::RlmtNice] {
-            let max = max_unprivileged_limit(kind).expect("a privilege");
+            let max = max_unprivileged_limit(kind).expect("restricted limit");
             assert_eq!(validate_limit(kind, Some(max), 1000), Ok(()));
             for too_high in [Some(max + 1), None] {
-                let error = validate_limit(kind, too_high, 1000).expect_err("a privilege");
+                let error =
+                    validate_limit(kind, too_high, 1000).expect_err("limit above the maximum");
                 assert!(error.message.contains(kind.as_str_name()), "{error:?}");
                 assert_eq!(validate_limit(kind, too_high, 0), Ok(()));
             }

@@ -8,7 +8,7 @@
 //! Behind the name stands `owner` if the task was launched for this reader. For others the
 //! writers wait a minute in all, and a tenth of the time from then on: they alone know when.
 
-use crate::{output::OutputStream, runtime_dirs::RuntimeDirs, runtime::write_atomic};
+use crate::{output::OutputStream, runtime::write_atomic, runtime_dirs::RuntimeDirs};
 use std::{
     collections::BTreeMap,
     fs,
@@ -143,7 +143,11 @@ impl OutputReaders {
         self.update_lease(container, name, stream, |reader, now| {
             reader.last_request_ms = now;
             reader.position = reader.position.max(position);
-            let lease = if reader.connected { LEASE } else { DISCONNECTED_LEASE };
+            let lease = if reader.connected {
+                LEASE
+            } else {
+                DISCONNECTED_LEASE
+            };
             reader.expires_at_ms = reader.expires_at_ms.max(now + millis(lease));
         });
     }
@@ -168,7 +172,10 @@ fn format_leases(leases: &[ReaderLease]) -> String {
     let lines = leases.iter().map(|it| {
         let stream = it.stream.name();
         let owner_suffix = if it.is_owner { " owner" } else { "" };
-        format!("{stream} {} {} {}{owner_suffix}\n", it.position, it.expires_at_ms, it.name)
+        format!(
+            "{stream} {} {} {}{owner_suffix}\n",
+            it.position, it.expires_at_ms, it.name
+        )
     });
     lines.collect()
 }
@@ -214,12 +221,15 @@ mod tests {
 
     #[test]
     fn leases_are_written_and_recovered_after_restart() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         let file = || fs::read_to_string(dir.path().join("c/readers")).unwrap_or_default();
         let positions = || -> Vec<(String, String)> {
             let lines = file();
             let field = |line: &str, at| line.split(' ').nth(at).unwrap_or_default().to_owned();
-            lines.lines().map(|it| (field(it, 0), field(it, 1))).collect()
+            lines
+                .lines()
+                .map(|it| (field(it, 0), field(it, 1)))
+                .collect()
         };
         let readers = OutputReaders::new(Arc::new(RuntimeDirs::on_disk(dir.path())));
         readers.register_owner("c", "one");
@@ -237,14 +247,18 @@ mod tests {
         };
         let initial_expiry = expiry(&file());
         readers.disconnect("c", "one");
-        assert!(expiry(&file()) < initial_expiry, "{initial_expiry}, then {}", file());
+        assert!(
+            expiry(&file()) < initial_expiry,
+            "{initial_expiry}, then {}",
+            file()
+        );
         readers.remove_container("c");
         assert!(readers.lock().is_empty());
     }
 
     #[test]
     fn idle_reader_lease_is_not_renewed() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         fs::create_dir(dir.path().join("c")).expect("create");
         let readers = OutputReaders::new(Arc::new(RuntimeDirs::on_disk(dir.path())));
         let is_renewed_after = |time: Duration| {
@@ -262,7 +276,10 @@ mod tests {
         readers.advance("c", "one", OutputStream::Stdout, 1);
         assert!(readers.lock()["c"][0].expires_at_ms > monotonic_ms());
         readers.register_owner("c", "one");
-        assert!(is_renewed_after(IDLE_READER_TIMEOUT), "the task is there for it alone");
+        assert!(
+            is_renewed_after(IDLE_READER_TIMEOUT),
+            "an owner's lease is always renewed"
+        );
         // Nor for one whose container is gone.
         readers.renew("gone", "one", OutputStream::Stdout, 0);
         assert!(!readers.lock().contains_key("gone"));

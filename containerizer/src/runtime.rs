@@ -41,7 +41,9 @@ pub(crate) fn validate_id(id: &str) -> Result<(), ContainerizerError> {
     if is_valid {
         Ok(())
     } else {
-        Err(ContainerizerError::InvalidId(id.chars().take(MAX_ID_LEN).collect()))
+        Err(ContainerizerError::InvalidId(
+            id.chars().take(MAX_ID_LEN).collect(),
+        ))
     }
 }
 
@@ -184,7 +186,10 @@ pub(crate) mod wire_field {
     use prost::Message;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
-    pub fn serialize<M: Message, S: Serializer>(message: &M, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<M: Message, S: Serializer>(
+        message: &M,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&STANDARD.encode(message.encode_to_vec()))
     }
 

@@ -5,7 +5,10 @@
 //! containers outlive more than that. Their folders are on the disk, and so are those of processes for which there is
 //! no room.
 
-use crate::{config::ContainerizerConfig, error::ContainerizerError, tmpfs, runtime::ContainerDir, spec::ContainerizerKind, users};
+use crate::{
+    config::ContainerizerConfig, error::ContainerizerError, runtime::ContainerDir,
+    spec::ContainerizerKind, tmpfs, users,
+};
 use rustix::fs::FsWord;
 use std::{
     fs, io,
@@ -42,13 +45,17 @@ impl RuntimeDirs {
         ensure_private_dir(&config.runtime_dir)?;
         let name = format!("tepui-{}", config.owner);
         // What is another user's than root's may be deleted when he logs out.
-        let mount_points = tmpfs::usable_mount_points().filter(|it| users::is_root() && lasts_until_reboot(it));
+        let mount_points =
+            tmpfs::usable_mount_points().filter(|it| users::is_root() && lasts_until_reboot(it));
         let candidates: Vec<PathBuf> = mount_points.map(|it| it.join(&name)).collect();
         // One with containers in it is the place for as long as it has some, whatever could be had by now.
-        let has_containers = |it: &&PathBuf| fs::remove_dir(it).is_err() && tmpfs::open_private_dir(it).is_ok();
+        let has_containers =
+            |it: &&PathBuf| fs::remove_dir(it).is_err() && tmpfs::open_private_dir(it).is_ok();
         let try_create = |it: &&PathBuf| config.use_tmpfs && tmpfs::ensure_private_dir(it).is_ok();
         let memory = candidates.iter().find(has_containers);
-        let memory = memory.or_else(|| candidates.iter().find(try_create)).cloned();
+        let memory = memory
+            .or_else(|| candidates.iter().find(try_create))
+            .cloned();
         Ok(RuntimeDirs {
             prefer_memory: config.use_tmpfs,
             // Shims work elsewhere, and are found again by this path.
@@ -97,8 +104,12 @@ impl RuntimeDirs {
     /// The folder for a container that is launched.
     pub fn choose(&self, id: &str, kind: ContainerizerKind) -> ContainerDir {
         let existing = self.find(id);
-        let use_memory = self.prefer_memory && kind == ContainerizerKind::Process && !existing.path().exists();
-        let memory = self.memory.as_ref().filter(|it| use_memory && has_free_space(it));
+        let use_memory =
+            self.prefer_memory && kind == ContainerizerKind::Process && !existing.path().exists();
+        let memory = self
+            .memory
+            .as_ref()
+            .filter(|it| use_memory && has_free_space(it));
         memory.map_or(existing, |it| ContainerDir::new(it, id))
     }
 
@@ -136,9 +147,14 @@ fn has_free_space(dir: &Path) -> bool {
 fn lasts_until_reboot(mount_point: &Path) -> bool {
     let pid_namespace = fs::metadata("/proc/self/ns/pid");
     // One that sees the machine's processes still has a root of its own, and its first process may not tell.
-    let is_overlay_root = rustix::fs::statfs("/").is_ok_and(|it| it.f_type == OVERLAYFS_SUPER_MAGIC);
-    let init_device = fs::metadata(format!("/proc/1/root{}", mount_point.display())).map(|it| it.dev());
+    let is_overlay_root =
+        rustix::fs::statfs("/").is_ok_and(|it| it.f_type == OVERLAYFS_SUPER_MAGIC);
+    let init_device =
+        fs::metadata(format!("/proc/1/root{}", mount_point.display())).map(|it| it.dev());
     let own_device = fs::metadata(mount_point).map(|it| it.dev());
-    let differs_from_init = init_device.is_ok_and(|init_device| own_device.is_ok_and(|own_device| own_device != init_device));
-    pid_namespace.is_ok_and(|it| it.ino() == PID_NS_INIT_INO) && !is_overlay_root && !differs_from_init
+    let differs_from_init = init_device
+        .is_ok_and(|init_device| own_device.is_ok_and(|own_device| own_device != init_device));
+    pid_namespace.is_ok_and(|it| it.ino() == PID_NS_INIT_INO)
+        && !is_overlay_root
+        && !differs_from_init
 }

@@ -138,8 +138,15 @@ impl SandboxRemover {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
-        if let Some(point) = self.mount_points().iter().find(|it| it.starts_with(&canonical)) {
-            let message = format!("something is mounted at {}: unmount it", point.display());
+        if let Some(point) = self
+            .mount_points()
+            .iter()
+            .find(|it| it.starts_with(&canonical))
+        {
+            let message = format!(
+                "the sandbox contains a mount point at {}: unmount it",
+                point.display()
+            );
             return Err(io::Error::other(message));
         }
         match tepui_beneath::remove_all(sandbox) {

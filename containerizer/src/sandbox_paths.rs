@@ -125,7 +125,10 @@ impl SandboxView {
             let mount_point = normalize(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
             mounts.push(VolumeMount {
                 mount_point: mount_point.ok_or_else(|| {
-                    format!("persistent volume at {path:?}: container_path must name a place inside the sandbox")
+                    format!(
+                        "persistent volume at {path:?}: container_path must be a path inside the \
+                         sandbox"
+                    )
                 })?,
                 host_dir: host_dir.clone(),
                 read_only: *read_only,
@@ -155,7 +158,9 @@ impl SandboxView {
     pub fn resolve(&self, path: &str) -> Result<ResolvedPath, String> {
         if path.len() > MAX_PATH_BYTES {
             let length = path.len();
-            return Err(format!("a path has at most {MAX_PATH_BYTES} bytes, not {length}"));
+            return Err(format!(
+                "a path may have at most {MAX_PATH_BYTES} bytes, not {length}"
+            ));
         }
         let escape_error = || format!("{path:?} must stay inside the sandbox");
         let mut symlink_count = 0;
@@ -178,7 +183,7 @@ impl SandboxView {
             };
             symlink_count += 1;
             if symlink_count > MAX_SYMLINKS {
-                return Err(format!("{path:?} leads through too many links"));
+                return Err(format!("{path:?} has too many levels of symbolic links"));
             }
             current.pop();
             let target = match target.strip_prefix(&self.sandbox) {
@@ -209,10 +214,17 @@ impl SandboxView {
 
     /// The place on the host of a normal path.
     fn to_host_path(&self, path: &Path) -> ResolvedPath {
-        let volume = self.volumes.iter().filter(|it| path.starts_with(&it.mount_point));
+        let volume = self
+            .volumes
+            .iter()
+            .filter(|it| path.starts_with(&it.mount_point));
         let volume = volume.max_by_key(|it| it.mount_point.components().count());
         let (root, relative, read_only) = match volume {
-            Some(it) => (&it.host_dir, path.strip_prefix(&it.mount_point), it.read_only),
+            Some(it) => (
+                &it.host_dir,
+                path.strip_prefix(&it.mount_point),
+                it.read_only,
+            ),
             None => (&self.sandbox, Ok(path), false),
         };
         ResolvedPath {
@@ -234,15 +246,19 @@ impl SandboxView {
         inner_first.sort_by_key(|it| std::cmp::Reverse(it.mount_point.components().count()));
         for volume in inner_first {
             let mount_point = volume.mount_point.display();
-            let volume_error = |error: SafeFsError| format!("persistent volume at {mount_point}: {error}");
+            let volume_error =
+                |error: SafeFsError| format!("persistent volume at {mount_point}: {error}");
             let sandbox = SafeDir::open(&self.sandbox).map_err(volume_error)?;
-            let mount_dir = sandbox.open_or_create_dir(&volume.mount_point).map_err(volume_error)?;
+            let mount_dir = sandbox
+                .open_or_create_dir(&volume.mount_point)
+                .map_err(volume_error)?;
             if volume.read_only {
                 continue;
             }
             let host_dir = volume.host_dir.display();
-            let target = SafeDir::open(&volume.host_dir)
-                .map_err(|error| format!("persistent volume at {mount_point}: {host_dir}: {error}"))?;
+            let target = SafeDir::open(&volume.host_dir).map_err(|error| {
+                format!("persistent volume at {mount_point}: {host_dir}: {error}")
+            })?;
             mount_dir.move_into(&target).map_err(volume_error)?;
         }
         Ok(())
@@ -262,5 +278,5 @@ fn reversed_components(path: &Path) -> Vec<OsString> {
 }
 
 #[cfg(test)]
-#[path = "view_tests.rs"]
+#[path = "sandbox_paths_tests.rs"]
 mod tests;

@@ -9,7 +9,7 @@ struct SandboxFixture {
 
 impl SandboxFixture {
     fn new() -> SandboxFixture {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = tempfile::tempdir().expect("create temp dir");
         for name in ["sandbox", "data", "wal"] {
             fs::create_dir(dir.path().join(name)).expect("create");
         }
@@ -27,12 +27,12 @@ impl SandboxFixture {
             (self.path("wal"), "data//log/wal".to_owned(), true),
             (self.path("data"), "/var/lib/absolute".to_owned(), false),
         ];
-        SandboxView::new(&self.path("sandbox"), &volumes).expect("good volumes")
+        SandboxView::new(&self.path("sandbox"), &volumes).expect("valid volumes")
     }
 
     fn write(&self, path: &str, text: &str) {
         let path = self.path(path);
-        fs::create_dir_all(path.parent().expect("a parent")).expect("create");
+        fs::create_dir_all(path.parent().expect("parent directory")).expect("create");
         fs::write(path, text).expect("write");
     }
 
@@ -73,7 +73,10 @@ fn resolved_directory_lists_nested_volumes() {
     let fixture = SandboxFixture::new();
     let nested = |path: &str| -> Vec<String> {
         let resolved = fixture.view().resolve(path).expect(path);
-        let names = resolved.nested_volumes.iter().map(|it| it.mount_point.display().to_string());
+        let names = resolved
+            .nested_volumes
+            .iter()
+            .map(|it| it.mount_point.display().to_string());
         names.collect()
     };
     assert_eq!(nested("."), ["data", "data/log/wal"]);
@@ -100,7 +103,9 @@ fn symlinks_resolve_as_in_the_container() {
         assert_eq!(view.resolve(path).expect(path).path(), host_path, "{path}");
     }
     assert!(view.resolve("round").is_err());
-    let error = view.resolve("etc/app.conf").expect_err("it leaves");
+    let error = view
+        .resolve("etc/app.conf")
+        .expect_err("path escapes the sandbox");
     assert!(error.contains("etc is a link to /etc"), "{error}");
 }
 
@@ -115,19 +120,23 @@ fn fetched_files_are_moved_into_volumes() {
     fixture.write("sandbox/data/log/wal/late", "covered");
     let view = fixture.view();
     for _ in 0..2 {
-        view.move_fetched_files().expect("settle");
+        view.move_fetched_files().expect("move fetched files");
     }
     assert_eq!(fixture.read("data/my.cnf"), "new");
     assert_eq!(fixture.read("data/sub/kept"), "kept");
     assert_eq!(fixture.read("data/sub/added"), "added");
     assert_eq!(fixture.read("data/whole/folder"), "moved");
-    let mut entries = fs::read_dir(fixture.path("sandbox/data")).expect("still a folder");
-    assert!(entries.next().is_none(), "nothing is covered");
+    let mut entries = fs::read_dir(fixture.path("sandbox/data")).expect("read mount point");
+    assert!(entries.next().is_none(), "files remain in the mount point");
     assert!(
         fixture.path("data/log/wal").is_dir(),
-        "the inner volume's place"
+        "the nested volume's mount point is missing"
     );
-    assert_eq!(fixture.read("wal/late"), "", "it is read-only");
+    assert_eq!(
+        fixture.read("wal/late"),
+        "",
+        "a read-only volume was modified"
+    );
 }
 
 #[test]
@@ -138,7 +147,7 @@ fn move_does_not_follow_symlinks_in_a_volume() {
     symlink(fixture.path("outside/file"), fixture.path("data/file")).expect("link");
     fixture.write("sandbox/data/file", "fetched");
     let view = fixture.view();
-    view.move_fetched_files().expect("settle");
+    view.move_fetched_files().expect("move fetched files");
     assert_eq!(fixture.read("data/file"), "fetched");
     fixture.write("sandbox/data/sub/file", "fetched");
     assert!(view.move_fetched_files().is_err());
@@ -153,7 +162,10 @@ fn file_or_symlink_at_mount_point_is_reported() {
     ] {
         let fixture = SandboxFixture::new();
         make(fixture.path("sandbox/data"));
-        let error = fixture.view().move_fetched_files().expect_err("must be refused");
+        let error = fixture
+            .view()
+            .move_fetched_files()
+            .expect_err("must be rejected");
         assert!(error.contains("volume at data"), "{error}");
     }
 }
@@ -162,7 +174,10 @@ fn file_or_symlink_at_mount_point_is_reported() {
 fn container_path_must_be_below_the_sandbox() {
     for path in ["", ".", "..", "../x", "a/../.."] {
         let volumes = [(PathBuf::from("/v"), path.to_owned(), false)];
-        assert!(SandboxView::new(Path::new("/s"), &volumes).is_err(), "{path:?}");
+        assert!(
+            SandboxView::new(Path::new("/s"), &volumes).is_err(),
+            "{path:?}"
+        );
     }
 }
 

@@ -6,9 +6,9 @@
 //! everybody may read it, since only the image knows who runs in it.
 
 use crate::{
-    tmpfs::{MOUNT_POINTS, open_private_dir, usable_mount_points, ensure_private_dir},
     process::LaunchError,
     spec::ContainerSpec,
+    tmpfs::{MOUNT_POINTS, ensure_private_dir, open_private_dir, usable_mount_points},
     users::User,
 };
 use std::{
@@ -62,7 +62,8 @@ impl SecretFiles {
             return Ok(Cow::Borrowed(spec));
         }
         let dir = self.create_container_dir(&spec.container_id);
-        let dir = dir.map_err(|it| LaunchError::runtime(format!("keep secrets: {it}")))?;
+        let dir =
+            dir.map_err(|it| LaunchError::runtime(format!("failed to store secrets: {it}")))?;
         let mut rewritten = spec.clone();
         for (index, (volume, secret)) in secrets.enumerate() {
             let invalid = |it: String| {
@@ -77,7 +78,7 @@ impl SecretFiles {
             let read_only = volume.mode() == Mode::Ro;
             let file = dir.join(index.to_string());
             write_secret(&file, &value.data, read_only, user)
-                .map_err(|it| LaunchError::runtime(format!("keep secrets: {it}")))?;
+                .map_err(|it| LaunchError::runtime(format!("failed to store secrets: {it}")))?;
             let path = volume.container_path.clone();
             rewritten.volumes.push((file, path, read_only));
         }
@@ -99,10 +100,12 @@ impl SecretFiles {
         let _guard = self.lock_dir();
         for mount_point in MOUNT_POINTS {
             let agent_dir = Path::new(mount_point).join(&self.dir_name);
-            let Ok(opened) = open_private_dir(&agent_dir) else { continue };
+            let Ok(opened) = open_private_dir(&agent_dir) else {
+                continue;
+            };
             match fs::remove_dir_all(fd_path(&opened).join(id)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    tracing::warn!(container = id, %error, "forget its secrets");
+                    tracing::warn!(container = id, %error, "failed to delete the container's secrets");
                 }
                 // The last one takes our folder along; with others in it, it stays.
                 Ok(()) => drop(fs::remove_dir(agent_dir)),
@@ -113,8 +116,12 @@ impl SecretFiles {
 
     /// Forgets those of all other containers.
     pub fn retain(&self, is_running: impl Fn(&str) -> bool) {
-        let agent_dirs = MOUNT_POINTS.map(|it| open_private_dir(&Path::new(it).join(&self.dir_name)));
-        let listings = agent_dirs.iter().flatten().map(|it| fs::read_dir(fd_path(it)));
+        let agent_dirs =
+            MOUNT_POINTS.map(|it| open_private_dir(&Path::new(it).join(&self.dir_name)));
+        let listings = agent_dirs
+            .iter()
+            .flatten()
+            .map(|it| fs::read_dir(fd_path(it)));
         for entry in listings.flatten().flatten().flatten() {
             let id = entry.file_name().to_string_lossy().into_owned();
             if !is_running(&id) {
@@ -130,10 +137,13 @@ impl SecretFiles {
     /// Makes the folder of a container. As long as it is there, ours stays.
     fn create_container_dir(&self, id: &str) -> io::Result<PathBuf> {
         let _guard = self.lock_dir();
-        let mut last_error = io::Error::other("no file system in memory at /run or /dev/shm");
+        let mut last_error = io::Error::other("no tmpfs is mounted at /run or /dev/shm");
         for mount_point in usable_mount_points() {
             let agent_dir = mount_point.join(&self.dir_name);
-            let create = || ensure_private_dir(&agent_dir).and_then(|()| ensure_private_dir(&agent_dir.join(id)));
+            let create = || {
+                ensure_private_dir(&agent_dir)
+                    .and_then(|()| ensure_private_dir(&agent_dir.join(id)))
+            };
             let result = match create() {
                 // Somebody wants us to have none: root may put what is his out of the way.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

@@ -19,7 +19,8 @@ const IN_MEMORY_FS_TYPES: [FsWord; 2] = [0x0102_1994, 0x8584_58f6];
 /// The [`PLACES`] where files can be kept in memory, and nobody but us can rename ours.
 pub(crate) fn usable_mount_points() -> impl Iterator<Item = &'static Path> {
     let (sticky, writable_by_others) = (0o1000, 0o022);
-    let prevents_rename = move |it: fs::Metadata| it.mode() & sticky != 0 || it.mode() & writable_by_others == 0;
+    let prevents_rename =
+        move |it: fs::Metadata| it.mode() & sticky != 0 || it.mode() & writable_by_others == 0;
     let is_usable = move |it: &&Path| {
         statfs(*it).is_ok_and(|it| IN_MEMORY_FS_TYPES.contains(&it.f_type))
             && fs::metadata(it).is_ok_and(prevents_rename)
@@ -33,7 +34,9 @@ pub(crate) fn usable_mount_points() -> impl Iterator<Item = &'static Path> {
 /// `PermissionDenied` for one that somebody else has made.
 pub(crate) fn ensure_private_dir(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(dir) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open_private_dir(dir).map(drop),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            open_private_dir(dir).map(drop)
+        }
         other => other,
     }
 }
@@ -49,7 +52,10 @@ pub(crate) fn open_private_dir(dir: &Path) -> io::Result<File> {
         .custom_flags(flags.bits() as i32)
         .open(dir);
     let not_private = || {
-        let message = format!("{} belongs to somebody else", dir.display());
+        let message = format!(
+            "{} is not a private directory of the agent's user",
+            dir.display()
+        );
         io::Error::new(io::ErrorKind::PermissionDenied, message)
     };
     let opened = opened.map_err(|error| match error.kind() {

@@ -148,7 +148,7 @@ impl TrashShared {
         for name in names {
             if let Err(error) = ContainerDir::new(&self.runtime_dir, name).remove() {
                 // The next start tries again.
-                tracing::warn!(folder = name, %error, "delete what is left of a container");
+                tracing::warn!(folder = name, %error, "cannot delete the runtime directory of a finished container");
             }
         }
     }
@@ -183,7 +183,8 @@ mod tests {
             }
         };
         let result = tokio::time::timeout(Duration::from_secs(60), wait).await;
-        result.unwrap_or_else(|_| panic!("{:?}, not {expected:?}", list_dir(runtime_dir)));
+        result
+            .unwrap_or_else(|_| panic!("found {:?}, expected {expected:?}", list_dir(runtime_dir)));
     }
 
     #[tokio::test]
@@ -193,7 +194,7 @@ mod tests {
         let trash = Trash::with_limits(runtime_dir, HOUR, 10);
         trash.record_launch();
         create_container_dir(runtime_dir, "a");
-        trash.discard("a").expect("put aside");
+        trash.discard("a").expect("discard");
         trash.discard("a").expect("again");
         assert_eq!(list_dir(runtime_dir), ["a.gone"]);
         // Launched anew, it ends before the first one is deleted.
@@ -206,7 +207,7 @@ mod tests {
         let trash = Trash::with_limits(runtime_dir, Duration::ZERO, 10);
         trash.record_launch();
         create_container_dir(runtime_dir, "b");
-        trash.discard("b").expect("put aside");
+        trash.discard("b").expect("discard");
         wait_for_entries(runtime_dir, &["a.gone"]).await;
         trash.enqueue("a.gone".into());
         wait_for_entries(runtime_dir, &[]).await;
@@ -220,11 +221,14 @@ mod tests {
         trash.record_launch();
         for id in ["e", "d", "c", "b"] {
             create_container_dir(runtime_dir, id);
-            trash.discard(id).expect("put aside");
+            trash.discard(id).expect("discard");
         }
-        assert_eq!(list_dir(runtime_dir), ["b.gone", "c.gone", "d.gone", "e.gone"]);
+        assert_eq!(
+            list_dir(runtime_dir),
+            ["b.gone", "c.gone", "d.gone", "e.gone"]
+        );
         create_container_dir(runtime_dir, "a");
-        trash.discard("a").expect("put aside");
+        trash.discard("a").expect("discard");
         wait_for_entries(runtime_dir, &["a.gone", "b.gone"]).await;
     }
 }

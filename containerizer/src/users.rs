@@ -120,7 +120,9 @@ fn lookup_uncached(name: &str) -> io::Result<Option<User>> {
                         name: name.to_owned(),
                     }));
                 }
-                libc::ERANGE if buffer.len() < MAX_PASSWD_ENTRY_BYTES => buffer.resize(buffer.len() * 2, 0),
+                libc::ERANGE if buffer.len() < MAX_PASSWD_ENTRY_BYTES => {
+                    buffer.resize(buffer.len() * 2, 0)
+                }
                 // Names that were never there answer with one of these on some systems.
                 libc::ENOENT | libc::ESRCH => return Ok(None),
                 other => return Err(io::Error::from_raw_os_error(other)),

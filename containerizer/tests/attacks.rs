@@ -65,7 +65,8 @@ impl SymlinkSwapper {
         let done = Arc::new(AtomicBool::new(false));
         let stop = done.clone();
         let thread = std::thread::spawn(move || {
-            let _credentials = CredentialsGuard::switch_to(NOBODY, NOBODY, &[]).expect("rights");
+            let _credentials =
+                CredentialsGuard::switch_to(NOBODY, NOBODY, &[]).expect("switch credentials");
             while !stop.load(Ordering::Relaxed) {
                 let _ = renameat_with(CWD, &dir, CWD, &link, RenameFlags::EXCHANGE);
             }
@@ -152,7 +153,10 @@ async fn symlink_race_during_fetch_cannot_escape() {
             break;
         }
     }
-    assert!(outcomes.iter().all(|it| *it > 20), "{outcomes:?}: no race");
+    assert!(
+        outcomes.iter().all(|it| *it > 20),
+        "{outcomes:?}: the race was not exercised"
+    );
     assert_untouched(&outside);
 }
 
@@ -198,7 +202,10 @@ async fn archive_symlinks_cannot_escape() {
     let mut spec = task(&env, "to", &[]);
     spec.container = Some(volume("/usr", "data/new"));
     let message = launch_error(&mut env, spec).await;
-    assert!(message.contains("data is in the way"), "{message}");
+    assert!(
+        message.contains("data exists and is not a directory"),
+        "{message}"
+    );
     let mut spec = task(&env, "persistent", &[]);
     spec.volumes = vec![(
         env.work_dir.path().join("containers"),
@@ -224,7 +231,7 @@ async fn symlink_race_during_docker_mount_cannot_escape() {
             "ls /srv; touch /srv/own",
         );
         spec.user = Some("nobody".into());
-        let container = spec.container.as_mut().expect("a container");
+        let container = spec.container.as_mut().expect("container info");
         container.volumes = vec![wire::Volume {
             host_path: Some("d".into()),
             container_path: "/srv".into(),
@@ -247,7 +254,11 @@ async fn symlink_race_during_docker_mount_cannot_escape() {
     }
     assert_eq!(started, 5);
     let pins = fs::read_dir(env.config.runtime_dir.join(".pins"));
-    assert_eq!(pins.expect("read").count(), 0, "names are left over");
+    assert_eq!(
+        pins.expect("read").count(),
+        0,
+        "pinned paths were not cleaned up"
+    );
     assert_untouched(&outside);
 }
 
@@ -287,7 +298,7 @@ async fn symlink_race_cannot_redirect_a_mount_point() {
             started += 1;
         }
     }
-    assert!(started > 0, "none of them ran");
+    assert!(started > 0, "no launch succeeded");
     assert_untouched(&outside);
 }
 
@@ -389,7 +400,7 @@ async fn check_does_not_open_dev_null_replaced_by_task() {
 /// Who starts an agent from a shell may have files open there that the agent, and all that it starts, inherits.
 #[tokio::test]
 async fn task_does_not_inherit_agent_descriptors() {
-    let file = fs::File::open("/etc/shadow").expect("a file of root's");
+    let file = fs::File::open("/etc/shadow").expect("open root-only file");
     // SAFETY: a plain system call. The copy stays open in what is executed.
     let inherited = unsafe { libc::dup(std::os::fd::AsRawFd::as_raw_fd(&file)) };
     assert!(inherited > 2);
@@ -540,7 +551,7 @@ async fn work_dir_is_nosuid_and_nodev() {
 /// Disks of volumes are elsewhere, and who has no volume there finds them all the same.
 #[tokio::test]
 async fn volume_disks_are_nosuid() {
-    let disk = tempfile::tempdir().expect("a temporary directory");
+    let disk = tempfile::tempdir().expect("create temp dir");
     fs::set_permissions(disk.path(), fs::Permissions::from_mode(0o755)).expect("chmod");
     let program = disk.path().join("id");
     fs::copy("/usr/bin/id", &program).expect("copy");
@@ -559,7 +570,7 @@ async fn volume_disks_are_nosuid() {
 /// cgroups keep it closed, and the usual devices open.
 #[tokio::test]
 async fn device_filter_blocks_node_reached_through_proc() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("create temp dir");
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("chmod");
     let disk = dir.path().join("disk");
     let (kind, loop0) = (rustix::fs::FileType::BlockDevice, rustix::fs::makedev(7, 0));
@@ -568,7 +579,7 @@ async fn device_filter_blocks_node_reached_through_proc() {
     // His accomplice, who does not see what the agent has mounted.
     let mut accomplice = std::process::Command::new("sleep");
     accomplice.arg("1000").uid(NOBODY).gid(NOBODY);
-    let mut accomplice = accomplice.spawn().expect("a process");
+    let mut accomplice = accomplice.spawn().expect("spawn accomplice");
     let proc_path = format!("/proc/{}/root{}", accomplice.id(), disk.display());
     let command = format!("head -c 1 /dev/zero > /dev/null && : < {proc_path} && echo opened");
     for hierarchy in [PathBuf::from("/sys/fs/cgroup"), cgroup2_mount()] {
@@ -607,5 +618,5 @@ async fn device_filter_blocks_node_reached_through_proc() {
     accomplice
         .kill()
         .and_then(|()| accomplice.wait())
-        .expect("its end");
+        .expect("kill accomplice");
 }

@@ -208,9 +208,11 @@ async fn exec_runs_in_the_task_namespaces() {
     // It sees the task's processes, and is in the task's sandbox.
     let check = "grep -q sleep /proc/2/cmdline && test -f stdout";
     assert_eq!(exec(check, 20_000).await.expect("exec"), Exit::Code(0));
-    let error = exec("sleep 100555", 200).await.expect_err("too slow");
+    let error = exec("sleep 100555", 200)
+        .await
+        .expect_err("exec must time out");
     assert!(error.to_string().contains("timed out"), "{error}");
-    eventually("it was killed", || !is_running("100555")).await;
+    eventually("the command is killed", || !is_running("100555")).await;
     assert!(started.pid > 0);
     env.containerizer
         .destroy(&spec.container_id)

@@ -54,7 +54,7 @@ async fn reports_exit_status_output_and_inspect_data() {
     );
     assert_eq!(read(spec.sandbox.join("stderr")), "err\n");
     assert!(spec.sandbox.join("mine").exists());
-    let inspect = started.inspect.expect("the engine's answer");
+    let inspect = started.inspect.expect("inspect output");
     assert!(inspect.starts_with("[{") && inspect.contains(&spec.docker_name()));
     env.containerizer
         .remove(&spec.container_id)
@@ -118,7 +118,7 @@ async fn kill_sends_sigterm_then_sigkill_after_grace_period() {
     let graceful = "trap 'echo bye; exit 5' TERM; echo up; while true; do sleep 0.05; done";
     let spec = env.spec(ContainerizerKind::Docker, "polite", graceful);
     env.launch(&spec).await;
-    eventually("it is up", || {
+    eventually("the task is up", || {
         read(spec.sandbox.join("stdout")).contains("up")
     })
     .await;
@@ -150,7 +150,7 @@ async fn kill_sends_sigterm_then_sigkill_after_grace_period() {
         (termination.exit, termination.killed),
         (Exit::Code(137), true)
     );
-    assert!(!is_running("100666"), "a grandchild is left");
+    assert!(!is_running("100666"), "a grandchild survived");
 }
 
 #[tokio::test]
@@ -160,13 +160,16 @@ async fn stop_signal_is_sent_only_once() {
     let spec = env.spec(ContainerizerKind::Docker, "slow", slow);
     let (id, stdout) = (spec.container_id.clone(), spec.sandbox.join("stdout"));
     env.launch(&spec).await;
-    eventually("it is up", || read(&stdout) == "up\n").await;
+    eventually("the task is up", || read(&stdout) == "up\n").await;
     let hour = Duration::from_secs(3600);
     let killed = env.containerizer.kill(&id, Some(hour)).await;
     killed.expect("kill");
-    eventually("it was told", || read(&stdout) == "up\nclosing\n").await;
+    eventually("the task receives SIGTERM", || {
+        read(&stdout) == "up\nclosing\n"
+    })
+    .await;
     let marker_file = env.config.runtime_dir.join(&id).join("told");
-    eventually("that is on record", || marker_file.exists()).await;
+    eventually("the stop signal is checkpointed", || marker_file.exists()).await;
     env.restart().await;
     let recovered = env.containerizer.recover(std::slice::from_ref(&id)).await;
     assert_eq!(recovered.expect("recover").len(), 1);
@@ -204,7 +207,7 @@ async fn docker_orphans_are_kept_if_kill_orphans_is_off() {
     eventually("the orphaned process is gone", || !is_running("100444")).await;
     assert!(
         container_exists(&orphan.docker_name()),
-        "removed in spite of the flag"
+        "the orphan was removed although kill_orphans is off"
     );
 }
 
@@ -224,12 +227,15 @@ async fn containers_survive_agent_restart_without_lost_or_duplicate_output() {
     let lines = |spec: &ContainerSpec| read(spec.sandbox.join("stdout")).lines().count();
     for round in 1..=3 {
         let previous_lines = lines(&counter);
-        eventually("more lines", || lines(&counter) > previous_lines + 100).await;
+        eventually("more lines are written", || {
+            lines(&counter) > previous_lines + 100
+        })
+        .await;
         env.containerizer.detach();
         if round == 3 {
             std::fs::write(exiting.sandbox.join("stop"), "").expect("write");
             let name = exiting.docker_name();
-            eventually("it has ended", || {
+            eventually("the container exits", || {
                 let output = Command::new("docker")
                     .args(["inspect", "-f", "{{.State.Status}}", &name])
                     .output();
@@ -296,7 +302,7 @@ async fn log_rotation_limits_output_size() {
     let spec = env.spec(ContainerizerKind::Docker, "writer", "yes");
     env.launch(&spec).await;
     let third = spec.sandbox.join("stdout.2");
-    eventually("it was rotated twice", || third.exists()).await;
+    eventually("the log is rotated twice", || third.exists()).await;
     env.containerizer
         .destroy(&spec.container_id)
         .await
@@ -342,7 +348,7 @@ async fn launch_failures_include_the_underlying_error() {
     assert!(message.contains("no such file"), "{message}");
     assert!(
         !container_exists(&spec.docker_name()),
-        "a failed container is left"
+        "the failed container was not removed"
     );
 
     let mut spec = env.spec(ContainerizerKind::Docker, "badport", "true");
@@ -402,11 +408,7 @@ async fn private_registry_requires_credentials() {
     let mut spec = env.spec(ContainerizerKind::Docker, "flag", "true");
     docker_info(&mut spec).image = registry.image.clone();
     assert!(env.run(&spec).await.exit.is_success());
-    assert_eq!(
-        registry.pull_count(),
-        pulls,
-        "an image that is here was pulled"
-    );
+    assert_eq!(registry.pull_count(), pulls, "a cached image was pulled");
     let mut spec = env.spec(ContainerizerKind::Docker, "force", "true");
     docker_info(&mut spec).image = registry.image.clone();
     docker_info(&mut spec).force_pull_image = Some(true);
@@ -415,7 +417,7 @@ async fn private_registry_requires_credentials() {
     assert!(forced > pulls, "force_pull_image did not pull");
 
     // By somebody who has logged in on the agent's machine, while it runs.
-    let home = tempfile::tempdir().expect("a temporary directory");
+    let home = tempfile::tempdir().expect("create temp dir");
     let login = home.path().join("config.json");
     let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
@@ -429,7 +431,7 @@ async fn private_registry_requires_credentials() {
     docker_info(&mut spec).image = registry.image.clone();
     docker_info(&mut spec).force_pull_image = Some(true);
     assert!(env.run(&spec).await.exit.is_success());
-    assert!(registry.pull_count() > forced, "it did not pull");
+    assert!(registry.pull_count() > forced, "the image was not pulled");
     drop(env);
     let _ = Command::new("docker")
         .args(["rmi", "-f", &registry.image])
@@ -486,7 +488,7 @@ async fn checks_run_in_the_container_network() {
 
 #[tokio::test]
 async fn unresponsive_engine_times_out_without_blocking_process_tasks() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("create temp dir");
     let socket = dir.path().join("docker.sock");
     // Takes connections, reads nothing, says nothing.
     let listener = tokio::net::UnixListener::bind(&socket).expect("bind");
@@ -512,7 +514,7 @@ async fn unresponsive_engine_times_out_without_blocking_process_tasks() {
     let spec = env.spec(ContainerizerKind::Docker, "silent", "true");
     let (class, message) = launch_error(&mut env, &spec).await;
     assert_eq!(class, FailureClass::Runtime);
-    assert!(message.contains("did not answer"), "{message}");
+    assert!(message.contains("timed out"), "{message}");
     // Processes go on as if nothing were.
     let spec = env.spec(ContainerizerKind::Process, "beside", "exit 0");
     assert!(env.run(&spec).await.exit.is_success());
@@ -546,7 +548,7 @@ async fn start_proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<boo
 
 #[tokio::test]
 async fn exit_during_engine_disconnect_is_detected() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("create temp dir");
     let socket = dir.path().join("docker.sock");
     let switch = start_proxy(&socket).await;
     let mut env = TestEnv::with_config(|it| {
@@ -560,7 +562,7 @@ async fn exit_during_engine_disconnect_is_detected() {
     let spec = env.spec(ContainerizerKind::Docker, "cut", COUNTER);
     env.launch(&spec).await;
     let lines = || read(spec.sandbox.join("stdout")).lines().count();
-    eventually("lines", || lines() > 100).await;
+    eventually("output is written", || lines() > 100).await;
     // On a busy machine the relay notices the cut only after the container's end.
     let state = env
         .config
@@ -577,7 +579,7 @@ async fn exit_during_engine_disconnect_is_detected() {
     // The end falls into the time without a connection.
     std::fs::write(spec.sandbox.join("stop"), "").expect("write");
     let name = spec.docker_name();
-    eventually("it has ended", || {
+    eventually("the container exits", || {
         let output = Command::new("docker")
             .args(["inspect", "-f", "{{.State.Status}}", &name])
             .output();
@@ -631,7 +633,7 @@ async fn start_freezing_proxy(socket: &std::path::Path) -> tokio::sync::watch::S
 
 #[tokio::test]
 async fn container_created_after_timeout_is_removed() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = tempfile::tempdir().expect("create temp dir");
     let socket = dir.path().join("docker.sock");
     let switch = start_freezing_proxy(&socket).await;
     let mut env = TestEnv::with_config(|it| {
@@ -651,9 +653,9 @@ async fn container_created_after_timeout_is_removed() {
     };
     switch.send_replace(true);
     let (_, message) = launch_error(&mut env, &spec).await;
-    assert!(message.contains("did not answer"), "{message}");
+    assert!(message.contains("timed out"), "{message}");
     assert!(!exists());
     switch.send_replace(false);
-    eventually("it is made", exists).await;
-    eventually("it is removed", || !exists()).await;
+    eventually("the container is created", exists).await;
+    eventually("the container is removed", || !exists()).await;
 }

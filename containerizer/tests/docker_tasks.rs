@@ -26,7 +26,7 @@ fn add_parameters(spec: &mut ContainerSpec, pairs: &[(&str, &str)]) {
 
 #[allow(deprecated)]
 fn add_volume(spec: &mut ContainerSpec, host_path: &str, container_path: &str) {
-    let volumes = &mut spec.container.as_mut().expect("a container").volumes;
+    let volumes = &mut spec.container.as_mut().expect("container info").volumes;
     volumes.push(wire::Volume {
         mode: wire::volume::Mode::Rw as i32,
         container_path: container_path.into(),
@@ -184,7 +184,10 @@ async fn image_determines_the_default_user() {
         assert!(env.run(&spec).await.exit.is_success(), "{id}");
         printed.push(read(spec.sandbox.join("stdout")));
         let owner = fs::metadata(&spec.sandbox).expect("stat").uid();
-        assert_ne!(owner, 65_534, "{id}: `nobody` has tasks of his own");
+        assert_ne!(
+            owner, 65_534,
+            "{id}: the sandbox must not belong to `nobody`, which runs other tasks"
+        );
     }
     assert_eq!(printed, ["root\n", "daemon\n", "root\n", "root\n"]);
     drop(env);
@@ -210,14 +213,14 @@ async fn output_is_captured_with_log_driver_none() {
     add_parameters(&mut spec, &[("log-driver", "none"), ("attach", "stdout")]);
     env.launch(&spec).await;
     let stdout = spec.sandbox.join("stdout");
-    eventually("the first line", || read(&stdout) == "one\n").await;
+    eventually("the first line is written", || read(&stdout) == "one\n").await;
     env.restart().await;
     let ids = [spec.container_id.clone()];
     let recovered = env.containerizer.recover(&ids).await.expect("recover");
     assert!(matches!(recovered[0].state, RecoveredState::Running(_)));
     // Whether it listens already cannot be seen from here, so it is asked for until it does.
     let name = spec.docker_name();
-    eventually("it listens", || {
+    eventually("the agent reattaches", || {
         let args = ["exec", &name, "sh", "-c", "echo more > /proc/1/fd/1"];
         let _ = Command::new("docker").args(args).output();
         read(&stdout).contains("more")
@@ -297,11 +300,11 @@ async fn container_with_restart_policy_is_one_task() {
     );
     add_parameters(&mut spec, &[("restart", "always")]);
     env.launch(&spec).await;
-    eventually("it runs", || is_running("7701001")).await;
+    eventually("the task runs", || is_running("7701001")).await;
     let id = &spec.container_id;
     env.containerizer.destroy(id).await.expect("destroy");
     assert!(env.wait_exited().await.killed);
-    assert!(!is_running("7701001"), "it was started again");
+    assert!(!is_running("7701001"), "the container was restarted");
 }
 
 /// The engine waits longer and longer, and ends such a container without an event. With threads,
@@ -313,7 +316,7 @@ async fn container_in_restart_backoff_can_be_killed() {
     add_parameters(&mut spec, &[("restart", "always")]);
     env.launch(&spec).await;
     let name = spec.docker_name();
-    eventually("it waits for its fifth start", || {
+    eventually("the container awaits its fifth start", || {
         inspect(&name, "{{.State.Restarting}} {{.RestartCount}}") == "true 4"
     })
     .await;
@@ -404,7 +407,7 @@ async fn only_own_orphans_are_killed_after_work_dir_removal() {
     assert_eq!(
         running,
         [false, true, true],
-        "the orphan's, a neighbour's, a stranger's"
+        "running: the orphan, another Tepui agent's task, a Mesos agent's task"
     );
 }
 

@@ -137,7 +137,7 @@ async fn fetch_failure_fails_the_launch_and_names_the_uri() {
         (format!("{server}/none"), "404 Not Found"),
         (format!("{server}/teapot"), "418"),
         (format!("{server}/loop"), "redirect"),
-        (format!("{server}/stall"), "nothing arrived"),
+        (format!("{server}/stall"), "download stalled"),
         (secret.to_string_lossy().into_owned(), "Permission denied"),
     ]
     .into_iter()

@@ -30,7 +30,7 @@ impl MountGuard {
         // SAFETY: all texts end in NUL.
         let status =
             unsafe { libc::mount(fs_type, path.as_ptr(), fs_type, 0, options.as_ptr().cast()) };
-        assert_eq!(status, 0, "mount a small disk");
+        assert_eq!(status, 0, "failed to mount tmpfs");
         MountGuard(path)
     }
 }
@@ -50,7 +50,7 @@ fn fill_disk(file: &Path) {
 
 #[test]
 fn sandbox_with_mount_point_is_not_deleted() {
-    let work = tempfile::tempdir().expect("a temporary directory");
+    let work = tempfile::tempdir().expect("create temp dir");
     let [first, second] = ["first", "second"].map(|it| work.path().join(it));
     for sandbox in [&first, &second] {
         fs::create_dir_all(sandbox.join("data")).expect("create");
@@ -61,7 +61,10 @@ fn sandbox_with_mount_point_is_not_deleted() {
     let mount = MountGuard::tmpfs(&second.join("data"), c"size=64k");
     let mounted_file = second.join("data/precious");
     fs::write(&mounted_file, "").expect("write");
-    let error = remover.remove(&second).expect_err("somebody's").to_string();
+    let error = remover
+        .remove(&second)
+        .expect_err("sandbox contains a mount")
+        .to_string();
     assert!(
         error.contains("unmount it") && mounted_file.exists(),
         "{error}"
@@ -80,7 +83,7 @@ async fn process_runtime_dirs_are_on_tmpfs() {
     let name = format!("tepui-{}", env.config.owner);
     let candidates = ["/run", "/dev/shm"].map(|it| Path::new(it).join(&name));
     let memory_dir = candidates.into_iter().find(|it| it.exists());
-    let memory_dir = memory_dir.expect("a file system in memory at /run or /dev/shm");
+    let memory_dir = memory_dir.expect("a tmpfs at /run or /dev/shm");
     let on_disk = env.config.runtime_dir.clone();
     let first = env.spec(ContainerizerKind::Process, "first", "sleep 1000");
     let started = env.launch(&first).await;
@@ -102,7 +105,7 @@ async fn process_runtime_dirs_are_on_tmpfs() {
     assert_eq!(fs::read_dir(&memory_dir).expect("read").count(), 0);
 
     env.restart().await;
-    assert!(!memory_dir.exists(), "it is left behind");
+    assert!(!memory_dir.exists(), "the tmpfs directory was not removed");
 }
 
 #[tokio::test]

@@ -53,7 +53,7 @@ async fn serve(listener: TcpListener, ready: Arc<AtomicBool>) {
 async fn probe_status_is_reported_again_after_restart() {
     // Reached by the machine's name, and by nothing else.
     let listener = TcpListener::bind("127.0.0.7:0").await.expect("bind");
-    let port = listener.local_addr().expect("an address").port();
+    let port = listener.local_addr().expect("local address").port();
     let ready = Arc::new(AtomicBool::new(false));
     tokio::spawn(serve(listener, ready.clone()));
     let mut env = TestEnv::with_config(|it| it.hostname = Some("127.0.0.7".into())).await;
@@ -69,7 +69,7 @@ async fn probe_status_is_reported_again_after_restart() {
     }];
     env.launch(&spec).await;
     let (first, kill) = next_probe_event(&mut env).await;
-    let http = first.http.as_ref().expect("an answer");
+    let http = first.http.as_ref().expect("HTTP result");
     assert_eq!((first.success, kill, http.status_code), (false, false, 503));
     assert_eq!(http.body.as_deref(), Some(&b"start"[..]));
 
@@ -126,7 +126,7 @@ async fn probes_reach_a_container_bound_to_its_own_ip() {
     let command = "mkdir /www; echo hi > /www/index.html; httpd -f -p $(hostname -i):8080 -h /www";
     let mut spec = env.spec(ContainerizerKind::Docker, "own", command);
     let docker = spec.container.as_mut().and_then(|it| it.docker.as_mut());
-    docker.expect("an image").network = Some(Network::Bridge as i32);
+    docker.expect("Docker info").network = Some(Network::Bridge as i32);
     let port = 8080;
     spec.probes = vec![
         Probe {

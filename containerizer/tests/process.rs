@@ -55,7 +55,7 @@ async fn reports_exit_status_and_message() {
     let runtime = env.config.runtime_dir.clone();
     let entries = || std::fs::read_dir(&runtime).expect("read").flatten();
     let is_trashed = |it: std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "gone");
-    assert!(entries().all(is_trashed), "runtime files are left");
+    assert!(entries().all(is_trashed), "runtime files remain");
     // The next agent deletes what this one has not come to, whatever its name and content.
     std::fs::create_dir(runtime.join("x".repeat(200) + ".gone")).expect("create");
     env.restart().await;
@@ -141,14 +141,14 @@ async fn assert_grandchildren_are_killed(namespaces: bool, marker: &str) {
         .expect("kill");
     let termination = env.wait_exited().await;
     assert!(termination.killed, "{termination:?}");
-    assert!(!is_running(marker), "a grandchild is left");
+    assert!(!is_running(marker), "a grandchild survived");
     // And without a kill: the end of the first process ends all.
     let marker = &format!("{marker}9");
     let command = format!("{} & sleep 0.2; exit 7", daemonizing_command(marker));
     let spec = env.spec(ContainerizerKind::Process, "end", &command);
     let termination = env.run(&spec).await;
     assert_eq!(termination.exit, Exit::Code(7));
-    assert!(!is_running(marker), "a grandchild is left");
+    assert!(!is_running(marker), "a grandchild survived");
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn grace_period_is_honored_and_can_only_shrink() {
     let graceful = "trap 'echo bye; exit 5' TERM; echo up; while true; do sleep 0.05; done";
     let spec = env.spec(ContainerizerKind::Process, "polite", graceful);
     env.launch(&spec).await;
-    eventually("it is up", || {
+    eventually("the task is up", || {
         read(spec.sandbox.join("stdout")).contains("up")
     })
     .await;
@@ -185,7 +185,7 @@ async fn grace_period_is_honored_and_can_only_shrink() {
     let stubborn = "trap '' TERM; echo up; while true; do sleep 0.05; done";
     let spec = env.spec(ContainerizerKind::Process, "stubborn", stubborn);
     env.launch(&spec).await;
-    eventually("it is up", || {
+    eventually("the task is up", || {
         read(spec.sandbox.join("stdout")).contains("up")
     })
     .await;
@@ -234,7 +234,7 @@ async fn assert_grace_period_covers_all_processes(namespaces: bool) {
         let spec = env.spec(ContainerizerKind::Process, id, &command);
         let stdout = spec.sandbox.join("stdout");
         env.launch(&spec).await;
-        eventually("it is up", || read(&stdout).contains("up")).await;
+        eventually("the task is up", || read(&stdout).contains("up")).await;
         // Nobody would wait for the end of this one.
         let grace = Some(Duration::from_secs(3600));
         let kill = env.containerizer.kill(&spec.container_id, grace).await;
@@ -248,7 +248,7 @@ async fn assert_grace_period_covers_all_processes(namespaces: bool) {
     let spec = env.spec(ContainerizerKind::Process, "stubborn", stubborn);
     env.launch(&spec).await;
     let stdout = spec.sandbox.join("stdout");
-    eventually("it is up", || read(&stdout).contains("up")).await;
+    eventually("the task is up", || read(&stdout).contains("up")).await;
     for grace in [3_600_000, 100] {
         let grace = Some(Duration::from_millis(grace));
         let kill = env.containerizer.kill(&spec.container_id, grace).await;
@@ -450,7 +450,7 @@ async fn tasks_survive_agent_restart_and_exits_are_recovered() {
     let recovered = env.containerizer.recover(&ids).await.expect("recover");
     assert_eq!(recovered[0].state, RecoveredState::Running(before));
     // What only its launch needed was forgotten, the variables first.
-    let stored = recovered[0].spec.clone().expect("a specification");
+    let stored = recovered[0].spec.clone().expect("recovered spec");
     assert!(stored.environment.is_empty() && !running.environment.is_empty());
     let environment = running.environment.clone();
     assert_eq!(
@@ -471,7 +471,7 @@ async fn tasks_survive_agent_restart_and_exits_are_recovered() {
         other => panic!("{other:?}"),
     }
     assert_eq!(recovered[2].state, RecoveredState::Gone);
-    assert!(!is_running("100333"), "the orphan is left");
+    assert!(!is_running("100333"), "the orphan survived");
     // The living one is attached: a kill works and its end arrives.
     env.containerizer
         .kill(&running.container_id, None)
@@ -504,7 +504,7 @@ async fn assert_orphans_without_files_are_killed(namespaces: bool, marker: &str)
     let command = format!("setsid sleep {marker} & sleep {marker}");
     let spec = env.spec(ContainerizerKind::Process, "stray", &command);
     env.launch(&spec).await;
-    eventually("it runs", || is_running(marker)).await;
+    eventually("the task runs", || is_running(marker)).await;
     env.containerizer.detach();
     for entry in std::fs::read_dir(env.work_dir.path())
         .expect("read")
@@ -516,10 +516,10 @@ async fn assert_orphans_without_files_are_killed(namespaces: bool, marker: &str)
     }
     env.restart().await;
     env.containerizer.recover(&[]).await.expect("recover");
-    assert!(!is_running(marker), "the task is left");
+    assert!(!is_running(marker), "the task survived");
     assert!(
         is_running(&format!("{marker}8")),
-        "another agent's task is gone"
+        "another agent's task was killed"
     );
 }
 
@@ -537,7 +537,7 @@ async fn orphans_without_files_are_killed_without_namespaces() {
 /// namespace of use: what cannot be had must not be offered.
 #[test]
 fn probe_reports_no_namespaces_in_chroot_or_without_cap_sys_admin() {
-    let root = tempfile::tempdir().expect("a temporary directory");
+    let root = tempfile::tempdir().expect("create temp dir");
     let shim = common::shim_path();
     let libraries = std::process::Command::new("ldd").arg(&shim).output();
     let libraries = String::from_utf8(libraries.expect("run ldd").stdout).expect("text");
@@ -546,7 +546,7 @@ fn probe_reports_no_namespaces_in_chroot_or_without_cap_sys_admin() {
         .filter(|it| it.starts_with('/'));
     for file in files.chain(shim.to_str()) {
         let to = root.path().join(file.trim_start_matches('/'));
-        std::fs::create_dir_all(to.parent().expect("a folder")).expect("create");
+        std::fs::create_dir_all(to.parent().expect("parent directory")).expect("create");
         std::fs::copy(file, to).expect("copy");
     }
     let probe = |program: &str, arguments: &[&std::ffi::OsStr]| {
@@ -606,7 +606,7 @@ async fn killing_the_shim_kills_the_task() {
         "setsid sleep 100444 & sleep 100444",
     );
     env.launch(&spec).await;
-    eventually("it runs", || is_running("100444")).await;
+    eventually("the task runs", || is_running("100444")).await;
     let state = read(
         env.config
             .runtime_dir
@@ -621,7 +621,7 @@ async fn killing_the_shim_kills_the_task() {
     unsafe { libc::kill(shim, libc::SIGKILL) };
     let termination = env.wait_exited().await;
     assert_eq!(termination.exit, Exit::Unknown);
-    eventually("all are dead", || !is_running("100444")).await;
+    eventually("all processes are dead", || !is_running("100444")).await;
 }
 
 /// The one that forks the others is nobody's parent that counts.
@@ -641,10 +641,10 @@ async fn fork_server_is_restarted_after_being_killed() {
         let mut processes = processes.flatten();
         processes.find(is_fork_server).map(|it| it.pid)
     };
-    let first = fork_server_pid().expect("a shim that waits");
+    let first = fork_server_pid().expect("fork server PID");
     // SAFETY: plain system call on a process of this test.
     unsafe { libc::kill(first, libc::SIGKILL) };
-    eventually("it is dead", || fork_server_pid().is_none()).await;
+    eventually("the fork server is dead", || fork_server_pid().is_none()).await;
 
     let next = env.spec(ContainerizerKind::Process, "next", "exit 4");
     assert_eq!(env.run(&next).await.exit, Exit::Code(4));
@@ -653,7 +653,7 @@ async fn fork_server_is_restarted_after_being_killed() {
     assert_eq!(env.wait_exited().await.exit, Exit::Code(3));
     // It ends with its agent.
     env.restart().await;
-    eventually("none waits", || fork_server_pid().is_none()).await;
+    eventually("the fork server exits", || fork_server_pid().is_none()).await;
 }
 
 #[tokio::test]
@@ -668,7 +668,7 @@ async fn log_rotation_limits_output_size() {
     let spec = env.spec(ContainerizerKind::Process, "writer", "yes; true");
     env.launch(&spec).await;
     let third = spec.sandbox.join("stdout.2");
-    eventually("it was rotated twice", || third.exists()).await;
+    eventually("the log is rotated twice", || third.exists()).await;
     env.containerizer
         .destroy(&spec.container_id)
         .await
@@ -761,7 +761,7 @@ async fn health_checks_kill_after_enough_failures() {
         .expect("remove");
     // The variables of a check do not outlive it on the disk.
     let mut entries = std::fs::read_dir(&env.config.runtime_dir).expect("read");
-    assert!(entries.next().is_none(), "runtime files are left");
+    assert!(entries.next().is_none(), "runtime files remain");
 }
 
 #[tokio::test]
@@ -880,12 +880,12 @@ async fn cgroup_v2_kills_all_processes() {
         .await
         .expect("destroy");
     assert!(env.wait_exited().await.killed);
-    assert!(!is_running("100777"), "a grandchild is left");
+    assert!(!is_running("100777"), "a grandchild survived");
     env.containerizer
         .remove(&spec.container_id)
         .await
         .expect("remove");
-    assert!(!group.exists(), "the group is left");
+    assert!(!group.exists(), "the cgroup was not removed");
 }
 
 /// What is meant for the agent's group or terminal, such as Ctrl-C, is not meant for shims.
@@ -905,7 +905,7 @@ async fn shims_leave_the_agent_process_group_and_session() {
         let task = env.launch(&spec).await.pid as i32;
         let stat = |pid| {
             let process = procfs::process::Process::new(pid);
-            process.and_then(|it| it.stat()).expect("a process")
+            process.and_then(|it| it.stat()).expect("read process stat")
         };
         let agent = stat(std::process::id() as i32);
         let shim = stat(stat(task).ppid);

@@ -39,7 +39,7 @@ fn contains_secret(dir: impl AsRef<Path>) -> bool {
         .args(["-rqs", SECRET_VALUE])
         .arg(dir.as_ref())
         .status();
-    status.expect("grep runs").success()
+    status.expect("run grep").success()
 }
 
 /// Runs a task that prints its secret and stays, and looks who else could read it.
@@ -49,17 +49,23 @@ async fn run_and_check_for_leaks(
 ) -> (String, StartedContainer) {
     let started = env.launch(spec).await;
     let output = spec.sandbox.join("stdout");
-    eventually("the task reads it", || read(&output).ends_with('\n')).await;
+    eventually("the task prints the secret", || {
+        read(&output).ends_with('\n')
+    })
+    .await;
     let printed = read(&output);
     std::fs::write(&output, "").expect("write");
-    assert!(!contains_secret(env.work_dir.path()), "it is on the disk");
+    assert!(
+        !contains_secret(env.work_dir.path()),
+        "the secret is on disk"
+    );
     let dir_name = format!("tepui-secrets-{}", env.config.owner);
     let in_memory = || {
         ["/run", "/dev/shm"]
             .iter()
             .any(|it| contains_secret(Path::new(it).join(&dir_name)))
     };
-    assert!(in_memory(), "it is nowhere in memory");
+    assert!(in_memory(), "the secret is not on tmpfs");
     env.containerizer
         .destroy(&spec.container_id)
         .await
@@ -99,7 +105,7 @@ async fn docker_task_reads_its_secret_and_inspect_omits_it() {
     assert!(
         !started
             .inspect
-            .expect("what it says")
+            .expect("inspect output")
             .contains(SECRET_VALUE)
     );
 }

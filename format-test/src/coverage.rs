@@ -21,7 +21,7 @@ impl Coverage {
     pub fn read<T: DeserializeOwned>(&self, value: &Value) -> T {
         T::deserialize(Tracer::new(value.clone(), self)).unwrap_or_else(|error| {
             let name = type_name::<T>();
-            panic!("a stored {name} can no longer be read: {error}\nsample: {value}")
+            panic!("a stored {name} cannot be deserialized: {error}\nsample: {value}")
         })
     }
 

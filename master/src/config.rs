@@ -103,9 +103,9 @@ fn peer_security(flags: &MasterFlags, reloader: &Reloader) -> Result<PeerSecurit
             PeerSecurity::from_tls_files([certificate, key, ca], reloader)
         }
         (None, _) => bail!(
-            "--peer_tls_cert_file, --peer_tls_key_file and --peer_tls_ca_file belong together"
+            "--peer_tls_cert_file, --peer_tls_key_file and --peer_tls_ca_file must be set together"
         ),
-        (Some(_), _) => bail!("--cluster_key_file and --peer_tls_*: give one of them"),
+        (Some(_), _) => bail!("--cluster_key_file and --peer_tls_* are mutually exclusive"),
     }
 }
 
@@ -123,9 +123,9 @@ fn raft_listen_address(flags: &MasterFlags, security: &PeerSecurity) -> Result<(
     };
     ensure!(
         !requires_loopback || ip.is_loopback(),
-        "--raft_ip: masters would take messages from anybody who reaches {ip}:{port}; give \
-         them a --cluster_key_file or certificates (--peer_tls_cert_file, --peer_tls_key_file, \
-         --peer_tls_ca_file), or say --insecure_peers"
+        "--raft_ip: the Raft port {ip}:{port} would accept unauthenticated messages from the \
+         network; set --cluster_key_file, use certificates (--peer_tls_cert_file, \
+         --peer_tls_key_file, --peer_tls_ca_file), or allow it with --insecure_peers"
     );
     let allow_fallback = is_standalone && flags.raft_port.is_none();
     Ok((SocketAddr::new(ip, port), allow_fallback))
@@ -138,22 +138,23 @@ fn validate_quorum(flags: &MasterFlags, is_new: bool) -> Result<()> {
     };
     ensure!(
         quorum > 0,
-        "--quorum=0: it is more than half of the masters, and 1 for one alone"
+        "--quorum=0: the quorum must be a majority of the masters (1 for a single master)"
     );
     let masters = flags.peers.0.len() as u64;
     let majority = masters / 2 + 1;
     match (masters == 0, is_new) {
         (false, _) => ensure!(
             quorum == majority,
-            "--quorum={quorum}: --peers names {masters} masters, whose quorum is {majority}; name \
-             every master in --peers, and leave --quorum out or make it {majority}"
+            "--quorum={quorum}: --peers lists {masters} masters, whose quorum is {majority}; \
+             list every master in --peers, and omit --quorum or set it to {majority}"
         ),
         // A master alone is its own majority.
         (true, true) => ensure!(
             quorum == 1,
-            "--quorum={quorum} is of several masters, and they do not find each other through \
-             ZooKeeper: write --peers=HOST1:{DEFAULT_RAFT_PORT},HOST2:{DEFAULT_RAFT_PORT},... instead, with all {} \
-             masters, this one included, and the same on each",
+            "--quorum={quorum} implies several masters, but masters do not discover each other \
+             through ZooKeeper: set \
+             --peers=HOST1:{DEFAULT_RAFT_PORT},HOST2:{DEFAULT_RAFT_PORT},... instead, with all {} \
+             masters, including this one, and the same value on each",
             quorum.saturating_mul(2).saturating_sub(1)
         ),
         (true, false) => {}
@@ -249,7 +250,8 @@ impl MasterSettings {
         );
         if flags.join.is_some() && !flags.peers.0.is_empty() {
             errors.add(
-                "--join is for a cluster that there is, --peers for a new one: give one of them",
+                "--join and --peers are mutually exclusive: --join joins an existing cluster, \
+                 --peers bootstraps a new one",
             );
         }
         let is_new = flags.join.is_none() && !RaftStore::exists(&store_dir(&work_dir));
@@ -417,7 +419,7 @@ mod tests {
                 Some("HOST1:5052,HOST2:5052,... instead, with all 3 masters"),
             ),
             (&["--quorum=3"], Some("all 5 masters")),
-            (&["--quorum=0"], Some("1 for one alone")),
+            (&["--quorum=0"], Some("1 for a single master")),
             (&["--quorum=1", three], Some("whose quorum is 2")),
             (&["--quorum=2", five], Some("5 masters, whose quorum is 3")),
         ] {

@@ -23,7 +23,7 @@ impl FlagValue for RaftAddress {
         });
         match is_valid {
             true => Ok(RaftAddress(text.to_owned())),
-            false => Err(format!("{text:?} is not of the form HOST:RAFT_PORT").into()),
+            false => Err(format!("invalid address {text:?}: expected HOST:RAFT_PORT").into()),
         }
     }
 }
@@ -49,14 +49,17 @@ impl FlagValue for PeerAddresses {
     fn parse(text: &str) -> Result<PeerAddresses, FlagValueError> {
         // A variable that was not set, more likely than a wish for a cluster of one.
         if text.trim().is_empty() {
-            let remedy = "name every master as HOST:RAFT_PORT, this one too";
-            return Err(format!("it is empty: {remedy}, or leave it out for a single one").into());
+            let remedy = "list every master as HOST:RAFT_PORT, including this one";
+            return Err(format!(
+                "the list is empty: {remedy}, or omit the flag to run a single master"
+            )
+            .into());
         }
         let peers = split_list(text).map(|it| RaftAddress::parse(it).map(|it| it.0));
         let peers = peers.collect::<Result<BTreeSet<_>, _>>()?;
         match peers.len() == split_list(text).count() {
             true => Ok(PeerAddresses(peers.into_iter().collect())),
-            false => Err("a master is named twice; name every master once".into()),
+            false => Err("duplicate address: list each master only once".into()),
         }
     }
 }
@@ -81,7 +84,12 @@ pub(crate) struct RoleWeights(pub(crate) Vec<(String, u64)>);
 impl FlagValue for RoleWeights {
     fn parse(text: &str) -> Result<RoleWeights, FlagValueError> {
         let parse_pair = |pair: &str| {
-            let invalid = || format!("{pair:?} is not such as role=2.5");
+            let invalid = || {
+                format!(
+                    "invalid weight {pair:?}: expected ROLE=WEIGHT with a positive weight, such as \
+                 role=2.5"
+                )
+            };
             let (name, parse_pair) = pair.split_once('=').with_context(invalid)?;
             role::validate(name).with_context(|| format!("role {name:?}"))?;
             let parse_pair: f64 = parse_pair.parse().ok().with_context(invalid)?;
@@ -132,7 +140,8 @@ pub(crate) struct MinAllocatableResources(pub(crate) Vec<Quantities>);
 
 impl FlagValue for MinAllocatableResources {
     fn parse(text: &str) -> Result<MinAllocatableResources, FlagValueError> {
-        let invalid = || format!("{text:?} is not such as cpus:0.01|mem:32");
+        let invalid =
+            || format!("invalid resources {text:?}: expected a value such as cpus:0.01|mem:32");
         let alternative = |alternative: &str| {
             let mut quantities = Quantities::new();
             for part in alternative.split(';') {
@@ -201,7 +210,7 @@ fn parse_preemption(text: &str) -> Result<PreemptionConfig> {
         };
         ensure!(
             preemption.roles.insert(role.to_owned(), priority).is_none(),
-            "role {role:?} is named twice"
+            "role {role:?} is listed twice"
         );
     }
     Ok(preemption)
@@ -212,7 +221,10 @@ fn reject_unknown_keys(value: &serde_json::Value, allowed_keys: &[&str]) -> Resu
     let mut fields = value.as_object().into_iter().flatten();
     match fields.find(|(name, _)| !allowed_keys.contains(&name.as_str())) {
         None => Ok(()),
-        Some((name, _)) => bail!("{name}: expected one of {}", allowed_keys.join(", ")),
+        Some((name, _)) => bail!(
+            "{name}: unknown key; expected one of {}",
+            allowed_keys.join(", ")
+        ),
     }
 }
 

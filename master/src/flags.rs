@@ -14,160 +14,167 @@ use tepui_server::{
 };
 
 flags! {
-    /// What a master is told.
+    /// The flags of `tepui-master`.
     pub(crate) struct MasterFlags {
-        /// Who may do what, as JSON or a file with it, which is read again when it changes.
+        /// Access control lists, as JSON or the path of a JSON file. The file is reloaded when it
+        /// changes.
         pub acls: Option<AclSource>,
-        /// IP address told to agents and frameworks; not bound.
+        /// IP address advertised to agents and frameworks. The master does not bind to it.
         pub advertise_ip: Option<IpAddr>,
-        /// Port told to agents and frameworks; not bound.
+        /// Port advertised to agents and frameworks. The master does not bind to it.
         pub advertise_port: Option<u16>,
-        /// How long an agent has to answer a ping.
+        /// Time within which an agent must respond to a ping.
         pub agent_ping_timeout | slave_ping_timeout: Duration = "15secs" from "1secs" to "15mins",
-        /// How long an agent that is away may take to come back.
+        /// Time within which a disconnected agent must reregister.
         pub agent_reregister_timeout | slave_reregister_timeout: Duration = "10mins",
-        /// Time between two allocations.
+        /// Interval between allocation runs.
         pub allocation_interval: Duration = "1secs" from "1ns",
-        /// Admit only agents with credentials.
+        /// Require agents to authenticate.
         pub authenticate_agents | authenticate_slaves: Option<bool>,
-        /// Admit only frameworks with credentials.
+        /// Require frameworks to authenticate.
         pub authenticate_http_frameworks: Option<bool>,
-        /// Let only those with credentials read.
+        /// Require authentication for read-only HTTP endpoints.
         pub authenticate_http_readonly: Option<bool>,
-        /// Let only those with credentials write.
+        /// Require authentication for read-write HTTP endpoints.
         pub authenticate_http_readwrite | authenticate_http: Option<bool>,
-        /// Name of the cluster, for people.
+        /// Human-readable name of the cluster.
         pub cluster: Option<String>,
-        /// File with the key that masters prove to each other that they know; the same for all.
+        /// File with the shared key that masters use to authenticate each other. Must be the same
+        /// on every master.
         pub cluster_key_file: Option<PathBuf>,
-        /// File with principals and secrets, as JSON or a line `principal secret` each. Without any
-        /// --authenticate_* everybody needs one.
+        /// File with principals and secrets, as JSON or one `principal secret` pair per line. If no
+        /// --authenticate_* flag is set, all clients must authenticate.
         pub credentials: Option<PathBuf>,
         /// Fault domain of this master, as JSON.
         pub domain: Option<DomainInfo>,
-        /// Masters elect another leader when they hear nothing of theirs for this long, up to twice
-        /// as long.
+        /// Raft election timeout. A follower starts an election after one to two times this
+        /// duration without contact from the leader.
         pub election_timeout: Duration = "150ms" from "50ms" to "60secs",
-        /// Names of resources that do not count for fair sharing, separated by commas.
+        /// Comma-separated resource names to exclude from fair sharing.
         pub fair_sharing_excluded_resource_names: Vec<String>,
-        /// Offer agents with GPUs only to frameworks with the capability GPU_RESOURCES.
+        /// Offer agents with GPUs only to frameworks that have the GPU_RESOURCES capability.
         pub filter_gpu_resources: bool = "true",
-        /// How long events are kept, for `/tepui/v1/history`.
+        /// Retention period of the event history (`/tepui/v1/history`).
         pub history_keep: Duration = "1weeks" from "1mins",
-        /// What events may take of the disk; the oldest go first.
+        /// Maximum disk space for the event history. The oldest events are deleted first.
         pub history_size: ByteSize = "1GB",
-        /// Host name told to agents and frameworks.
+        /// Hostname advertised to agents and frameworks.
         pub hostname: Option<String>,
-        /// When --hostname is not given: the machine's own name, unless it does not lead to
+        /// If --hostname is not set, advertise the system hostname, unless it does not resolve to
         /// --advertise_ip.
         pub hostname_lookup: bool = "true",
-        /// For tests alone: let a request make the master panic.
+        /// For testing only: enable the endpoint that makes the master panic.
         pub inject_panics: bool = "false",
-        /// Let masters on other machines speak to this one without a key or certificates.
+        /// Accept connections from masters on other hosts without a cluster key or certificates.
         pub insecure_peers: bool = "false",
-        /// IP address to listen on; 0.0.0.0 for all of them.
+        /// IP address to listen on; 0.0.0.0 for all interfaces.
         pub ip: IpAddr = "127.0.0.1",
-        /// HOST:RAFT_PORT of any master of the cluster that a master without state joins; `wait` to
-        /// wait for `tepui master add`.
+        /// HOST:RAFT_PORT of any master in the cluster to join, or `wait` to wait for
+        /// `tepui master add`. Applies only to a master without state.
         pub join: Option<JoinTarget>,
-        /// Pings without an answer after which an agent is unreachable.
+        /// Number of unanswered pings after which an agent is marked unreachable.
         pub max_agent_ping_timeouts | max_slave_ping_timeouts: u64 = "5" from "1",
-        /// Subscriptions of operators at a time; the oldest ends when there is one more.
+        /// Maximum number of operator event streams. At the limit, a new subscription closes the
+        /// oldest.
         pub max_operator_event_stream_subscribers: u64 = "1000",
-        /// Smallest offers: alternatives separated by |, each such as cpus:1;mem:32.
+        /// Minimum resources for an offer: alternatives separated by |, each of the form
+        /// cpus:1;mem:32.
         pub min_allocatable_resources: MinAllocatableResources = "cpus:0.01|mem:32",
-        /// Age at which an offer is taken back; never without.
+        /// Time after which an unused offer is rescinded. If unset, offers do not time out.
         pub offer_timeout: Option<Duration>,
-        /// Principals that may do what no access rule is about and is not for everybody: end what
-        /// others run, back up, change the masters. Needed where frameworks or agents have accounts,
-        /// too.
+        /// Principals that may perform privileged actions that no ACL covers: stop other
+        /// principals' workloads, take backups and change the set of masters. Needed if frameworks
+        /// or agents also authenticate.
         pub operators: Option<Vec<String>>,
-        /// Roles that preempt and that are preempted, as JSON: {"grace_seconds": 30, "roles":
-        /// [{"role": "prod", "priority": 100, "preempts": true}, {"role": "batch", "priority": 10,
-        /// "preemptible": true}]}. The same on every master.
+        /// Preemption priorities of roles, as JSON: {"grace_seconds": 30, "roles": [{"role":
+        /// "prod", "priority": 100, "preempts": true}, {"role": "batch", "priority": 10,
+        /// "preemptible": true}]}. Must be the same on every master.
         pub preemption: PreemptionPriorities,
-        /// Certificates that sign those of masters, as PEM.
+        /// PEM file with the CA certificates used to verify other masters.
         pub peer_tls_ca_file: Option<PathBuf>,
-        /// This master's certificate for other masters, as PEM.
+        /// PEM file with the certificate that this master presents to other masters.
         pub peer_tls_cert_file: Option<PathBuf>,
-        /// Its key, as PEM.
+        /// PEM file with the private key for --peer_tls_cert_file.
         pub peer_tls_key_file: Option<PathBuf>,
-        /// HOST:RAFT_PORT of every master of a new cluster, this one included, separated by commas;
-        /// without meaning once there is state.
+        /// Bootstrap a new cluster from these masters: comma-separated HOST:RAFT_PORT addresses,
+        /// including this master's. Ignored once the master has state.
         pub peers: PeerAddresses,
         /// Port to listen on.
         pub port: u16 = "5050",
-        /// Show metrics of each framework.
+        /// Publish per-framework metrics.
         pub publish_per_framework_metrics: bool = "true",
-        /// Majority of the masters that --peers names: checked, and not needed.
+        /// Optional, for compatibility with Mesos. If set, it must equal the majority of --peers.
         pub quorum: Option<u64>,
-        /// HOST:RAFT_PORT at which other masters reach this one, where it cannot be told from
+        /// HOST:RAFT_PORT at which other masters reach this one, if it cannot be derived from
         /// --peers or --ip.
         pub raft_advertise: Option<RaftAddress>,
-        /// IP address on which masters speak to each other; that of --ip, or loopback as long as
-        /// nothing keeps strangers away.
+        /// IP address to listen on for other masters. Defaults to --ip, or to loopback for a single
+        /// master without peer authentication.
         pub raft_ip: Option<IpAddr>,
-        /// Bytes of the log kept for masters that lag behind; those that lag further get all rows.
+        /// Bytes of Raft log retained for lagging masters. A master that is further behind receives
+        /// a snapshot.
         pub raft_log_keep: u64 = "16777216",
-        /// Port on which masters speak to each other; 5052, or for a master alone any other when
-        /// that is taken.
+        /// Port to listen on for other masters. Defaults to 5052; a single master picks a free port
+        /// if that one is in use.
         pub raft_port: Option<u16>,
-        /// Refuse agents without a fault domain.
+        /// Reject agents that have no fault domain.
         pub require_agent_domain: bool = "false",
-        /// The only roles that frameworks may have, separated by commas.
+        /// Comma-separated list of the only roles that frameworks may use.
         pub roles: Option<AllowedRoles>,
-        /// Whether frameworks may run things as root.
+        /// Allow frameworks to run tasks as root.
         pub root_submissions: bool = "true",
-        /// What one principal's variables and leases may hold in the state service, and what some may instead:
-        /// 64MB,chronos=1GB.
+        /// State service quota per principal, covering its variables and leases, with optional
+        /// overrides: 64MB,chronos=1GB.
         pub state_quota: StateQuotas = "192MB",
-        /// Weights of roles for a new cluster, such as one=2,two=0.5; later by the API.
+        /// Initial role weights for a new cluster, such as one=2,two=0.5. Use the API to change
+        /// them later.
         pub weights: RoleWeights,
-        /// Let the web interface show things and change none.
+        /// Make the web UI read-only.
         pub webui_readonly: bool = "false",
-        /// File with the host names that are offered, one a line.
+        /// File with the hostnames of the agents whose resources may be offered, one per line.
         pub whitelist: Option<PathBuf>,
-        /// Folder for the cluster's state; required.
+        /// Directory in which the cluster state is stored. Required.
         pub work_dir: Option<PathBuf>,
-        /// Where the leader publishes itself for old clients,
-        /// zk://[user:password@]host:port,.../path; masters agree among themselves without it.
+        /// ZooKeeper URL at which the leader is published for legacy clients:
+        /// zk://[user:password@]host:port,.../path. Leader election does not use it.
         pub zk: Option<ZkUrl>,
-        /// How long ZooKeeper takes a silent master for alive, 1secs to 1mins.
+        /// ZooKeeper session timeout, from 1secs to 1mins.
         pub zk_session_timeout: Duration = "10secs" from "1secs" to "1mins",
     }
 }
 
-const NO_MODULES: &str = "there are no modules; what they did has to be built in";
-const BUILT_IN_LOG: &str = "the state is always in the masters' own replicated log";
-const FIXED_RETENTION: &str = "what is over is remembered up to a number of its own";
-const NO_V0_API: &str = "only the v1 API is spoken";
-const RAFT_ELECTION: &str = "masters agree among themselves: name them with --peers";
-const DRF_ONLY: &str = "there is one order, by dominant share";
+const NO_MODULES: &str = "modules are not supported; only built-in implementations are available";
+const BUILT_IN_LOG: &str = "state is always stored in the built-in Raft log";
+const FIXED_RETENTION: &str =
+    "completed and unreachable entries are retained up to built-in limits";
+const NO_V0_API: &str = "only the v1 API is supported";
+const RAFT_ELECTION: &str = "masters elect a leader with Raft; list them in --peers";
+const DRF_ONLY: &str = "only the DRF sorter is supported";
 
 /// Flags of Mesos' master that are not there; `docs/mesos-flags.md` has all of them.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected(
         "agent_removal_rate_limit",
-        "agents that are away are given up without a limit; see --agent_reregister_timeout",
+        "agent removal is not rate limited; see --agent_reregister_timeout",
     )
     .alias("slave_removal_rate_limit"),
     UnsupportedFlag::allow_only(
         "allocator",
         &["hierarchical", "HierarchicalDRF"],
-        "there is one allocator, the hierarchical one",
+        "only the hierarchical allocator is supported",
     ),
     UnsupportedFlag::ignored(
         "allocator_agent_recovery_factor",
-        "a new leader knows the usage of all agents",
+        "a new leader already knows the resource usage of all agents",
     ),
     UnsupportedFlag::ignored(
         "allocator_recovery_timeout",
-        "a new leader knows the usage of all agents",
+        "a new leader already knows the resource usage of all agents",
     ),
     UnsupportedFlag::allow_only(
         "authenticate_frameworks",
         &["false"],
-        "it is of the v0 wire, which is not spoken; see --authenticate_http_frameworks",
+        "applies to the v0 API, which is not supported; see --authenticate_http_frameworks",
     )
     .alias("authenticate"),
     UnsupportedFlag::ignored("authentication_v0_timeout", NO_V0_API),
@@ -175,14 +182,17 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::allow_only("authorizers", &["local"], NO_MODULES),
     UnsupportedFlag::rejected(
         "firewall_rules",
-        "no endpoint can be switched off: let a proxy do it",
+        "endpoints cannot be disabled; use a reverse proxy to block them",
     ),
     UnsupportedFlag::allow_only("framework_sorter", &["drf"], DRF_ONLY),
     UnsupportedFlag::rejected("hooks", NO_MODULES),
     UnsupportedFlag::allow_only("http_authenticators", &["basic"], NO_MODULES),
     UnsupportedFlag::allow_only("http_framework_authenticators", &["basic"], NO_MODULES),
-    UnsupportedFlag::ignored("initialize_driver_logging", "there are no drivers in it"),
-    UnsupportedFlag::rejected("ip_discovery_command", "give the address itself, with --ip"),
+    UnsupportedFlag::ignored(
+        "initialize_driver_logging",
+        "the binary contains no scheduler or executor drivers",
+    ),
+    UnsupportedFlag::rejected("ip_discovery_command", "set the address directly with --ip"),
     UnsupportedFlag::ignored("log_auto_initialize", BUILT_IN_LOG),
     UnsupportedFlag::rejected("master_contender", RAFT_ELECTION),
     UnsupportedFlag::rejected("master_detector", RAFT_ELECTION),
@@ -190,29 +200,29 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("max_completed_tasks_per_framework", FIXED_RETENTION),
     UnsupportedFlag::rejected(
         "max_executors_per_agent",
-        "agents take as many tasks as their resources hold",
+        "the number of tasks per agent is limited only by its resources",
     )
     .alias("max_executors_per_slave"),
     UnsupportedFlag::ignored("max_unreachable_tasks_per_framework", FIXED_RETENTION),
-    UnsupportedFlag::ignored("memory_profiling", "there is no profiler in it"),
+    UnsupportedFlag::ignored("memory_profiling", "there is no built-in memory profiler"),
     UnsupportedFlag::rejected("modules", NO_MODULES),
     UnsupportedFlag::rejected("modules_dir", NO_MODULES),
     UnsupportedFlag::ignored(
         "offer_constraints_re2_max_mem",
-        "expressions are bounded by themselves",
+        "regular expressions have built-in size limits",
     ),
     UnsupportedFlag::ignored(
         "offer_constraints_re2_max_program_size",
-        "expressions are bounded by themselves",
+        "regular expressions have built-in size limits",
     ),
     UnsupportedFlag::ignored(
         "rate_limits",
-        "calls are served in turns, so that a busy framework delays itself alone",
+        "calls are queued fairly, so a busy framework delays only itself",
     ),
     UnsupportedFlag::allow_only(
         "recovery_agent_removal_limit",
         &["100%"],
-        "a master does not end when many agents are away",
+        "the master does not exit when many agents fail to reregister",
     )
     .alias("recovery_slave_removal_limit"),
     UnsupportedFlag::ignored("registry", BUILT_IN_LOG),
@@ -223,13 +233,13 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("registry_store_timeout", BUILT_IN_LOG),
     UnsupportedFlag::ignored("registry_strict", BUILT_IN_LOG),
     UnsupportedFlag::allow_only("role_sorter", &["drf"], DRF_ONLY).alias("user_sorter"),
-    UnsupportedFlag::ignored("webui_dir", "the web interface is in the binary"),
+    UnsupportedFlag::ignored("webui_dir", "the web UI is embedded in the binary"),
 ];
 
 /// The table of `tepui-master`.
 pub(crate) const FLAG_TABLE: FlagTable<MasterFlags> = FlagTable {
     binary: "tepui-master",
-    about: "The master of a Tepui cluster: offers the agents' resources to frameworks.",
+    about: "The Tepui master: offers the resources of agents to frameworks.",
     flags: MasterFlags::DECLARED,
     upstream: UpstreamProgram::MESOS,
     unsupported: UNSUPPORTED_FLAGS,
@@ -260,6 +270,9 @@ mod tests {
             .unwrap();
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mesos-flags.md");
         let page = std::fs::read_to_string(page).unwrap();
-        assert!(page.contains(&rows), "docs/mesos-flags.md lacks:\n{rows}");
+        assert!(
+            page.contains(&rows),
+            "docs/mesos-flags.md is out of date; expected these rows:\n{rows}"
+        );
     }
 }

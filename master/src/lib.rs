@@ -201,7 +201,7 @@ pub async fn leader_from_zookeeper(url: &str, timeout: Duration) -> Result<Strin
         }
     };
     let leader_lookup = tokio::time::timeout(timeout, leader_lookup).await;
-    leader_lookup.with_context(|| format!("ZooKeeper at {url} names no master that leads"))
+    leader_lookup.with_context(|| format!("no leading master is published in ZooKeeper at {url}"))
 }
 
 async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandle> {
@@ -365,7 +365,7 @@ async fn resolve_raft_address(
     let is_in_peers = settings.peers.is_empty() || settings.peers.contains(&address);
     ensure!(
         has_store || is_in_peers,
-        "--raft_advertise={address} is not among --peers={}",
+        "--raft_advertise={address} is not listed in --peers={}",
         settings.peers.join(",")
     );
     Ok(address)
@@ -384,7 +384,7 @@ async fn start_peer_service(
 )> {
     let store = settings.store_dir();
     tepui_beneath::create_shared_dir(&settings.work_dir)
-        .with_context(|| format!("--work_dir: {} cannot be made", settings.work_dir.display()))?;
+        .with_context(|| format!("--work_dir: cannot create {}", settings.work_dir.display()))?;
     let mut listener = TcpListener::bind(settings.raft_listen).await;
     if listener.is_err() && settings.allow_raft_port_fallback {
         listener = TcpListener::bind((settings.raft_listen.ip(), 0)).await;
@@ -394,7 +394,8 @@ async fn start_peer_service(
         .context("--raft_port")?;
     let bound = listener.local_addr()?;
     if settings.peer_security.is_open() && !bound.ip().is_loopback() {
-        tracing::warn!(address = %bound, "--insecure_peers: whoever reaches this port can be a master");
+        tracing::warn!(address = %bound, "--insecure_peers: the Raft port is unauthenticated; any host that can reach it can \
+             act as a master");
     }
     let has_store = RaftStore::exists(&store);
     let raft_address = resolve_raft_address(settings, bound, has_store).await?;
@@ -497,7 +498,8 @@ async fn salvage_store(peers: &Arc<PeerContext>, error: &anyhow::Error) -> Optio
         let error = format!("{error:#}");
         tracing::error!(
             error,
-            "the rows are lost, the log is whole: fetching the rows of another master"
+            "the state database is damaged or missing, but the log is intact: fetching a \
+             snapshot from another master"
         );
     }
     has_other_members.then_some(salvage)
@@ -538,9 +540,7 @@ async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>
             let run = std::panic::AssertUnwindSafe(|| machine_thread::run(parts));
             if std::panic::catch_unwind(run).is_err() {
                 // What is in memory cannot be trusted any more; what is durable can.
-                tracing::error!(
-                    "the machine's thread panicked outside of a step: the process ends"
-                );
+                tracing::error!("the state machine thread panicked outside a step; aborting");
                 std::process::abort();
             }
         })?;
@@ -577,7 +577,7 @@ async fn set_initial_weights(app: Arc<AppContext>) {
         let weights = app.settings.flags.weights.0.clone();
         let request = OperatorRequest::UpdateWeights { weights };
         if let Err(error) = app.submit_internal_request(request).await {
-            tracing::warn!(error.message, "--weights could not be set");
+            tracing::warn!(error.message, "failed to apply --weights");
         }
     }
 }
@@ -617,7 +617,7 @@ async fn watch_whitelist(app: Arc<AppContext>, path: PathBuf) {
             }
             (_, Err(error)) => {
                 // As before, until it can be read again.
-                tracing::warn!(%error, path = %path.display(), "the whitelist cannot be read");
+                tracing::warn!(%error, path = %path.display(), "cannot read the --whitelist file");
             }
         }
         tokio::select! {
@@ -677,8 +677,8 @@ async fn serve(settings: MasterSettings) -> Result<()> {
     startup::log_unauthenticated_access(&accounts, address);
     match address.ip().is_loopback() {
         true => startup::print_line(&format!(
-            "tepui-master listens on {scheme}://{address}, for this machine alone \
-             (to open it to the network: --ip=0.0.0.0)"
+            "tepui-master listens on {scheme}://{address}, loopback only (to accept remote \
+             connections, set --ip=0.0.0.0)"
         )),
         false => startup::print_line(&format!("tepui-master listens on {scheme}://{address}")),
     }

@@ -54,14 +54,13 @@ struct BackupReader(BufReader<File>);
 
 impl BackupReader {
     fn open(path: &Path) -> Result<BackupReader> {
-        let file =
-            File::open(path).with_context(|| format!("{} cannot be read", path.display()))?;
+        let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
         let mut reader = BufReader::with_capacity(1 << 20, file);
         let mut magic = [0; BACKUP_MAGIC.len()];
         let read = reader.read_exact(&mut magic);
         ensure!(
             read.is_ok() && &magic == BACKUP_MAGIC,
-            "{} is no backup that `tepui master backup` made",
+            "{} is not a backup created by `tepui master backup`",
             path.display()
         );
         Ok(BackupReader(reader))
@@ -74,7 +73,7 @@ impl BackupReader {
         digest.update(BACKUP_MAGIC);
         let length = reader.get_ref().metadata()?.len();
         let overhead = (BACKUP_MAGIC.len() + SHA256.output_len()) as u64;
-        let checksum_error = "the backup is cut off or damaged: its checksum is another one";
+        let checksum_error = "the backup is truncated or corrupted: checksum mismatch";
         let mut remaining = length.checked_sub(overhead).context(checksum_error)?;
         let mut buffer = vec![0; 1 << 20];
         while remaining > 0 {
@@ -90,10 +89,10 @@ impl BackupReader {
     }
 
     fn next_frame(&mut self) -> Result<Kind> {
-        let truncated = "the backup is cut off: it lacks its end";
+        let truncated = "the backup is truncated: unexpected end of file";
         let mut length = 0_u64;
         for shift in (0..).step_by(7) {
-            ensure!(shift < 64, "the backup is damaged");
+            ensure!(shift < 64, "the backup is corrupted: invalid frame length");
             let mut byte = [0];
             self.0.read_exact(&mut byte).context(truncated)?;
             length |= u64::from(byte[0] & 0x7f) << shift;
@@ -101,18 +100,23 @@ impl BackupReader {
                 break;
             }
         }
-        ensure!(length <= MAX_FRAME_BYTES, "the backup is damaged");
+        ensure!(
+            length <= MAX_FRAME_BYTES,
+            "the backup is corrupted: frame too large"
+        );
         let mut bytes = vec![0; usize::try_from(length)?];
         self.0.read_exact(&mut bytes).context(truncated)?;
-        let frame =
-            RowsFrame::decode(Bytes::from(bytes).chunk()).context("the backup is damaged")?;
-        frame.kind.context("the backup is damaged")
+        let frame = RowsFrame::decode(Bytes::from(bytes).chunk())
+            .context("the backup is corrupted: cannot decode a frame")?;
+        frame
+            .kind
+            .context("the backup is corrupted: empty or unknown frame")
     }
 
     fn read_origin(&mut self) -> Result<SnapshotOrigin> {
         match self.next_frame()? {
             Kind::Origin(origin) => Ok(SnapshotOrigin::decode(&origin)?),
-            _ => bail!("the backup is damaged: it does not say of when it is"),
+            _ => bail!("the backup is corrupted: the header is missing"),
         }
     }
 }
@@ -126,7 +130,7 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
     let store = store_dir(work_dir);
     ensure!(
         !RaftStore::exists(&store),
-        "{} has state already; restore into an empty --work_dir",
+        "{} already contains master state; restore into an empty --work-dir",
         work_dir.display()
     );
     BackupReader::verify_checksum(backup)?;
@@ -143,17 +147,17 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
                 let cluster = group.rows.into_iter().find(|it| is_cluster_key(&it.key));
                 if let Some(record) = cluster {
                     state = ClusterState::load([(record.key, record.value)])
-                        .context("the backup is of a newer release, or damaged")?;
+                        .context("the backup was created by a newer release or is corrupted")?;
                 }
             }
             Kind::End(_) => break,
-            Kind::Origin(_) => bail!("the backup is damaged: it begins twice"),
+            Kind::Origin(_) => bail!("the backup is corrupted: duplicate header"),
         }
     }
     let cluster = state.cluster();
     ensure!(
         !cluster.cluster_id.is_empty(),
-        "the backup names no cluster: it was made before one was formed"
+        "the backup has no cluster ID: it was taken before the cluster was bootstrapped"
     );
     let identity = StoreIdentity {
         store_id: uuid::Uuid::new_v4().to_string(),
@@ -169,7 +173,8 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
     }
     let fetched = stage_snapshot(backup, &staging_dir, &origin, &identity)?;
     // Everything that a master would find must make a state now.
-    snapshot_transfer::load_state(fetched.records()).context("the backup cannot be used")?;
+    snapshot_transfer::load_state(fetched.records())
+        .context("cannot load the state in the backup")?;
     RaftStore::create(&store, &identity, &origin.members, Some(fetched))?;
     Ok(RecoveredCluster {
         cluster_id: identity.cluster_id,
@@ -199,7 +204,7 @@ fn stage_snapshot(
                 writer.put(&records)?;
             }
             Kind::End(end) => return Ok(writer.finish(identity, end.count, &end.checksum)?),
-            Kind::Origin(_) => bail!("the backup is damaged: it begins twice"),
+            Kind::Origin(_) => bail!("the backup is corrupted: duplicate header"),
         }
     }
 }
@@ -214,7 +219,7 @@ pub fn recover(work_dir: &Path) -> Result<RecoveredCluster> {
     let directory = store_dir(work_dir);
     ensure!(
         RaftStore::exists(&directory),
-        "{} has no state of a master",
+        "{} contains no master state",
         work_dir.display()
     );
     let unused = StoreIdentity::for_first_member("unused", "unused");
@@ -223,7 +228,7 @@ pub fn recover(work_dir: &Path) -> Result<RecoveredCluster> {
     let members = store.members()?.unwrap_or_default();
     ensure!(
         members.is_voter(identity.node_id),
-        "this master had no vote: recover with one that had, or restore a backup"
+        "this master was not a voter: recover from a master that was, or restore a backup"
     );
     let member_metadata = members
         .metadata

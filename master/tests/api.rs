@@ -151,7 +151,7 @@ impl TestFramework {
                     .message()
                     .await
                     .unwrap()
-                    .expect("the stream goes on");
+                    .expect("the event stream stays open");
                 if event.r#type() == kind {
                     return event;
                 }
@@ -252,7 +252,11 @@ async fn grpc_framework_gets_offers_and_its_calls_are_validated() {
     let mut client = SchedulerClient::new(master.channel().await);
     let revive = framework.call(scheduler::call::Type::Revive);
     let code = client.call(revive.clone()).await.unwrap_err().code();
-    assert_eq!(code, Code::InvalidArgument, "without the stream's id");
+    assert_eq!(
+        code,
+        Code::InvalidArgument,
+        "a call without the stream ID is rejected"
+    );
     let mut request = Request::new(revive);
     let stream_id = framework.stream_id.parse().unwrap();
     request.metadata_mut().insert("mesos-stream-id", stream_id);
@@ -302,7 +306,7 @@ async fn oversized_agent_frame_is_rejected_with_a_reason() {
             break it;
         }
     };
-    let expected_suffix = format!("expected at most {MAX_BODY}");
+    let expected_suffix = format!("exceeds the limit of {MAX_BODY}");
     assert!(
         rejection.message.ends_with(&expected_suffix),
         "{}",
@@ -660,7 +664,7 @@ async fn acls_are_enforced_over_grpc() {
     let mut events = schedulers.connect(outgoing).await.unwrap().into_inner();
     let error = events.message().await.unwrap().unwrap().error.unwrap();
     assert!(
-        error.message.contains("Not authorized"),
+        error.message.contains("not authorized to use its roles"),
         "{}",
         error.message
     );

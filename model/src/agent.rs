@@ -250,9 +250,9 @@ impl AgentInfo {
         }
         for it in self.resources.iter() {
             let fault = if it.reservations.iter().any(|it| it.is_dynamic()) {
-                "is dynamically reserved; an agent is started with static reservations only"
+                "is dynamically reserved; only static reservations are allowed at agent startup"
             } else if it.is_persistent_volume() {
-                "is a persistent volume; volumes are created by calls"
+                "is a persistent volume; create volumes with a CREATE operation instead"
             } else if it.allocation_role.is_some() {
                 "has allocation_info"
             } else if &*it.name == "gpus" && it.amount().is_some_and(|it| !it.is_integral()) {

@@ -89,13 +89,13 @@ impl Attribute {
         // Only the first colon divides: a text may hold others, such as a URL.
         let (name, value) = entry
             .split_once(':')
-            .ok_or_else(|| syntax_error("no ':'"))?;
+            .ok_or_else(|| syntax_error("missing ':'"))?;
         let (name, value) = (name.trim(), value.trim());
         if name.is_empty() {
-            return Err(syntax_error("no name before the value"));
+            return Err(syntax_error("missing name"));
         }
         if value.is_empty() {
-            return Err(syntax_error("no value behind the name"));
+            return Err(syntax_error("missing value"));
         }
         let text = || AttributeValue::Text(value.into());
         let value = if value.starts_with(['[', '{']) {

@@ -27,7 +27,8 @@ pub fn check_complexity(pattern: &str) -> Result<(), String> {
     // Its depth is bounded.
     match Parser::new().parse(pattern) {
         Ok(ast) if expanded_len(&ast) > max_expanded_len => Err(format!(
-            "repeats too much: expected at most {max_expanded_len} characters in all"
+            "has too many repetitions: expected at most {max_expanded_len} characters when \
+             expanded"
         )),
         _ => Ok(()),
     }

@@ -501,7 +501,7 @@ fn parse_uuid(field: &'static str, bytes: &[u8]) -> Result<Uuid, InvalidCall> {
     match bytes.iter().all(|it| *it == 0) {
         true => Err(InvalidCall {
             field,
-            message: format!("'{field}' is all zero"),
+            message: format!("'{field}' must not be the nil UUID"),
         }),
         false => Ok(uuid),
     }
@@ -662,7 +662,7 @@ mod tests {
         let check = |info: &wire::FrameworkInfo, authenticated: Option<&str>| {
             let authenticated = authenticated.map(Principal::from);
             parse_subscribe(info.clone(), Vec::new(), None, None)
-                .expect("nothing is too long")
+                .expect("subscription is within the limits")
                 .check_principal(authenticated.as_ref())
                 .is_ok()
         };

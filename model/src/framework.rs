@@ -82,7 +82,8 @@ pub enum InvalidFrameworkInfo {
     Id(#[from] id::Error),
     /// A duration that does not fit.
     #[error(
-        "framework_info.failover_timeout is {0:e} seconds; expected what fits 64 bits of nanoseconds (about 292 years)"
+        "framework_info.failover_timeout is {0:e} seconds; expected a duration that fits in \
+         64-bit nanoseconds (about 292 years)"
     )]
     FailoverTimeout(f64),
     /// Offer filters.
@@ -105,9 +106,7 @@ pub enum InvalidFrameworkInfo {
         fault: String,
     },
     /// A change that is not allowed.
-    #[error(
-        "framework_info.{field} changed from {from:?} to {to:?}; it stays for the framework's life"
-    )]
+    #[error("framework_info.{field} changed from {from:?} to {to:?}; this field is immutable")]
     Changed {
         /// The field.
         field: &'static str,
@@ -258,7 +257,7 @@ impl FrameworkInfo {
         let roles = &self.wire.roles;
         if !self.multi_role {
             if !roles.is_empty() {
-                let message = "roles is set without the capability MULTI_ROLE; expected role";
+                let message = "roles is set without the MULTI_ROLE capability; set role instead";
                 return Err(InvalidFrameworkInfo::Roles(message.into()));
             }
             let role = self.wire.role.as_deref().unwrap_or("*");
@@ -268,14 +267,15 @@ impl FrameworkInfo {
             });
         }
         if self.wire.role.is_some() {
-            let message = "role is set with the capability MULTI_ROLE; expected roles";
+            let message = "role is set with the MULTI_ROLE capability; set roles instead";
             return Err(InvalidFrameworkInfo::Roles(message.into()));
         }
         // Before anything that takes time with their number.
         let levels = roles.iter().map(|it| it.split('/').count());
         if roles.len() > MAX_ROLES || levels.sum::<usize>() > MAX_LEVELS {
             return Err(InvalidFrameworkInfo::Roles(format!(
-                "roles are {}: expected at most {MAX_ROLES}, of {MAX_LEVELS} levels together",
+                "roles has {} entries: expected at most {MAX_ROLES}, with at most {MAX_LEVELS} \
+                 path components in total",
                 roles.len()
             )));
         }
@@ -326,7 +326,7 @@ impl FrameworkInfo {
                 return reject("is not for a role of the framework");
             }
             if constraints.groups.is_empty() {
-                return reject("has no groups; leave the role out for no constraints");
+                return reject("has no groups; omit the role if it has no constraints");
             }
             for group in &constraints.groups {
                 if group.attribute_constraints.is_empty() {
@@ -342,7 +342,7 @@ impl FrameworkInfo {
                         Some(_) => {}
                     }
                     if it.predicate.predicate.is_none() {
-                        return reject("has a constraint without a predicate this version knows");
+                        return reject("has a constraint with a missing or unsupported predicate");
                     }
                 }
             }

@@ -22,8 +22,8 @@ pub fn text(data: &[u8]) {
     let Ok(resources) = Resources::parse(&text, "*") else {
         return;
     };
-    let round_tripped =
-        Resources::from_wire(&resources.to_wire()).expect("what was read reads back");
+    let round_tripped = Resources::from_wire(&resources.to_wire())
+        .expect("parsed resources round-trip through protobuf");
     assert!(
         resources.is_equivalent(&round_tripped),
         "{resources} and {round_tripped}"

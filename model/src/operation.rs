@@ -411,10 +411,10 @@ pub enum Error {
     #[error(transparent)]
     Resources(#[from] resources::Error),
     /// A volume is not an amount.
-    #[error("a volume is a SCALAR resource")]
+    #[error("a volume must be a SCALAR resource")]
     NotAnAmount,
     /// A volume smaller than nothing.
-    #[error("cannot take {subtract} from a volume of {size}")]
+    #[error("cannot subtract {subtract} from a volume of size {size}")]
     ShrinkTooFar {
         /// The volume's size.
         size: Scalar,
@@ -422,7 +422,7 @@ pub enum Error {
         subtract: Scalar,
     },
     /// Its result is not known beforehand.
-    #[error("the result of {} is not known before it is done", .0.as_str_name())]
+    #[error("the result of {} is not known until the agent applies it", .0.as_str_name())]
     NotSpeculative(Type),
 }
 
@@ -542,7 +542,7 @@ impl OperationKind {
                 }
             }
             Type::Unknown => {
-                return Err("the operation's type is missing or not known".to_owned());
+                return Err("the operation's type is missing or unknown".to_owned());
             }
         })
     }
@@ -600,7 +600,7 @@ mod tests {
         };
         let parse = |bytes| OfferOperation::from_wire(reserve(bytes), None).kind;
         let OperationKind::Invalid { message, .. } = parse(MAX_OPERATION_BYTES) else {
-            panic!("it was taken");
+            panic!("oversized operation was accepted");
         };
         assert!(message.contains("expected at most 4194304"), "{message}");
         assert!(matches!(parse(100), OperationKind::Reserve { .. }));

@@ -140,7 +140,7 @@ fn find_violation(name: &str) -> Option<&'static str> {
         }
         _ => None,
     });
-    let too_long = "begins a name of more than 1024 bytes";
+    let too_long = "(truncated) is longer than 1024 bytes";
     component_error.or_else(|| (name.len() > MAX_ROLE_BYTES).then_some(too_long))
 }
 

@@ -201,7 +201,10 @@ mod tests {
         assert!(contains_secret(&task.encode_to_vec()));
         redact_task(&mut task);
         assert!(!contains_secret(&task.encode_to_vec()));
-        let container = task.container.expect("it stays").encode_to_vec();
+        let container = task
+            .container
+            .expect("redaction keeps the container")
+            .encode_to_vec();
         assert!(container.windows(4).any(|it| it == b"host"));
         assert_eq!(*redact_encoded_container(&container), *container);
     }

@@ -80,7 +80,7 @@ fn recorded_resources_round_trip() {
                 printed.iter().map(json::to_value).eq(items.iter().cloned())
             });
             let Some((name, _)) = matching_formats.next() else {
-                panic!("no format prints {items:?} of {}", exchange["name"]);
+                panic!("no format reproduces {items:?} of {}", exchange["name"]);
             };
             *seen.entry(name).or_default() += 1;
         });

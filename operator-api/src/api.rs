@@ -201,7 +201,7 @@ impl Api {
             }
             match response {
                 Ok(response) if response.status().is_redirection() => {
-                    unavailable_reason.get_or_insert(format!("{host}: leadership is changing"));
+                    unavailable_reason.get_or_insert(format!("{host}: leader change in progress"));
                 }
                 // Another one may know who leads.
                 Ok(response) if is_stale(&response) => {
@@ -398,7 +398,7 @@ pub fn is_stale(response: &Response) -> bool {
 async fn error_body(response: Response) -> String {
     match response.text().await {
         Ok(text) => text.trim().to_owned(),
-        Err(error) => format!("its reason is lost: {error}"),
+        Err(error) => format!("cannot read the response body: {error}"),
     }
 }
 
@@ -460,7 +460,7 @@ mod tests {
             let (mut request, mut bytes) = (Vec::new(), [0; 4096]);
             while !request.ends_with(b"\r\n\r\n") {
                 let read = socket.read(&mut bytes).unwrap();
-                assert!(read > 0, "the request is cut off");
+                assert!(read > 0, "the request is truncated");
                 request.extend_from_slice(&bytes[..read]);
             }
             let close = "\r\nconnection: close\r\n";
@@ -494,17 +494,14 @@ mod tests {
         assert!(error.is_unauthorized());
         assert_eq!(
             error.to_string(),
-            format!("master {master} asks for an account")
+            format!("master {master} requires authentication")
         );
         let api = api.credentials("me", "x");
         let result = api
             .agent(&start_rejecting_server(), "/flags", &[], REQUEST_TIMEOUT)
             .await;
         let error = result.unwrap_err().to_string();
-        assert!(
-            error.ends_with("\"me\" with this secret (who are you?)"),
-            "{error}"
-        );
+        assert!(error.ends_with("\"me\" (who are you?)"), "{error}");
     }
 
     #[tokio::test]
@@ -528,7 +525,7 @@ mod tests {
         // Nobody listens on port 1.
         let api = Api::new([alive.as_str(), "127.0.0.1:1"]).unwrap();
         let error = api.tasks().await.unwrap_err().to_string();
-        assert_eq!(error, format!("no master leads: {alive}: an election"));
+        assert_eq!(error, format!("no leader elected: {alive}: an election"));
         let api = Api::new(["127.0.0.1:1"]).unwrap();
         let error = api.tasks().await.unwrap_err();
         assert!(matches!(

@@ -7,7 +7,7 @@ use reqwest::StatusCode;
 #[non_exhaustive]
 pub enum Error {
     /// A master or an agent was named in a way that no connection can be made of.
-    #[error("{address:?} is not of the form host:port")]
+    #[error("invalid address {address:?}: expected host:port")]
     InvalidAddress {
         /// As it was given.
         address: String,
@@ -15,7 +15,7 @@ pub enum Error {
         source: url::ParseError,
     },
     /// None of the masters can be reached.
-    #[error("master {masters} cannot be asked")]
+    #[error("master {masters} is unreachable")]
     Unreachable {
         /// All that were tried, separated by commas.
         masters: String,
@@ -23,13 +23,13 @@ pub enum Error {
         source: Option<reqwest::Error>,
     },
     /// Masters answer, but none of them leads.
-    #[error("no master leads: {0}")]
+    #[error("no leader elected: {0}")]
     NoLeader(String),
     /// A master or an agent asks for an account, and we have none.
-    #[error("{0} asks for an account")]
+    #[error("{0} requires authentication")]
     NoAccount(String),
     /// A master or an agent does not know the account, or its secret is another one.
-    #[error("{host} does not admit {principal:?} with this secret ({said})")]
+    #[error("{host} rejected the credentials of principal {principal:?} ({said})")]
     WrongAccount {
         /// Who does not.
         host: String,
@@ -39,7 +39,7 @@ pub enum Error {
         said: String,
     },
     /// A question that has no answer there.
-    #[error("{path} answered {status}: {said}")]
+    #[error("{path} returned {status}: {said}")]
     Unanswered {
         /// What was asked.
         path: String,
@@ -57,7 +57,7 @@ pub enum Error {
         said: String,
     },
     /// Something else answers there than a master.
-    #[error("{path} did not answer JSON")]
+    #[error("{path} did not return valid JSON")]
     NotJson {
         /// What was asked.
         path: String,
@@ -65,19 +65,19 @@ pub enum Error {
         source: serde_json::Error,
     },
     /// An answer lacks a list that it should have.
-    #[error("the answer has no {0:?}")]
+    #[error("the response has no {0:?} array")]
     Missing(String),
     /// The master does not know the agent, or not any more.
-    #[error("agent {0} is not registered any more")]
+    #[error("agent {0} is not registered with the master")]
     NotRegistered(String),
     /// The master does not say where the agent listens.
-    #[error("agent {0} has no address")]
+    #[error("the master reports no address for agent {0}")]
     NoAddress(String),
     /// The files of certificates cannot be used.
-    #[error("TLS cannot be spoken")]
+    #[error("invalid TLS configuration")]
     Tls(#[from] tepui_tls::Error),
     /// It is spoken to in TLS, and does not speak it.
-    #[error("master {0} does not speak TLS")]
+    #[error("master {0} does not speak TLS: enable TLS on the master, or connect without TLS")]
     ClearText(String),
     /// The connection failed.
     #[error(transparent)]

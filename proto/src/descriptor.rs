@@ -25,7 +25,7 @@ pub struct EnumId(u32);
 
 /// Type of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are protobuf's own")]
+#[allow(missing_docs, reason = "the variants are the protobuf type names")]
 pub enum Kind {
     Double,
     Float,
@@ -345,7 +345,7 @@ pub struct Registry {
 #[must_use]
 pub fn registry() -> &'static Registry {
     static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
-        Registry::compile(FILE_DESCRIPTOR_SET).expect("the built-in descriptor set is whole")
+        Registry::compile(FILE_DESCRIPTOR_SET).expect("the built-in descriptor set is valid")
     });
     &REGISTRY
 }

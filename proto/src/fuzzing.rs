@@ -55,12 +55,13 @@ pub fn json(data: &[u8]) {
     let Ok(first) = json::decode_wire(name, text) else {
         return;
     };
-    wire::check(name, &first).expect("what was read is whole");
+    wire::check(name, &first).expect("decoded JSON has all required fields");
     let mut written = String::new();
-    json::encode_wire(name, &first, &mut written).expect("what was read can be written");
-    let second = json::decode_wire(name, written.as_bytes()).expect("what was written reads");
+    json::encode_wire(name, &first, &mut written).expect("a decoded message can be encoded");
+    let second =
+        json::decode_wire(name, written.as_bytes()).expect("an encoded message can be decoded");
     let mut rewritten = String::new();
-    json::encode_wire(name, &second, &mut rewritten).expect("what was read can be written");
+    json::encode_wire(name, &second, &mut rewritten).expect("a decoded message can be encoded");
     assert_eq!(written, rewritten);
 }
 
@@ -73,7 +74,8 @@ pub fn protobuf(data: &[u8]) {
     let mut written = String::new();
     if json::encode_wire(name, bytes, &mut written).is_ok() {
         let value: serde_json::Value = serde_json::from_str(&written).expect("JSON");
-        let tree = json::wire_to_value(name, bytes).expect("as the text");
+        let tree = json::wire_to_value(name, bytes)
+            .expect("value conversion succeeds if text conversion does");
         assert_eq!(value, tree);
         // Numbers without a name are written but not read; everything else reads back.
         if is_valid && let Err(error) = json::decode_wire(name, written.as_bytes()) {

@@ -14,7 +14,7 @@ pub enum ContentType {
 /// Nothing in the `Accept` header is something that can be answered with: 406.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "expecting 'Accept' to allow application/json or application/x-protobuf, it allows neither"
+    "expecting 'Accept' to allow application/json or application/x-protobuf, but it allows neither"
 )]
 pub struct NotAcceptable;
 

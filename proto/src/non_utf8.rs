@@ -74,8 +74,9 @@ mod tests {
         let index = bytes.iter().position(|it| *it == b'+').expect("there");
         bytes[index] = 0xe9;
         assert!(TaskStatus::decode(bytes.as_slice()).is_err());
-        let bytes = replace_invalid_utf8("mesos.v1.TaskStatus", &bytes).expect("another text");
-        let decoded = TaskStatus::decode(bytes.as_slice()).expect("a message");
+        let bytes =
+            replace_invalid_utf8("mesos.v1.TaskStatus", &bytes).expect("the string is replaced");
+        let decoded = TaskStatus::decode(bytes.as_slice()).expect("a valid message");
         assert_eq!(decoded.message(), "caf\u{fffd}");
         assert_eq!(decoded.data, status.data);
     }

@@ -11,16 +11,16 @@ const MAX_DIGITS: usize = 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Something other than a digit where a length was due.
-    #[error("the length of a record has to be decimal digits and a newline, found byte {0:#04x}")]
+    #[error("the record length must be decimal digits followed by a newline, found byte {0:#04x}")]
     NotADigit(u8),
     /// A newline without a digit before it.
-    #[error("the length of a record is empty")]
+    #[error("the record length is empty")]
     Empty,
     /// More digits than any length has.
-    #[error("the length of a record has more than {MAX_DIGITS} digits")]
+    #[error("the record length has more than {MAX_DIGITS} digits")]
     TooManyDigits,
     /// The sender announces more than the receiver takes.
-    #[error("a record of {length} bytes is longer than the {maximum} bytes that are taken")]
+    #[error("a record of {length} bytes exceeds the limit of {maximum} bytes")]
     TooLong {
         /// As announced, in bytes.
         length: u64,

@@ -13,26 +13,27 @@ pub(crate) const MAX_MERGED_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The end comes inside a record.
-    #[error("the bytes end inside of a field")]
+    #[error("unexpected end of input inside a field")]
     Truncated,
     /// More than 64 bits.
     #[error("a varint is longer than 64 bits")]
     Varint,
     /// Field number 0 or too large, or a wire type that does not exist.
-    #[error("a field has an impossible key")]
+    #[error("invalid field number or wire type")]
     Key,
     /// An end without a beginning, or the other way round.
-    #[error("a group does not end where it should")]
+    #[error("unmatched start or end of a group")]
     Group,
     /// The field's type is written in another way.
-    #[error("the wire type does not fit the type of the field")]
+    #[error("the wire type does not match the field type")]
     WireType,
     /// A string that is not UTF-8.
-    #[error("a string is not UTF-8")]
+    #[error("a string is not valid UTF-8")]
     Utf8,
     /// Parts of one message that come apart are put together in a copy.
     #[error(
-        "a field that can be there once comes in several parts, of more than {MAX_MERGED_BYTES} bytes"
+        "a non-repeated field is split into several parts that total more than \
+         {MAX_MERGED_BYTES} bytes"
     )]
     Parts,
     /// Nesting beyond what is read.

@@ -21,7 +21,7 @@ pub enum Error {
         path: String,
     },
     /// Not protobuf, or of another message.
-    #[error("not protobuf{}: {cause}", AtPath(path))]
+    #[error("invalid protobuf{}: {cause}", AtPath(path))]
     Malformed {
         /// Where, as far as it could be told.
         path: String,
@@ -30,7 +30,8 @@ pub enum Error {
     },
     /// Many small parts, each of which takes much memory.
     #[error(
-        "the message would take {needed} bytes of memory; expected at most {most} for its length"
+        "the message would take {needed} bytes of memory; the limit for its encoded length is \
+         {most}"
     )]
     Large {
         /// About.
@@ -39,10 +40,10 @@ pub enum Error {
         most: usize,
     },
     /// Refused by the decoder after the bytes had passed the check.
-    #[error("not protobuf: {0}")]
+    #[error("invalid protobuf: {0}")]
     Decode(prost::DecodeError),
     /// The message has no descriptor in this crate.
-    #[error("there is no message {0:?}")]
+    #[error("unknown message type {0:?}")]
     UnknownMessage(String),
 }
 
@@ -213,7 +214,7 @@ fn check_absent_value(entry: &Descriptor, bytes: &[u8]) -> Result<(), Error> {
 /// Whether a value is one; only enums have numbers that are none.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "protobuf cuts them off alike"
+    reason = "protobuf truncates enum values in the same way"
 )]
 fn is_known_value(field: &Field, raw: Raw<'_>) -> bool {
     match field.kind {

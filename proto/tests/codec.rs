@@ -308,7 +308,7 @@ fn unknown_message_type_is_an_error() {
         json::decode_wire("no.such.Message", b"{}")
             .unwrap_err()
             .to_string(),
-        r#"there is no message "no.such.Message""#
+        r#"unknown message type "no.such.Message""#
     );
     assert!(json::encode_wire("no.such.Message", b"", &mut String::new()).is_err());
     assert!(wire::check("no.such.Message", b"").is_err());

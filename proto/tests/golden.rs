@@ -158,7 +158,7 @@ fn message_types(file: &str, exchange: &OrderedJson) -> Option<MessageTypes> {
         ),
         "/api/v1/executor" => (
             "mesos.v1.executor.Call",
-            "no answer",
+            "no response",
             "mesos.v1.executor.Event",
         ),
         "/api/v1" if is_agent => (
@@ -185,7 +185,7 @@ fn round_trip(message: &str, text: &str) -> Result<OrderedJson, json::Error> {
     let bytes = json::decode_wire(message, text.as_bytes())?;
     let mut written = String::new();
     json::encode_wire(message, &bytes, &mut written)?;
-    Ok(serde_json::from_str(&written).expect("we write JSON"))
+    Ok(serde_json::from_str(&written).expect("the encoder writes valid JSON"))
 }
 
 /// Where two texts differ, order of keys included.

@@ -12,7 +12,7 @@ use tepui_proto::{
 };
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    DescriptorPool::decode(tepui_proto::FILE_DESCRIPTOR_SET).expect("the set is whole")
+    DescriptorPool::decode(tepui_proto::FILE_DESCRIPTOR_SET).expect("the descriptor set is valid")
 });
 
 /// Random choices; all of them are 0, which makes nothing, once the bytes are used up.
@@ -355,13 +355,13 @@ fn encode_noisy(node: &MessageTree, rng: &mut Entropy<'_>) -> Vec<u8> {
 
 fn to_json(message: &Message, bytes: &[u8]) -> String {
     let mut text = String::new();
-    json::encode_wire(message.name(), bytes, &mut text).expect("the message is whole");
+    json::encode_wire(message.name(), bytes, &mut text).expect("the message is valid");
     text
 }
 
 fn oracle(message: &Message, bytes: &[u8]) -> DynamicMessage {
     let descriptor = POOL.get_message_by_name(message.name()).expect("known");
-    DynamicMessage::decode(descriptor, bytes).expect("the message is whole")
+    DynamicMessage::decode(descriptor, bytes).expect("the message is valid")
 }
 
 /// `first` and then `bytes` with some of them replaced.

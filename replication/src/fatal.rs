@@ -10,10 +10,10 @@ use tepui_replication_node::StepError;
 #[derive(Debug, thiserror::Error)]
 pub enum FatalReplicaError {
     /// A write or an fsync failed. What the disk holds now is unknown until it is opened anew.
-    #[error("replicated log: disk failed; nothing more can be acknowledged")]
+    #[error("replicated log: disk write failed; no further entries can be acknowledged")]
     Disk(#[from] RocksDbError),
     /// A committed entry could not be applied.
-    #[error("replicated log: committed entry {index} cannot be applied")]
+    #[error("replicated log: cannot apply committed entry {index}")]
     Apply {
         /// Its index.
         index: u64,
@@ -22,13 +22,15 @@ pub enum FatalReplicaError {
         source: BoxError,
     },
     /// Rows of another master could not be swapped in.
-    #[error("replicated log: rows fetched from another master cannot be swapped in")]
+    #[error("replicated log: cannot install the snapshot fetched from another master")]
     InstallSnapshot(#[source] std::io::Error),
     /// Rows of another master cannot be used.
-    #[error("replicated log: rows fetched from another master make no state")]
+    #[error("replicated log: cannot load the state from the snapshot fetched from another master")]
     LoadSnapshot(#[source] BoxError),
     /// Others count on what this master does not have any more.
-    #[error("replicated log: {0}; move its folder away and let this master join anew")]
+    #[error(
+        "replicated log: {0}; move the store directory away and let this master rejoin the cluster"
+    )]
     LogRolledBack(StepError),
     /// A mistake in the program, or a log that cannot be read back.
     #[error("replicated log: thread {thread} panicked: {message}")]

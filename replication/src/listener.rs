@@ -60,7 +60,7 @@ pub trait ReplicaListener: Send {
         prepared: PreparedState,
     ) -> Result<(), BoxError> {
         let _ = (origin, prepared);
-        Err("this owner cannot go on with rows of another master".into())
+        Err("this listener does not support installing snapshots".into())
     }
 
     /// A message for a peer. Losing it does no harm; a ticket's fate must be reported. A group

@@ -65,10 +65,10 @@ impl ReplicaOptions {
 
 impl fmt::Debug for ReplicaOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
+        f.debug_struct("ReplicaOptions")
             .field("dir", &self.dir)
             .field("node_id", &self.identity.node_id)
-            .field("founders", &self.initial_voters)
+            .field("initial_voters", &self.initial_voters)
             .finish_non_exhaustive()
     }
 }

@@ -259,7 +259,7 @@ impl RaftThread {
         if Arc::strong_count(&self.snapshot_readers) > MAX_QUEUED_SNAPSHOT_READERS {
             // The thread of rows may wait for its disk, and this one waits for nobody.
             sink(SnapshotChunk::Failed(
-                "others get rows: ask again".to_owned(),
+                "too many snapshot transfers are pending; retry later".to_owned(),
             ));
             return;
         }
@@ -273,7 +273,9 @@ impl RaftThread {
                 });
             }
             Err(applied) => {
-                let reason = format!("rows are as of entry {applied}, before entry {min_index}");
+                let reason = format!(
+                    "the snapshot is at entry {applied}, older than the required entry {min_index}"
+                );
                 sink(SnapshotChunk::Failed(reason));
             }
         }
@@ -287,7 +289,7 @@ impl RaftThread {
     ) {
         if self.pending_snapshot.is_some() {
             // Whoever fetches waits for the answer before it begins again.
-            tracing::warn!("rows of another master came while others are put in place");
+            tracing::warn!("received a snapshot while another one is being installed");
             return reply(false);
         }
         let origin = snapshot.origin.clone();
@@ -304,8 +306,8 @@ impl RaftThread {
             if late > self.late_tick_threshold {
                 tracing::warn!(
                     late_ms = late.as_millis(),
-                    "the thread of the log did not run for most of an election time-out: this \
-                     machine is overloaded, or its disk"
+                    "the Raft thread was stalled for most of an election timeout: the host or \
+                     its disk is overloaded"
                 );
             }
         }
@@ -346,7 +348,7 @@ impl RaftThread {
             DriverEffect::DiscardSnapshot => {
                 if let Some((snapshot, reply)) = self.pending_snapshot.take() {
                     let index = snapshot.origin.index;
-                    tracing::info!(index, "rows of another master were not needed");
+                    tracing::info!(index, "discarded a fetched snapshot that is not needed");
                     reply(false);
                 }
             }
@@ -382,13 +384,15 @@ impl RaftThread {
     fn install_snapshot(&mut self, snapshot_meta: SnapshotMeta) -> Result<(), FatalReplicaError> {
         let Some((mut snapshot, reply)) = self.pending_snapshot.take() else {
             return Err(FatalReplicaError::LoadSnapshot(
-                "a ticket came without its rows".into(),
+                "no fetched snapshot is pending".into(),
             ));
         };
         let origin = snapshot.origin.clone();
         if (origin.index, origin.term) != (snapshot_meta.index, snapshot_meta.term) {
-            let reason =
-                format!("rows of {origin:?} for a log that begins behind {snapshot_meta:?}");
+            let reason = format!(
+                "the snapshot at {origin:?} does not match the log, which starts after \
+                 {snapshot_meta:?}"
+            );
             return Err(FatalReplicaError::LoadSnapshot(reason.into()));
         }
         let prepared = snapshot.prepared.take();
@@ -405,14 +409,14 @@ impl RaftThread {
         {
             // It has told why, which was heard first.
             return Err(FatalReplicaError::LoadSnapshot(
-                "the rows' thread has ended".into(),
+                "the state database thread has exited".into(),
             ));
         }
         let result = self.listener.on_snapshot_installed(&origin, prepared);
         result.map_err(FatalReplicaError::LoadSnapshot)?;
         tracing::info!(
             index = origin.index,
-            "rows of another master are in place of ours"
+            "installed a snapshot from another master"
         );
         reply(true);
         Ok(())
@@ -439,21 +443,21 @@ impl RaftThread {
             RaftEvent::LeaderElection(cause) => self.log_leader_election(cause),
             RaftEvent::DiskStalled(next) => tracing::error!(
                 next,
-                "the log's disk hangs: handing leadership to another master"
+                "the log disk is stalled: transferring leadership to another master"
             ),
             RaftEvent::ProposalRejected { term, error } => {
-                tracing::info!(%error, term, "a proposal was refused; leadership ends");
+                tracing::info!(%error, term, "a proposal was rejected; stepping down as leader");
             }
             RaftEvent::MessageDropped(error @ StepError::LogRolledBack { .. }) => {
                 // It must not vote, for a leader without what it has confirmed.
                 if let Err(error) = store::mark_unusable(&self.dir, &error.to_string()) {
-                    tracing::error!(%error, "the store cannot be marked");
+                    tracing::error!(%error, "cannot mark the store as unusable");
                 }
                 self.fatal_reporter
                     .report(&FatalReplicaError::LogRolledBack(error));
             }
             RaftEvent::MessageDropped(error) => {
-                tracing::debug!(%error, "dropped a message of a peer")
+                tracing::debug!(%error, "dropped a message from a peer")
             }
         }
     }
@@ -464,20 +468,22 @@ impl RaftThread {
         let report = self.slow_ops.report(Instant::now());
         let message = match cause {
             LeaderElectionCause::Startup => {
-                "an election begins: nobody has led since this master was started"
+                "starting leader election: no leader seen since this master started"
             }
-            LeaderElectionCause::ElectionTimeout => "an election begins: the leader is silent",
+            LeaderElectionCause::ElectionTimeout => {
+                "starting leader election: no message from the leader within the election timeout"
+            }
             LeaderElectionCause::LeaderDisconnected => {
-                "an election begins: the connection of the leader broke"
+                "starting leader election: lost the connection to the leader"
             }
-            LeaderElectionCause::LeadershipTransfer => "an election begins: the leader hands over",
+            LeaderElectionCause::LeadershipTransfer => {
+                "starting leader election: leadership is being transferred"
+            }
             LeaderElectionCause::QuorumLost => {
-                "this leader gives up: it does not hear of a majority"
+                "stepping down as leader: lost contact with a quorum"
             }
-            LeaderElectionCause::SteppedDown => "this leader gives up, as it was told to",
-            LeaderElectionCause::Replaced => {
-                "this leader is replaced: the others have elected another one"
-            }
+            LeaderElectionCause::SteppedDown => "stepping down as leader: requested by this master",
+            LeaderElectionCause::Replaced => "stepping down as leader: another master was elected",
         };
         tracing::info!(
             cause = cause.name(),

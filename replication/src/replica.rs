@@ -60,11 +60,11 @@ pub struct ProposalId {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// Too much is under way: try again when something has been committed.
-    #[error("too much is waiting to be committed")]
+    #[error("too many proposals are waiting to be committed")]
     Full,
     /// This master does not lead the term named. [`Listener::on_follower`] has been or will be
     /// called.
-    #[error("this master does not lead term {term}")]
+    #[error("this master is not the leader of term {term}")]
     NotLeader {
         /// The term of the proposal.
         term: u64,
@@ -111,7 +111,7 @@ pub type DeliveryPermit = Box<dyn std::any::Any + Send>;
 
 /// Why a command was not taken: too many are waiting, or the replica has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("too many commands wait for the replicated log, or it has stopped")]
+#[error("the replicated log has stopped or its command queue is full")]
 pub struct CommandQueueFull;
 
 #[derive(Debug, Default)]
@@ -167,7 +167,7 @@ pub struct RaftHandle {
 
 impl std::fmt::Debug for RaftHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Handle")
+        f.debug_struct("RaftHandle")
             .field("shared", &self.shared)
             .finish_non_exhaustive()
     }
@@ -443,7 +443,7 @@ impl Replica {
             let builder = std::thread::Builder::new().name(name.to_owned());
             let thread = builder.spawn(guarded).map_err(|it| StoreOpenError::Io {
                 dir: dir.clone(),
-                reason: format!("thread {name} cannot be made: {it}"),
+                reason: format!("cannot spawn thread {name}: {it}"),
             })?;
             replica.threads.push(thread);
             Ok(())

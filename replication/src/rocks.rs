@@ -206,7 +206,7 @@ impl StateDb {
                 let path = db.path().to_owned();
                 drop(db);
                 if let Err(error) = std::fs::remove_dir_all(&path) {
-                    tracing::warn!(%error, path = %path.display(), "old rows cannot be removed");
+                    tracing::warn!(%error, path = %path.display(), "cannot remove the old state database");
                 }
                 None
             }

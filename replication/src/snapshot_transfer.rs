@@ -73,7 +73,7 @@ impl Default for SnapshotChecksum {
 
 impl std::fmt::Debug for SnapshotChecksum {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Checksum of {} rows", self.1)
+        write!(f, "SnapshotChecksum of {} records", self.1)
     }
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn send_snapshot(db: &StateDb, on_started: impl FnOnce(), mut sink: S
                 match meta.and_then(|it| StateDbMeta::decode(&it)) {
                     Some(StateDbMeta::WithOrigin { origin, .. }) => SnapshotChunk::Begin(origin),
                     // What was flushed a moment ago is of the newer form.
-                    _ => SnapshotChunk::Failed("there are no rows yet".to_owned()),
+                    _ => SnapshotChunk::Failed("no snapshot is available yet".to_owned()),
                 }
             }
             SnapshotItem::Records(records) => {
@@ -106,8 +106,8 @@ pub(crate) fn send_snapshot(db: &StateDb, on_started: impl FnOnce(), mut sink: S
     if let Err(failure) = result {
         tracing::error!(
             %failure,
-            "rows on this disk cannot be read: others get none from here; a restart of this \
-             master fetches them anew"
+            "cannot read the local state database, so this master cannot send snapshots; restart \
+             it to fetch a snapshot from another master"
         );
         sink(SnapshotChunk::Failed(failure.to_string()));
     } else if is_sink_open {
@@ -120,12 +120,11 @@ pub(crate) fn send_snapshot(db: &StateDb, on_started: impl FnOnce(), mut sink: S
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotFetchError {
     /// They cannot be written.
-    #[error("rows of another master cannot be written: {0}")]
+    #[error("cannot write the received snapshot: {0}")]
     Disk(String),
     /// They are not what was sent.
     #[error(
-        "rows of another master arrived damaged: {count} of {expected} rows, and the checksum \
-         differs"
+        "the received snapshot is corrupted: checksum mismatch, got {count} of {expected} records"
     )]
     ChecksumMismatch {
         /// How many came.
@@ -177,7 +176,9 @@ impl SnapshotWriter {
             keep: false,
         };
         let db = StateDb::open(&dir.path(), true).map_err(|it| match it {
-            DbOpenError::Locked => SnapshotFetchError::Disk("the folder is in use".to_owned()),
+            DbOpenError::Locked => {
+                SnapshotFetchError::Disk("the snapshot directory is in use".to_owned())
+            }
             DbOpenError::Corrupted(it) | DbOpenError::Other(it) => it.into(),
         })?;
         Ok(SnapshotWriter {
@@ -330,19 +331,19 @@ mod tests {
     }
 
     fn count_dirs(store: &Path) -> usize {
-        std::fs::read_dir(store).expect("folder").count()
+        std::fs::read_dir(store).expect("directory").count()
     }
 
     #[test]
     fn snapshot_round_trips_in_chunks() {
-        let dir = tempfile::tempdir().expect("folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let identity = StoreIdentity::for_first_member("store", "cluster");
         let all = test_records();
         let mut sum = SnapshotChecksum::new();
         sum.add(&all);
         let (count, sum) = sum.finish();
         let fetched = writer_with_records(dir.path(), &all).finish(&identity, count, &sum);
-        let fetched = fetched.expect("whole");
+        let fetched = fetched.expect("a complete snapshot");
 
         // And go on from there, to the next master.
         let (sender, chunks) = std::sync::mpsc::channel();
@@ -363,25 +364,29 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        assert!(chunk_count > 1, "one group holds everything");
+        assert!(chunk_count > 1, "expected more than one chunk");
         assert_eq!(received, all);
         assert_eq!(end, Some((count, sum)));
     }
 
     #[test]
     fn corrupted_or_interrupted_snapshot_leaves_no_files() {
-        let dir = tempfile::tempdir().expect("folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let identity = StoreIdentity::for_first_member("store", "cluster");
         let all = test_records();
         drop(writer_with_records(dir.path(), &all));
-        assert_eq!(count_dirs(dir.path()), 0, "an interrupted transfer stays");
+        assert_eq!(
+            count_dirs(dir.path()),
+            0,
+            "an interrupted transfer left a directory"
+        );
         let mut sum = SnapshotChecksum::new();
         sum.add(&all);
         let (count, sum) = sum.finish();
         let short = writer_with_records(dir.path(), &all[1..]);
         let error = short
             .finish(&identity, count, &sum)
-            .expect_err("a row lacks");
+            .expect_err("a record is missing");
         assert!(error.to_string().contains("4999 of 5000"), "{error}");
         let mut changed = all.clone();
         changed[17].1 = Bytes::from_static(b"another");
@@ -389,13 +394,17 @@ mod tests {
         assert!(changed.finish(&identity, count, &sum).is_err());
         assert_eq!(count_dirs(dir.path()), 0);
         let complete = writer_with_records(dir.path(), &all).finish(&identity, count, &sum);
-        drop(complete.expect("whole"));
-        assert_eq!(count_dirs(dir.path()), 0, "unused rows stay");
+        drop(complete.expect("a complete snapshot"));
+        assert_eq!(
+            count_dirs(dir.path()),
+            0,
+            "an unused snapshot was not removed"
+        );
     }
 
     #[test]
     fn closed_sink_ends_the_transfer() {
-        let dir = tempfile::tempdir().expect("folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         let all = test_records();
         let writer = writer_with_records(dir.path(), &all);
         let (sender, chunks) = std::sync::mpsc::channel();

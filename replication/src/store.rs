@@ -68,7 +68,7 @@ pub struct SalvagedStore {
 pub enum StoreOpenError {
     /// Another process uses it.
     #[error(
-        "store {} is in use by another process; end that one, or name another --work_dir",
+        "store {} is in use by another process; stop that process or use a different --work_dir",
         dir.display()
     )]
     Locked {
@@ -77,8 +77,8 @@ pub enum StoreOpenError {
     },
     /// RocksDB finds damage.
     #[error(
-        "store {} is damaged: {source}. Restore it from a backup, or, when other masters hold \
-         the data, move the folder away and let this master join anew",
+        "store {} is corrupted: {source}. Restore it from a backup, or, if other masters have \
+         the data, move the directory away and let this master rejoin the cluster",
         dir.display()
     )]
     Corrupted {
@@ -90,8 +90,9 @@ pub enum StoreOpenError {
     },
     /// Its rows can be read and make no state, or only a part of them can be read.
     #[error(
-        "the rows of store {} are damaged: {reason}. Restore it from a backup, or, when other \
-         masters hold the data, move the folder away and let this master join anew",
+        "the state database of store {} is corrupted: {reason}. Restore it from a backup, or, if \
+         other masters have the data, move the directory away and let this master rejoin the \
+         cluster",
         dir.display()
     )]
     StateDbCorrupted {
@@ -101,7 +102,7 @@ pub enum StoreOpenError {
         reason: String,
     },
     /// Its log is there and its rows are not.
-    #[error("store {} cannot be used: its folder rows is missing or empty", dir.display())]
+    #[error("store {} cannot be used: its `rows` directory (the state database) is missing or empty", dir.display())]
     StateDbMissing {
         /// The folder.
         dir: PathBuf,
@@ -116,8 +117,8 @@ pub enum StoreOpenError {
     },
     /// It holds another cluster.
     #[error(
-        "store {} belongs to cluster {found}, not to cluster {expected}; name the store of \
-         this cluster, or another --work_dir for a new one",
+        "store {} belongs to cluster {found}, not to cluster {expected}; set --work_dir to the \
+         directory of this cluster, or to a new directory",
         dir.display()
     )]
     WrongCluster {
@@ -129,7 +130,7 @@ pub enum StoreOpenError {
         expected: String,
     },
     /// The folder cannot be made, or a file cannot be read or written.
-    #[error("store {} cannot be opened: {reason}", dir.display())]
+    #[error("cannot open store {}: {reason}", dir.display())]
     Io {
         /// The folder.
         dir: PathBuf,
@@ -161,7 +162,8 @@ impl RaftStore {
         };
         ensure_private_dir(&dir).map_err(|it| io_error(it.to_string()))?;
         if let Ok(reason) = std::fs::read_to_string(dir.join(UNUSABLE_MARKER_FILE)) {
-            let reason = format!("{reason}; move the folder away and let this master join anew");
+            let reason =
+                format!("{reason}; move the directory away and let this master rejoin the cluster");
             return Err(StoreOpenError::Inconsistent { dir, reason });
         }
         let open_error = |failure: DbOpenError| {
@@ -200,7 +202,7 @@ impl RaftStore {
             None => None,
             Some(meta) => {
                 let meta = StateDbMeta::decode(&meta);
-                Some(meta.ok_or_else(|| inconsistent("its applied index is none"))?)
+                Some(meta.ok_or_else(|| inconsistent("its applied index cannot be decoded"))?)
             }
         };
         let applied = meta.as_ref().map_or(0, StateDbMeta::applied);
@@ -219,11 +221,13 @@ impl RaftStore {
                 log_identity
             }
             (Some(_), Some(_)) => {
-                return Err(inconsistent("its folders log and rows are of two stores"));
+                return Err(inconsistent(
+                    "its `log` and `rows` directories belong to different stores",
+                ));
             }
             (None, Some(_)) => return Err(StoreOpenError::StateDbMissing { dir }),
             (Some(_), None) if applied > 0 => {
-                return Err(inconsistent("its folder log is missing or empty"));
+                return Err(inconsistent("its `log` directory is missing or empty"));
             }
             (Some(bytes), None) => {
                 log.put_identity(&bytes)
@@ -241,8 +245,8 @@ impl RaftStore {
                 bytes
             }
         };
-        let identity =
-            decode_identity(&bytes).ok_or_else(|| inconsistent("its identity is none"))?;
+        let identity = decode_identity(&bytes)
+            .ok_or_else(|| inconsistent("its identity cannot be decoded"))?;
         if let Some(expected) = &options.expected_cluster
             && *expected != identity.cluster_id
         {
@@ -284,7 +288,7 @@ impl RaftStore {
             reason,
         };
         if RaftStore::exists(dir) {
-            return Err(io_error("there is a store already".to_owned()));
+            return Err(io_error("a store already exists".to_owned()));
         }
         let staging_dir = RaftStore::staging_dir(dir);
         if records.is_none() {
@@ -293,7 +297,7 @@ impl RaftStore {
         }
         ensure_private_dir(&staging_dir).map_err(|it| io_error(it.to_string()))?;
         let open_error = |it: DbOpenError| match it {
-            DbOpenError::Locked => io_error("it is in use".to_owned()),
+            DbOpenError::Locked => io_error("it is in use by another process".to_owned()),
             DbOpenError::Corrupted(it) | DbOpenError::Other(it) => io_error(it.to_string()),
         };
         let bytes = encode_identity(identity);
@@ -366,7 +370,9 @@ impl RaftStore {
         let identity = identity.and_then(|it| decode_identity(&it));
         let state = log.state().map_err(read_error)?;
         let (Some(identity), Some(state)) = (identity, state) else {
-            return Err(inconsistent("its log is of nothing".to_owned()));
+            return Err(inconsistent(
+                "its log has no identity or Raft state".to_owned(),
+            ));
         };
         // Every entry must be readable: the log is what the rest rests on.
         log.verify().map_err(read_error)?;
@@ -398,7 +404,7 @@ impl RaftStore {
         };
         let error = |it: RocksDbError| io_error(it.to_string());
         let state = self.log.state().map_err(error)?;
-        let state = state.ok_or_else(|| io_error("it has no members".to_owned()))?;
+        let state = state.ok_or_else(|| io_error("it has no stored membership".to_owned()))?;
         let last_index = self.log.last_index().map_err(error)?;
         let id = self.identity.node_id;
         // Rows that were fetched may be ahead of the log.
@@ -516,7 +522,7 @@ impl RaftStore {
 
 impl std::fmt::Debug for RaftStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Store")
+        f.debug_struct("RaftStore")
             .field("dir", &self.dir)
             .field("identity", &self.identity)
             .field("applied", &self.applied())
@@ -726,7 +732,7 @@ mod tests {
 
     #[test]
     fn stale_state_db_directories_are_removed() {
-        let dir = tempfile::tempdir().expect("folder");
+        let dir = tempfile::tempdir().expect("temporary directory");
         for name in ["rows", "rows-5", "rows-7", "log"] {
             std::fs::create_dir(dir.path().join(name)).expect("make");
         }

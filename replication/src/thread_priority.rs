@@ -21,6 +21,6 @@ pub fn raise_thread_priority() {
     let current_nice = rustix::process::getpriority_process(None).unwrap_or(0);
     let target_nice = (current_nice - NICE_DECREMENT).max(MIN_NICE);
     if let Err(error) = rustix::process::setpriority_process(None, target_nice) {
-        tracing::debug!(%error, "threads of Raft have no priority over others");
+        tracing::debug!(%error, "cannot raise the priority of a Raft thread; this requires CAP_SYS_NICE");
     }
 }

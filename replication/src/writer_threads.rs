@@ -170,7 +170,8 @@ impl DiskSpaceMonitor {
             tracing::warn!(
                 mebibytes_left = free_bytes >> 20,
                 dir = %self.dir.display(),
-                "the disk is nearly full: a master that cannot write ends; make room"
+                "the disk is nearly full: the master will exit if a write fails; free up disk \
+                 space"
             );
         }
         self.warned = is_low;
@@ -239,6 +240,6 @@ fn spawn_snapshot_sender(db: StateDb, sink: SnapshotSink) {
     match spawned {
         // Ends with an error when the thread ended before.
         Ok(_) => drop(started_rx.recv()),
-        Err(error) => tracing::warn!(%error, "no thread to send rows on"),
+        Err(error) => tracing::warn!(%error, "cannot spawn a thread to send a snapshot"),
     }
 }

@@ -30,12 +30,12 @@ async fn main() -> Result<()> {
     loop {
         println!("{name} is a candidate");
         let elected = elect(&state, "example/leader", name.clone(), TTL).await?;
-        println!("{name} leads with token {}", elected.token());
+        println!("{name} became leader with token {}", elected.token());
         tokio::select! {
             result = increment_while_leader(&state, &name, &elected) => result?,
             () = elected.lost() => {}
         }
-        println!("{name} does not lead any more");
+        println!("{name} lost leadership");
     }
 }
 
@@ -51,7 +51,7 @@ async fn increment_while_leader(state: &State, name: &str, elected: &Elected) ->
         match state.set("example/count", next.to_string(), expect).await? {
             Written::Done(_) => println!("{name} counts {next}"),
             // Of one that did not know yet that it was none.
-            Written::Conflict(_) => println!("{name} was disturbed"),
+            Written::Conflict(_) => println!("{name} had a write conflict"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

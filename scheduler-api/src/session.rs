@@ -359,7 +359,7 @@ impl SessionTask {
         }
         for delivery in output.deliver {
             if let Event::Disconnected { cause } = &delivery.event {
-                tracing::info!(cause, "the subscription ended, reconnecting");
+                tracing::info!(cause, "subscription lost; reconnecting");
             }
             // There is room, or nobody listens.
             let _ = self.events.try_send(Ok(delivery));
@@ -389,7 +389,7 @@ impl MasterConnection {
                     SessionInput::Opened(masters)
                 }
                 Err(error) => {
-                    tracing::debug!(?error, "cannot subscribe there");
+                    tracing::debug!(?error, "subscription attempt failed");
                     *self = MasterConnection::None;
                     SessionInput::NotOpened(error)
                 }

@@ -12,7 +12,7 @@ use tepui_tls::ClientAuth;
 #[derive(Debug, thiserror::Error)]
 pub enum AuthConfigError {
     /// The file of the credentials cannot be read.
-    #[error("--{flag}: {path} cannot be read")]
+    #[error("--{flag}: cannot read {path}")]
     Read {
         /// The flag that names the file.
         flag: &'static str,
@@ -32,7 +32,7 @@ pub enum AuthConfigError {
         source: tepui_auth::CredentialsError,
     },
     /// Credentials are asked for and none are known.
-    #[error("--{realm_flag} needs --{flag}, the file of those who are admitted")]
+    #[error("--{realm_flag} requires --{flag}, the path of a credentials file")]
     MissingCredentials {
         /// The flag that asks for credentials.
         realm_flag: &'static str,
@@ -154,13 +154,16 @@ impl AuthConfig {
         let open = self.realms().filter(|(_, is_required, _)| !is_required);
         open.map(|(realm_flag, _, realm)| {
             let capability = match realm {
-                Realm::ReadOnly => "read everything that is known here",
-                Realm::ReadWrite => "change everything, as operators do",
+                Realm::ReadOnly => "read all cluster state",
+                Realm::ReadWrite => "make changes as an operator",
                 Realm::Frameworks => "run tasks",
-                Realm::Agents => "register as an agent and be given tasks",
+                Realm::Agents => "register as an agent and receive tasks",
             };
             let flag = self.flag;
-            format!("without an account everybody may {capability}: --{realm_flag} with --{flag} closes this")
+            format!(
+                "unauthenticated clients can {capability}: set --{realm_flag} with --{flag} to \
+                 require authentication"
+            )
         })
     }
 }
@@ -251,6 +254,6 @@ mod tests {
     fn requiring_auth_without_credentials_fails() {
         let error = auth_config(None, Some(true), None).load_live(&Reloader::default());
         let error = error.unwrap_err().to_string();
-        assert!(error.contains("--reads needs --file"), "{error}");
+        assert!(error.contains("--reads requires --file"), "{error}");
     }
 }

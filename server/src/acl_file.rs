@@ -33,7 +33,7 @@ impl FlagValue for AclSource {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// It cannot be read.
-    #[error("--acls: {} cannot be read", path.display())]
+    #[error("--acls: cannot read {}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -41,7 +41,7 @@ pub enum Error {
         source: std::io::Error,
     },
     /// It holds no rules.
-    #[error("--acls: {}", path.display())]
+    #[error("--acls: cannot parse {}", path.display())]
     Parse {
         /// The file.
         path: PathBuf,
@@ -53,7 +53,7 @@ pub enum Error {
 fn parse_acls(text: &str) -> Result<Acls, acls::AclError> {
     let (acls, ignored) = Acls::parse(text)?;
     for key in ignored {
-        tracing::warn!(key, "--acls: nothing is known by this name: it is left out");
+        tracing::warn!(key, "--acls: ignoring unknown key");
     }
     Ok(acls)
 }
@@ -61,7 +61,7 @@ fn parse_acls(text: &str) -> Result<Acls, acls::AclError> {
 /// Every role that a resource tells of: who may not see one of them does not see the resource.
 #[expect(
     deprecated,
-    reason = "agents of a restored state may be described in the old form"
+    reason = "agents in a restored state may use the legacy resource format"
 )]
 pub fn resource_roles(resource: &v1::Resource) -> impl Iterator<Item = &str> {
     let reserved = resource

@@ -59,7 +59,7 @@ impl Drop for PendingAuditRecord {
             let (who, from) = principal_and_address(&self.client);
             let what = truncate(&what);
             let what = what.as_str();
-            let why = "nobody waited for the answer";
+            let why = "the client did not wait for the response";
             tracing::info!(target: TARGET, who, from, what, outcome = "unknown", why);
         }
     }

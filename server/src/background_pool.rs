@@ -26,7 +26,7 @@ static POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         .on_thread_start(lower_thread_priority)
         .build();
     built
-        .inspect_err(|error| tracing::warn!(%error, "long work has no threads of its own"))
+        .inspect_err(|error| tracing::warn!(%error, "cannot create the background thread pool; using the default pool"))
         .ok()
 });
 
@@ -36,7 +36,7 @@ fn lower_thread_priority() {
     let current_nice = rustix::process::getpriority_process(None).unwrap_or(0);
     let nice = (current_nice + NICE_INCREMENT).min(MAX_NICE);
     if let Err(error) = rustix::process::setpriority_process(None, nice) {
-        tracing::debug!(%error, "long work has the priority of everything else");
+        tracing::debug!(%error, "cannot lower the priority of a background thread");
     }
 }
 
@@ -71,6 +71,6 @@ mod tests {
         let (priority, worker_runtime) = spawn(work).await.unwrap();
         assert_eq!(priority, (current_nice + NICE_INCREMENT).min(MAX_NICE));
         assert_eq!(worker_runtime, caller_runtime);
-        assert!(spawn(|| panic!("it is told")).await.is_err());
+        assert!(spawn(|| panic!("reported to the caller")).await.is_err());
     }
 }

@@ -54,7 +54,7 @@ fn reject(response: Response) -> HttpRejection {
 }
 
 fn too_large() -> HttpRejection {
-    let reason = format!("the body is larger than the {MAX_BODY} bytes that are taken");
+    let reason = format!("the request body exceeds the limit of {MAX_BODY} bytes");
     reject(respond::text(StatusCode::PAYLOAD_TOO_LARGE, reason))
 }
 
@@ -73,15 +73,16 @@ fn add_json_size(size: &mut Size, part: &[u8]) -> Result<(), HttpRejection> {
         return Ok(());
     }
     let reason = format!(
-        "the body has too many objects and values: they would take more than {MAX_JSON_MEMORY} bytes of memory"
+        "the request body has too many objects and values: parsing it would use more than \
+         {MAX_JSON_MEMORY} bytes of memory"
     );
     Err(reject(respond::text(StatusCode::PAYLOAD_TOO_LARGE, reason)))
 }
 
 fn timed_out() -> HttpRejection {
     let reason = format!(
-        "the body comes too slowly: {SMALL_BODY_LIMIT} bytes of it, and then the rest, have to arrive \
-         within {} s each",
+        "timed out reading the request body: the first {SMALL_BODY_LIMIT} bytes and the \
+         remainder must each arrive within {} s",
         BODY_READ_TIMEOUT.as_secs()
     );
     reject(respond::text(StatusCode::REQUEST_TIMEOUT, reason))
@@ -89,13 +90,14 @@ fn timed_out() -> HttpRejection {
 
 fn evicted(_: SlowBodyEvicted) -> HttpRejection {
     let reason = format!(
-        "the body comes too slowly while others wait: large ones need {MIN_TRANSFER_RATE} bytes a second then"
+        "the request body is arriving too slowly: while other requests wait, large bodies \
+         require at least {MIN_TRANSFER_RATE} bytes per second"
     );
     reject(respond::text(StatusCode::REQUEST_TIMEOUT, reason))
 }
 
 fn read_failed(error: &axum::Error) -> HttpRejection {
-    let reason = format!("the body could not be read: {error}");
+    let reason = format!("cannot read the request body: {error}");
     reject(respond::bad_request(reason))
 }
 
@@ -196,8 +198,10 @@ async fn read_with_timeout(
                 .await;
             let decompressed = background_pool::spawn(move || gunzip(&bytes, new_size())).await;
             let decompressed = decompressed.unwrap_or_else(|error| {
-                tracing::error!(%error, "a body could not be unpacked");
-                Err(reject(respond::bad_request("the body cannot be unpacked")))
+                tracing::error!(%error, "cannot decompress a request body");
+                Err(reject(respond::bad_request(
+                    "cannot decompress the request body",
+                )))
             });
             decompressed.map(|bytes| {
                 permit.complete(bytes.len());
@@ -208,7 +212,7 @@ async fn read_with_timeout(
         Some(other @ (b"br" | b"compress" | b"deflate" | b"zstd")) => Err(reject(respond::text(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             format!(
-                "Content-Encoding {:?} is not known: gzip or none",
+                "unsupported Content-Encoding {:?}: expected gzip or no encoding",
                 String::from_utf8_lossy(other)
             ),
         ))),
@@ -264,7 +268,7 @@ fn gunzip(bytes: &[u8], mut size: Size) -> Result<Bytes, HttpRejection> {
         Ok(length) if length > MAX_BODY => Err(too_large()),
         Ok(_) => add_json_size(&mut size, &content).map(|()| content.into()),
         Err(_) => Err(reject(respond::bad_request(
-            "Content-Encoding says gzip, but the body is not",
+            "Content-Encoding is gzip, but the body is not valid gzip data",
         ))),
     }
 }
@@ -362,7 +366,7 @@ pub async fn read_call_with<M: prost::Message + prost::Name + Default, T: Send +
         result
     };
     let result = run_decoder(bytes, work).await;
-    let decode_failed = || reject(respond::bad_request("the body cannot be decoded"));
+    let decode_failed = || reject(respond::bad_request("cannot decode the request body"));
     result.unwrap_or_else(|| Err(decode_failed()))
 }
 
@@ -384,7 +388,7 @@ pub async fn run_decoder<T: Send + 'static>(
     };
     let result = background_pool::spawn(work).await;
     result
-        .inspect_err(|error| tracing::error!(%error, "a message could not be decoded"))
+        .inspect_err(|error| tracing::error!(%error, "cannot decode a message"))
         .ok()
 }
 
@@ -414,7 +418,7 @@ pub async fn read_first_call<M: prost::Message + prost::Name + Default>(
             match body.frame().await {
                 None => {
                     return Err(bad_request(
-                        "the stream ends before its first call".to_owned(),
+                        "the stream ended before its first call".to_owned(),
                     ));
                 }
                 Some(Ok(frame)) => decoder.push(frame.data_ref().map_or(&[], |it| it)),
@@ -592,7 +596,7 @@ mod tests {
         assert_eq!(buffered.unwrap().len(), SMALL_BODY_LIMIT + 1);
         assert!(
             stalled.iter().all(|it| !it.is_finished()),
-            "nobody had to go"
+            "no stalled body should be evicted"
         );
         for task in stalled {
             task.abort();

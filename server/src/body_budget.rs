@@ -159,7 +159,7 @@ pub(crate) struct BodyReservation {
 
 impl std::fmt::Debug for BodyReservation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Place").field(&self.id).finish()
+        f.debug_tuple("BodyReservation").field(&self.id).finish()
     }
 }
 
@@ -250,7 +250,7 @@ mod tests {
         assert!(slow.iter().all(|it| it.update(|_, _| {}).is_ok()));
         assert!(
             budget.try_reserve(1, 2, NO_WAIT).is_some(),
-            "a slow one goes"
+            "slow bodies must be evicted"
         );
         assert_eq!(
             slow.iter()

@@ -24,18 +24,18 @@ pub const MAX_MESSAGE_SIZE: u64 = 1 << 30;
 pub enum Error {
     /// It is longer than [`LONGEST`].
     #[error(
-        "a message of {0} bytes: the agent may say at most {MAX_MESSAGE_SIZE}; end tasks with much `data`, \
-         or drain the agent"
+        "agent message of {0} bytes exceeds the limit of {MAX_MESSAGE_SIZE} bytes; stop tasks \
+         with a large `data` field, or drain the agent"
     )]
     TooLong(u64),
     /// Another message began in the middle, or there are more bytes than were announced.
-    #[error("the pieces of a message do not fit together")]
+    #[error("inconsistent message chunks")]
     Inconsistent,
     /// It has many small parts, each of which takes much memory.
     #[error(transparent)]
     DecodedTooLarge(#[from] wire::Error),
     /// The bytes are none.
-    #[error("the pieces are no message")]
+    #[error("cannot decode the reassembled message")]
     Decode(#[from] DecodeError),
 }
 
@@ -117,7 +117,7 @@ mod tests {
         let mut assembler = ChunkAssembler::default();
         let mut last = None;
         for frame in frames {
-            assert!(last.is_none(), "nothing comes behind the last piece");
+            assert!(last.is_none(), "unexpected frame after the last chunk");
             let Some(Kind::Piece(chunk)) = &frame.kind else {
                 return Ok(Some(frame));
             };
@@ -161,14 +161,14 @@ mod tests {
             length,
         };
         let add = |it| ChunkAssembler::default().add(&it).unwrap_err().to_string();
-        assert!(add(chunk(b"a", MAX_MESSAGE_SIZE + 1)).contains("at most 1073741824"));
-        assert!(add(chunk(b"abc", 2)).contains("fit together"));
-        assert!(add(chunk(b"", 2)).contains("fit together"));
-        assert!(add(chunk(b"\xff", 1)).contains("no message"));
+        assert!(add(chunk(b"a", MAX_MESSAGE_SIZE + 1)).contains("limit of 1073741824"));
+        assert!(add(chunk(b"abc", 2)).contains("inconsistent"));
+        assert!(add(chunk(b"", 2)).contains("inconsistent"));
+        assert!(add(chunk(b"\xff", 1)).contains("cannot decode"));
         let inner = AgentMessage {
             kind: Some(Kind::Piece(chunk(b"a", 1))),
         };
         let inner = inner.encode_to_vec();
-        assert!(add(chunk(&inner, inner.len() as u64)).contains("fit together"));
+        assert!(add(chunk(&inner, inner.len() as u64)).contains("inconsistent"));
     }
 }

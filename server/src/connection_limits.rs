@@ -211,7 +211,7 @@ impl ConnectionTracker {
             tracing::warn!(
                 closed,
                 times,
-                "no place for a connection: strangers are closed"
+                "connection limit reached: closing unauthenticated connections"
             );
         }
         closed > 0
@@ -235,7 +235,8 @@ impl ConnectionTracker {
         for id in timed_out.map(|(id, _)| *id).collect::<Vec<_>>() {
             if let Some(state) = table.close(id) {
                 let (peer, bytes) = (state.peer, state.usage.buffered_bytes());
-                tracing::info!(%peer, bytes, "cut off: it takes nothing of its answers, or comes to no end with a request");
+                tracing::info!(%peer, bytes, "closing connection: the client is not reading responses, or its request \
+                     headers timed out");
             }
         }
     }
@@ -533,7 +534,10 @@ mod tests {
         }
         fixture.0.close_timed_out(Duration::ZERO, Duration::ZERO);
         assert!(slow_task.await.unwrap_err().is_cancelled());
-        assert!(!idle_task.is_finished(), "nothing waits for it");
+        assert!(
+            !idle_task.is_finished(),
+            "an idle connection must stay open"
+        );
         drop(response);
     }
 }

@@ -51,7 +51,7 @@ pub(crate) fn check_request<B>(
         && !is_trusted_host(requested.host(), own_hostname)
     {
         let reason = format!(
-            "{} is not known to be this machine; --hostname makes it so, or ask for 127.0.0.1\n",
+            "{} is not a known name of this host; set --hostname to it, or connect to 127.0.0.1\n",
             requested.host()
         );
         return Some(respond::text(StatusCode::MISDIRECTED_REQUEST, reason));
@@ -60,7 +60,7 @@ pub(crate) fn check_request<B>(
         .then(|| respond::text(StatusCode::FORBIDDEN, CROSS_SITE_MESSAGE))
 }
 
-const CROSS_SITE_MESSAGE: &str = "web pages of others can do nothing here\n";
+const CROSS_SITE_MESSAGE: &str = "cross-site requests are not allowed\n";
 
 /// Where the client wanted to go: HTTP/2 says it in the place of `Host`.
 fn authority<B>(request: &Request<B>) -> Option<Authority> {
@@ -193,7 +193,7 @@ mod tests {
         ] {
             let request = format!("GET /state\nHost: {host}");
             assert_eq!(status(&request, Some("m1.example")), expected, "{host}");
-            assert_eq!(status(&request, None), 200, "{host} from outside");
+            assert_eq!(status(&request, None), 200, "{host} not on loopback");
             let request = format!("GET http://{host}/state");
             assert_eq!(
                 status(&request, Some("m1.example")),

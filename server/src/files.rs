@@ -28,13 +28,13 @@ pub const MAX_READ_BYTES: u64 = 16 * 4096;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
     /// 404: nothing is attached there, or the file does not exist.
-    #[error("there is no file {0:?}")]
+    #[error("file not found: {0:?}")]
     NotFound(String),
     /// 400: what was asked for cannot be done.
     #[error("{0}")]
     BadRequest(String),
     /// 500: the disk failed.
-    #[error("{path:?} cannot be read: {reason}")]
+    #[error("cannot read {path:?}: {reason}")]
     Io {
         /// As asked for.
         path: String,
@@ -167,7 +167,7 @@ impl AttachedFiles {
         match rest.components().all(is_plain) {
             true => Ok((real_path.clone(), rest.to_owned())),
             false => Err(FilesError::BadRequest(format!(
-                "{path:?} must not have '..'"
+                "{path:?} must not contain '..'"
             ))),
         }
     }
@@ -239,7 +239,7 @@ impl AttachedFiles {
         let file = match SafeDir::open(&real_path) {
             Ok(root) if root.is_dir(&rest).map_err(to_error)? => {
                 return Err(FilesError::BadRequest(format!(
-                    "{path:?} is a folder, expected a file"
+                    "{path:?} is a directory, expected a file"
                 )));
             }
             Ok(root) => root.open_read(&rest).map_err(to_error)?,
@@ -304,7 +304,7 @@ impl AttachedFiles {
                 Ok(-1) => Ok(None),
                 Ok(number) if number >= 0 => Ok(u64::try_from(number).ok()),
                 _ => Err(FilesError::BadRequest(format!(
-                    "{name} is {text:?}: expected a number, -1 or more"
+                    "invalid {name} {text:?}: expected an integer, -1 or greater"
                 ))),
             }
         };
@@ -381,7 +381,7 @@ fn stream_file(
         if data.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "the file was cut",
+                "the file was truncated during the download",
             ));
         }
         let remaining = remaining - data.len() as u64;
@@ -557,7 +557,7 @@ mod tests {
             done.store(true, Relaxed);
             assert!(
                 outcomes.iter().all(|it| *it >= 300),
-                "{outcomes:?}: no race"
+                "{outcomes:?}: the race was not triggered"
             );
         });
     }

@@ -63,7 +63,7 @@ fn read_messages(
     let mut messages = Vec::new();
     loop {
         let next = reader.next(<[u8]>::to_vec).now_or_never();
-        match next.expect("all of it is there") {
+        match next.expect("an in-memory body is always ready") {
             Ok(Some(message)) => messages.push(message),
             end => return (messages, end.err()),
         }

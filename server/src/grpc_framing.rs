@@ -19,10 +19,10 @@ use std::convert::Infallible;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
     /// Nobody has offered that.
-    #[error("a message is compressed; expected none that is")]
+    #[error("compressed messages are not supported")]
     Compressed,
     /// Told by its head, before any of it is kept.
-    #[error("a message has {length} bytes; expected at most {limit}")]
+    #[error("message of {length} bytes exceeds the limit of {limit}")]
     TooLong {
         /// As announced.
         length: usize,
@@ -172,7 +172,9 @@ mod tests {
     }
 
     async fn next_string(reader: &mut MessageReader) -> Result<Option<String>, FramingError> {
-        reader.next(|it| String::decode(it).expect("a text")).await
+        reader
+            .next(|it| String::decode(it).expect("valid string message"))
+            .await
     }
 
     fn batch(strings: &[String]) -> Vec<u8> {
@@ -193,7 +195,7 @@ mod tests {
                     Ok(Some(text.clone())),
                     "{chunk_size}"
                 );
-                assert_eq!(reader.partial.capacity(), 0, "room is kept");
+                assert_eq!(reader.partial.capacity(), 0, "buffer was not freed");
             }
             assert_eq!(next_string(&mut reader).await, Ok(None));
         }
@@ -236,7 +238,7 @@ mod tests {
     async fn response_ends_with_grpc_status_trailer() {
         let batches = [batch(&["a".to_owned()]), batch(&["b".to_owned()])];
         let body = streaming_response(stream::iter(batches.clone())).into_body();
-        let body = body.collect().await.expect("a body");
+        let body = body.collect().await.expect("readable body");
         assert_eq!(body.trailers().expect("trailers")["grpc-status"], "0");
         assert_eq!(body.to_bytes(), batches.concat());
     }

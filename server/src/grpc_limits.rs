@@ -24,7 +24,7 @@ pub(crate) const PREFIX_LEN: usize = 5;
 /// Why a stream ends.
 #[derive(Debug, thiserror::Error)]
 enum GrpcReadError {
-    #[error("a message comes too slowly")]
+    #[error("timed out receiving a gRPC message")]
     TooSlow,
     #[error(transparent)]
     Body(#[from] axum::Error),
@@ -181,7 +181,7 @@ mod tests {
         let mut length = 0;
         while length < sent.len() {
             let Some(Ok(bytes)) = body.next().await else {
-                return Err("it ends too soon".to_owned());
+                return Err("the stream ended early".to_owned());
             };
             length += bytes.len();
         }

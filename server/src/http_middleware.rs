@@ -277,7 +277,7 @@ mod tests {
                     Ok(read) => respond::text(StatusCode::OK, read.len().to_string()),
                     Err(rejection) => *rejection,
                 },
-                _ => respond::text(StatusCode::UNAUTHORIZED, "who are you?"),
+                _ => respond::text(StatusCode::UNAUTHORIZED, "unauthorized"),
             }
         });
         tokio::spawn(listener.serve(router, stop.clone()));
@@ -352,7 +352,7 @@ mod tests {
                     .send("POST /closed HTTP/1.1", &encode_body(length, chunked))
                     .await;
                 let rejected = client.read_response().await;
-                assert_eq!(rejected, (401, false, "who are you?".into()), "{length}");
+                assert_eq!(rejected, (401, false, "unauthorized".into()), "{length}");
                 client
                     .send("POST /read HTTP/1.1", &encode_body(length, chunked))
                     .await;

@@ -210,18 +210,14 @@ impl Listener {
                         // The rest of the process needs descriptors more than strangers do.
                         tracker.evict_unauthenticated();
                     }
-                    context.warn_throttled(
-                        None,
-                        "a connection could not be accepted",
-                        &error.to_string(),
-                    );
+                    context.warn_throttled(None, "cannot accept a connection", &error.to_string());
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     continue;
                 }
             };
             let Some(slot) = tracker.admit(peer).await else {
-                let problem = format!("all {} places are taken", limits.max_connections);
-                context.warn_throttled(Some(peer), "a connection is refused", &problem);
+                let problem = format!("connection limit of {} reached", limits.max_connections);
+                context.warn_throttled(Some(peer), "rejected a connection", &problem);
                 continue;
             };
             let slot_handle = slot.clone();
@@ -273,7 +269,7 @@ impl ListenerContext {
         if let Some(link) = link
             && let Err(error) = link.run().await
         {
-            tracing::debug!(%peer, %error, "a link ended");
+            tracing::debug!(%peer, %error, "agent link closed");
         }
     }
 
@@ -314,13 +310,13 @@ impl ListenerContext {
         } = match opened {
             Ok(Ok(Some(opened))) => opened,
             Ok(Ok(None)) | Err(_) => {
-                tracing::debug!(%peer, "a connection said too little");
+                tracing::debug!(%peer, "connection closed or timed out before its protocol was detected");
                 return None;
             }
             Ok(Err(error)) => {
                 self.warn_throttled(
                     Some(peer),
-                    "a connection did not come about",
+                    "connection handshake failed",
                     &error.to_string(),
                 );
                 return None;
@@ -355,7 +351,7 @@ impl ListenerContext {
         let connection = http.serve_connection_with_upgrades(TokioIo::new(io), service);
         // What goes wrong on one connection is the client's to know.
         if let Err(error) = watcher.watch(connection.into_owned()).await {
-            tracing::debug!(%peer, error, "a connection ended");
+            tracing::debug!(%peer, error, "connection closed with an error");
         }
         let link = connection_context.upgrade.lock();
         link.unwrap_or_else(PoisonError::into_inner).take()

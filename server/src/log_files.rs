@@ -341,7 +341,10 @@ mod tests {
             file_names_containing(dir.path(), ".log.INFO.").len(),
             MAX_FILES + 1
         );
-        assert!(compressed.exists(), "it is logrotate's");
+        assert!(
+            compressed.exists(),
+            "files created by logrotate must be kept"
+        );
         let newest = fs::read_to_string(dir.path().join("mesos-slave.INFO")).unwrap();
         assert!(newest.ends_with("line 39\n"), "{newest}");
     }

@@ -47,7 +47,7 @@ impl flags::FlagValue for LogFormat {
         match text {
             "text" => Ok(LogFormat::Text),
             "json" => Ok(LogFormat::Json),
-            _ => Err(format!("{text:?} is none of text, json").into()),
+            _ => Err(format!("invalid log format {text:?}: expected text or json").into()),
         }
     }
 }
@@ -147,7 +147,7 @@ static VERBOSITY: OnceLock<VerbosityControl> = OnceLock::new();
 
 /// `--log_dir` cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("--log_dir: {} cannot be written", dir.display())]
+#[error("--log_dir: cannot write to {}", dir.display())]
 pub struct Error {
     dir: PathBuf,
     source: std::io::Error,

@@ -80,8 +80,8 @@ impl LoginThrottle {
         failures
             .get(&attempt.key)
             .filter(|it| it.decayed_count(now) >= BURST)?;
-        let reason = "too many wrong passwords for this account came from your address: \
-                      one a second is looked at\n";
+        let reason = "too many wrong passwords for this account from your address: limited to one attempt \
+             per second\n";
         let mut response = respond::text(StatusCode::TOO_MANY_REQUESTS, reason);
         let retry_after = HeaderValue::from_static("1");
         response

@@ -41,7 +41,7 @@ pub fn describe_bind_error(address: SocketAddr, error: &std::io::Error) -> std::
     let by = owner.map(|it| format!(" by {it}")).unwrap_or_default();
     std::io::Error::new(
         error.kind(),
-        format!("{address} cannot be listened on: {error}{by}"),
+        format!("cannot listen on {address}: {error}{by}"),
     )
 }
 

@@ -211,12 +211,10 @@ impl Reloader {
             source.loaded_stamps = stamps;
             let what = source.label;
             match (source.reload)() {
-                Ok(()) => tracing::info!(what, "read again"),
-                Err(error) => tracing::error!(
-                    what,
-                    error,
-                    "cannot be used: what was read before still holds"
-                ),
+                Ok(()) => tracing::info!(what, "reloaded from disk"),
+                Err(error) => {
+                    tracing::error!(what, error, "reload failed; keeping the previous value")
+                }
             }
         }
     }
@@ -252,7 +250,7 @@ mod tests {
         let (_dir, path, reload, value) = watched_number();
         replace(&path, "2");
         reload.poll(false);
-        assert_eq!(*value.current(), 1, "it may not be whole yet");
+        assert_eq!(*value.current(), 1, "the file may still be incomplete");
         reload.poll(false);
         assert_eq!(*value.current(), 2);
     }

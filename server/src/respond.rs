@@ -167,7 +167,7 @@ pub fn check_method(requested: &Method, allowed: &'static str) -> Result<(), Htt
 
 /// 501: no resource has such a method.
 pub(crate) fn unknown_method(method: &Method) -> Response {
-    let reason = format!("'{method}' is no method that anything here has");
+    let reason = format!("'{method}' is not a supported HTTP method");
     text(StatusCode::NOT_IMPLEMENTED, reason)
 }
 
@@ -180,7 +180,7 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 /// 400 to what came in clear text over a port that speaks TLS alone; clients of gRPC find the text where
 /// they look for it.
 pub(crate) fn tls_required(request_headers: &HeaderMap) -> Response {
-    let reason = "this port speaks TLS alone: use https, or --tls_ca_file with programs of Tepui";
+    let reason = "this port requires TLS: use https, or pass --tls_ca_file to Tepui programs";
     let mut response = text(StatusCode::BAD_REQUEST, reason);
     if is_grpc(request_headers) {
         let headers = response.headers_mut();
@@ -201,7 +201,7 @@ pub fn redirect(location: &str) -> Response {
         }
         Err(_) => text(
             StatusCode::SERVICE_UNAVAILABLE,
-            "the leader's address is unusable",
+            "cannot redirect: the leader's address is invalid",
         ),
     }
 }

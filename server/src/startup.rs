@@ -31,10 +31,8 @@ fn ignored_settings_notice(start: &StartupInfo) -> Option<String> {
     (!ignored.is_empty()).then(|| {
         let (count, lines) = (ignored.len(), lines.concat());
         match count {
-            1 => format!("1 setting of {product} has no part here and is left out:{lines}"),
-            _ => {
-                format!("{count} settings of {product} have no part here and are left out:{lines}")
-            }
+            1 => format!("ignoring 1 {product} setting that does not apply to Tepui:{lines}"),
+            _ => format!("ignoring {count} {product} settings that do not apply to Tepui:{lines}"),
         }
     })
 }
@@ -58,9 +56,9 @@ pub fn print_check_report(binary: &str, start: &StartupInfo, errors: &StartupErr
     }
     let messages = errors.messages();
     match messages.len() {
-        0 => output.push_str(&format!("{binary} would start\n")),
+        0 => output.push_str(&format!("{binary}: configuration is valid\n")),
         count => {
-            output.push_str(&format!("{binary} would not start: {count} to be mended\n"));
+            output.push_str(&format!("{binary}: {count} configuration error(s)\n"));
             for message in messages {
                 output.push_str(&format!("  {message}\n"));
             }

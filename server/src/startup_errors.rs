@@ -69,13 +69,15 @@ pub fn check_writable(dir: &Path) -> Result<(), String> {
     let existing = existing.unwrap_or_else(|| Path::new("."));
     if !existing.is_dir() {
         let (dir, existing) = (dir.display(), existing.display());
-        return Err(format!("{dir} cannot be written: {existing} is no folder"));
+        return Err(format!(
+            "cannot write to {dir}: {existing} is not a directory"
+        ));
     }
     let probe = existing.join(format!(".tepui-check-{}", std::process::id()));
     let result = std::fs::File::create(&probe).and_then(|_| std::fs::remove_file(&probe));
     result.map_err(|error| {
         let (dir, existing) = (dir.display(), existing.display());
-        format!("{dir} cannot be written: {existing}: {error}")
+        format!("cannot write to {dir}: {existing}: {error}")
     })
 }
 
@@ -86,9 +88,9 @@ pub fn check_writable(dir: &Path) -> Result<(), String> {
 pub fn check_readable(file: &Path) -> Result<(), String> {
     let opened = std::fs::File::open(file).and_then(|it| it.metadata());
     match opened {
-        Ok(it) if it.is_dir() => Err(format!("{} is a folder", file.display())),
+        Ok(it) if it.is_dir() => Err(format!("{} is a directory", file.display())),
         Ok(_) => Ok(()),
-        Err(error) => Err(format!("{} cannot be read: {error}", file.display())),
+        Err(error) => Err(format!("cannot read {}: {error}", file.display())),
     }
 }
 
@@ -118,7 +120,7 @@ mod tests {
         assert!(
             check_writable(&file.join("x"))
                 .unwrap_err()
-                .contains("no folder")
+                .contains("not a directory")
         );
         assert!(check_writable(Path::new("/proc/none")).is_err());
         assert_eq!(check_readable(&file), Ok(()));

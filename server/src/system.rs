@@ -19,7 +19,7 @@ pub fn raise_open_file_limit() {
         limit.current = limit.maximum;
         // What was granted before stays.
         if let Err(error) = setrlimit(Resource::Nofile, limit) {
-            tracing::warn!(%error, "the limit of open files could not be raised");
+            tracing::warn!(%error, "cannot raise the open-file limit (RLIMIT_NOFILE)");
         }
     }
 }

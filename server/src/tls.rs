@@ -11,7 +11,7 @@ use tepui_tls::{Client, ClientAuth, Server, ServerConfig};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Half of what is needed.
-    #[error("--{given} needs --{missing}, too")]
+    #[error("--{given} requires --{missing}")]
     MissingFlag {
         /// What there is.
         given: &'static str,
@@ -20,12 +20,12 @@ pub enum Error {
     },
     /// Masters could be anybody.
     #[error(
-        "--tls_cert_file needs --tls_ca_file, too: a file with who signs the masters' certificates, \
-         which are always checked"
+        "--tls_cert_file requires --tls_ca_file: the masters' certificates are always verified \
+         against that CA"
     )]
     MissingCaFile,
     /// A file is not what it should be.
-    #[error("--tls_cert_file, --tls_key_file, --tls_ca_file")]
+    #[error("cannot load --tls_cert_file, --tls_key_file or --tls_ca_file")]
     InvalidFiles(#[source] tepui_tls::Error),
 }
 
@@ -36,7 +36,7 @@ impl FlagValue for ClientAuth {
             "none" | "false" | "0" => Ok(ClientAuth::No),
             "optional" => Ok(ClientAuth::Optional),
             "required" | "true" | "1" => Ok(ClientAuth::Required),
-            _ => Err(format!("{text:?} is none of none, optional, required").into()),
+            _ => Err(format!("invalid value {text:?}: expected none, optional or required").into()),
         }
     }
 }

@@ -4,19 +4,19 @@ use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 use tepui_sim::generate::PlanProfile;
 
 /// How it is used.
-pub(crate) const USAGE: &str = "\
-tepui-sim run [SEED | FIRST..LAST] [--minutes M] [--threads N] [--large | --services | --jobs]
+pub(crate) const USAGE: &str =
+    "tepui-sim run [SEED | FIRST..LAST] [--minutes M] [--threads N] [--large | --services | --jobs]
               [--no-shrink] [--first] [--verbose]
-    Runs plans of seeds, random ones unless said otherwise; for each that fails prints the
-    shortest history that was found and how to replay it. --first stops at the first
-    failure. --services, --jobs: our scheduler of services, or of jobs, is among the frameworks.
+    Runs the plan of each seed (random seeds by default). For each failing seed, prints the
+    minimized plan and the command that replays it. --first stops at the first
+    failure. --services and --jobs add the built-in Marathon or Chronos scheduler.
 tepui-sim replay SEED [--large | --services | --jobs] [--keep 1,2,... | none]
                       [--length SECONDS | NANOSECONDSns] [--calm] [--thorough] [--quiet]
-    Runs one plan, or some parts of it, and prints everything that happens.
+    Runs one plan, or selected parts of it, and prints the full trace.
 tepui-sim mutations [NAME TREE]
-    Lists the mutations, or plants one of them in the sources below TREE.
+    Lists the mutations, or applies mutation NAME to the source tree TREE.
 tepui-sim scenarios [NAME] [SEED | FIRST..LAST] [--trace]
-    Runs the named scenarios, or one of them.";
+    Runs all scenarios, or only scenario NAME.";
 
 /// What is to be done.
 #[derive(Debug, PartialEq)]
@@ -62,7 +62,7 @@ impl SimArguments {
             Some("scenarios") => SimCommand::Scenarios,
             Some("mutations") => SimCommand::Mutations,
             None | Some("help" | "--help") => SimCommand::Help,
-            Some(other) => return Err(format!("there is no command {other:?}")),
+            Some(other) => return Err(format!("unknown command {other:?}")),
         };
         #[allow(clippy::reversed_empty_ranges)] // no seed was named
         let mut arguments = SimArguments {
@@ -84,7 +84,7 @@ impl SimArguments {
             trace: false,
         };
         while let Some(arg) = args.next() {
-            let mut value = || args.next().ok_or(format!("{arg} needs a value"));
+            let mut value = || args.next().ok_or(format!("{arg} requires a value"));
             match arg.as_str() {
                 "--minutes" => {
                     let minutes: f64 = parse_number("--minutes", &value()?)?;
@@ -114,7 +114,7 @@ impl SimArguments {
                 "--thorough" => arguments.thorough = true,
                 "--quiet" => arguments.quiet = true,
                 "--trace" => arguments.trace = true,
-                flag if flag.starts_with('-') => return Err(format!("there is no flag {flag}")),
+                flag if flag.starts_with('-') => return Err(format!("unknown flag {flag}")),
                 positional => arguments.parse_positional(positional)?,
             }
         }
@@ -135,7 +135,9 @@ impl SimArguments {
         } else if self.command == SimCommand::Scenarios {
             self.name = Some(text.to_owned());
         } else {
-            return Err(format!("{text:?} is no seed"));
+            return Err(format!(
+                "invalid seed {text:?}: expected SEED or FIRST..LAST"
+            ));
         }
         Ok(())
     }
@@ -153,5 +155,5 @@ impl SimArguments {
 
 fn parse_number<T: std::str::FromStr>(label: &str, text: &str) -> Result<T, String> {
     text.parse()
-        .map_err(|_| format!("{label}: {text:?} is no number"))
+        .map_err(|_| format!("{label}: {text:?} is not a valid number"))
 }

@@ -89,8 +89,8 @@ fn run_seeds(arguments: &SimArguments) -> bool {
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
     let compute_secs = totals.compute_time.as_secs_f64().max(1e-9);
     println!(
-        "{} seeds from {first}: {} failed; {:.0} s simulated in {compute_secs:.0} s of computing \
-         ({:.0} times as fast), {:.0} seeds a CPU minute, {} tasks lived, {} events",
+        "{} seeds from {first}: {} failed; {:.0} s simulated in {compute_secs:.0} s of run time \
+         ({:.0} times real time), {:.0} seeds per CPU minute, {} tasks ran, {} events",
         totals.seeds,
         totals.failed,
         totals.simulated_time.as_secs_f64(),
@@ -138,7 +138,7 @@ fn run_seed(arguments: &SimArguments, seed: u64, totals: &Mutex<RunTotals>) {
     let fails = |plan: &SimPlan| run(plan.clone(), RunOptions::FAST).violation;
     let minimized = shrink(&plan, violation, MAX_SHRINK_RUNS, fails);
     let mut text = format!(
-        "  shortest history of seed {seed} ({} of {} parts, {} runs): {}\n",
+        "  minimized plan for seed {seed} ({} of {} parts, {} runs): {}\n",
         minimized.step_indices.len(),
         plan.steps.len(),
         minimized.runs,
@@ -173,7 +173,7 @@ fn run_seed(arguments: &SimArguments, seed: u64, totals: &Mutex<RunTotals>) {
 
 fn replay(arguments: &SimArguments) -> bool {
     let Some(seed) = arguments.seeds.clone().next() else {
-        eprintln!("replay needs a seed");
+        eprintln!("replay requires a seed: tepui-sim replay SEED");
         return true;
     };
     let mut plan = SimPlan::draw(seed, arguments.size);

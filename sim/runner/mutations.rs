@@ -43,7 +43,7 @@ impl Mutation {
         match source.matches(&self.find).count() {
             1 => Ok((path, source.replacen(&self.find, &self.replace, 1))),
             count => Err(format!(
-                "{}: its text stands {count} times in {}",
+                "{}: the snippet occurs {count} times in {}, expected exactly once",
                 self.name, self.file
             )),
         }
@@ -63,7 +63,7 @@ pub(crate) fn load_all() -> Result<Vec<Mutation>, String> {
         let text = std::fs::read_to_string(&path).map_err(|it| it.to_string())?;
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let mutation = Mutation::parse(&name, &text);
-        mutations.push(mutation.ok_or(format!("{} is no mutation", path.display()))?);
+        mutations.push(mutation.ok_or(format!("{} is not a valid mutation file", path.display()))?);
     }
     mutations.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(mutations)
@@ -75,7 +75,9 @@ pub(crate) fn run(name: Option<&str>, tree: Option<&Path>) -> bool {
     let outcome = load_all().and_then(|all| match (name, tree) {
         (Some(name), Some(tree)) => {
             let mutation = all.iter().find(|it| it.name == name);
-            let (path, source) = mutation.ok_or("there is no such mutation")?.apply(tree)?;
+            let (path, source) = mutation
+                .ok_or("unknown mutation; list them with `tepui-sim mutations`")?
+                .apply(tree)?;
             std::fs::write(&path, source).map_err(|it| it.to_string())
         }
         _ => {

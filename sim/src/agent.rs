@@ -213,9 +213,11 @@ impl SimAgent {
         use link::record::Kind;
         let machine = self.process.as_ref()?.barrier.machine();
         machine.snapshot().into_iter().find_map(|it| match it.kind {
-            Some(Kind::AppendUpdate(it)) => Some(format!("an update of task {}", it.task_id)),
+            Some(Kind::AppendUpdate(it)) => {
+                Some(format!("a status update for task {}", it.task_id))
+            }
             Some(Kind::Operation(it)) => {
-                Some(format!("the end of operation {}", it.operation_uuid))
+                Some(format!("the result of operation {}", it.operation_uuid))
             }
             _ => None,
         })
@@ -370,7 +372,12 @@ impl SimAgent {
             .collect::<Result<Vec<_>, _>>();
         let records = match records {
             Ok(it) => it,
-            Err(error) => return core.report_violation("wire", format!("a checkpoint: {error}")),
+            Err(error) => {
+                return core.report_violation(
+                    "wire",
+                    format!("cannot decode a checkpoint record: {error}"),
+                );
+            }
         };
         let (retry_min, retry_max) = core.shape.timing.update_retry_backoff;
         let duration = core::time::Duration::from_nanos;
@@ -427,7 +434,7 @@ impl SimAgent {
             CheckpointBarrier::new(machine, initial_output, core.shape.limits.max_held_records);
         if !compacted.is_empty() {
             if self.disk_full {
-                note!(core, self.host(), "cannot start: its disk is full");
+                note!(core, self.host(), "cannot start: disk is full");
                 return self.start_after(core, 3 * SECOND);
             }
             for record in &initial_records {
@@ -618,7 +625,10 @@ impl SimAgent {
         let before = is_stale.then(|| snapshot(self));
         self.step(core, checkpoint_barrier::BarrierInput::Machine(input));
         if before.is_some_and(|before| before != snapshot(self)) {
-            core.report_violation("fences", format!("agent {agent} obeys a leader of before"));
+            core.report_violation(
+                "fences",
+                format!("agent {agent} acted on a message from a stale leader"),
+            );
         }
         if let Some(process) = self
             .process
@@ -683,7 +693,10 @@ impl SimAgent {
                     self.free_records = remaining;
                 }
                 if self.reserve == DiskReserve::Allocated && rejects_task_for_full_disk(&records) {
-                    let text = format!("agent {} has room and takes no tasks", self.number);
+                    let text = format!(
+                        "agent {} rejects tasks although it has disk space",
+                        self.number
+                    );
                     core.report_violation("disks", text);
                 }
                 if self.reserve == DiskReserve::JustAllocated {
@@ -734,7 +747,7 @@ impl SimAgent {
                 .rewrite_outgoing(core, self.number, &mut message);
             if core.trace.keeps_lines() {
                 let text = summarize_message(&message);
-                note!(core, SimHost::Agent(self.number), "says {text}");
+                note!(core, SimHost::Agent(self.number), "sends {text}");
             }
             let frame = SimFrame::FromAgent(message.encode_to_vec().into());
             if let Some(conn) = process.links.get(&link) {
@@ -766,7 +779,7 @@ impl SimAgent {
                 }
                 ProcessCommand::FollowLeader(address) => self.follow_leader(core, &address),
                 ProcessCommand::Exit(reason) => {
-                    note!(core, self.host(), "ends: {reason}");
+                    note!(core, self.host(), "exits: {reason}");
                     core.checkers.tasks.on_agent_exited(self.number);
                     if let Some(process) = &mut self.process {
                         process.stopped = true;

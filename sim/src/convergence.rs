@@ -35,7 +35,7 @@ impl World {
         while self.leader().is_none() {
             if self.core.now > idle + ELECTION_DEADLINE {
                 let message = format!(
-                    "nobody leads {} ms after the end of all faults",
+                    "no leader {} ms after the end of all faults",
                     ELECTION_DEADLINE / 1_000_000
                 );
                 self.core.report_violation("election", message);
@@ -67,12 +67,12 @@ impl World {
                     self.core.report_violation("settle", message);
                     return;
                 }
-                Some(message) => note!(self.core, "CHECKER", "is not settled: {message}"),
+                Some(message) => note!(self.core, "CHECKER", "not converged: {message}"),
             }
         }
         let verdict = self.core.checkers.registers.check();
         self.core.report_if_err("registers", verdict);
-        note!(self.core, "CHECKER", "all is settled");
+        note!(self.core, "CHECKER", "converged");
         self.probe_offers();
     }
 
@@ -86,7 +86,7 @@ impl World {
     /// What is not yet as it must become.
     fn unconverged(&self) -> Option<String> {
         let Some((leader, state)) = self.leader_state() else {
-            return Some("nobody leads".to_owned());
+            return Some("there is no leader".to_owned());
         };
         self.unconverged_masters(leader)
             .or_else(|| self.unconverged_clients(state))
@@ -106,7 +106,10 @@ impl World {
 
     fn unconverged_masters(&self, leader: usize) -> Option<String> {
         if !self.replacements.is_empty() {
-            return Some(format!("members are not replaced: {:?}", self.replacements));
+            return Some(format!(
+                "member replacements are incomplete: {:?}",
+                self.replacements
+            ));
         }
         let process_of = |number: usize| self.masters[number].process.as_ref();
         let newest = process_of(leader)?.raft.node().last_committed();
@@ -116,14 +119,14 @@ impl World {
             };
             if process.raft.node().last_committed() != newest {
                 return Some(format!(
-                    "master {number} has {:?} and the leader {newest:?}",
+                    "master {number} has committed {:?}, but the leader {newest:?}",
                     process.raft.node().last_committed()
                 ));
             }
             let bytes = process.raft.proposal_guard.bytes_in_flight();
             if bytes > 0 {
                 return Some(format!(
-                    "of {bytes} bytes that master {number} proposed it is not known what became"
+                    "master {number} has {bytes} bytes of unresolved proposals"
                 ));
             }
         }
@@ -136,7 +139,9 @@ impl World {
         let expected = records(&first.committed.state);
         for number in 0..self.masters.len() {
             if records(&process_of(number)?.committed.state) != expected {
-                return Some(format!("master {number} has other rows than the leader"));
+                return Some(format!(
+                    "master {number} has different records from the leader"
+                ));
             }
         }
         None
@@ -164,7 +169,7 @@ impl World {
         }
         match self.core.checkers.operator_requests.pending_count() {
             0 => None,
-            open => Some(format!("{open} orders of the operator are not answered")),
+            open => Some(format!("{open} operator requests are unanswered")),
         }
     }
 
@@ -179,7 +184,9 @@ impl World {
             let removed = framework.store.id.as_ref() != Some(&launch.framework_id);
             if removed {
                 if is_running {
-                    return Some(format!("task {id} lives and its framework does not"));
+                    return Some(format!(
+                        "task {id} is running but its framework was removed"
+                    ));
                 }
                 continue;
             }
@@ -190,8 +197,13 @@ impl World {
             });
             if is_running != is_active {
                 return Some(format!(
-                    "task {id} {}, and the master says {:?}; its framework heard {last_update:?}",
-                    if is_running { "lives" } else { "does not live" },
+                    "task {id} {}, but the master has {:?}; its framework last received \
+                     {last_update:?}",
+                    if is_running {
+                        "is running"
+                    } else {
+                        "is not running"
+                    },
                     record.map(|it| TaskState::try_from(it.state))
                 ));
             }
@@ -203,23 +215,29 @@ impl World {
                         && self.agents.iter().all(|agent| agent.id() != it.agent_id) => {}
                 Some(_) if !is_running || last_update != Some(TaskState::TaskRunning) => {
                     return Some(format!(
-                        "framework {} waits for task {id}, of which it heard {last_update:?}; it {}",
+                        "framework {} is waiting for task {id} (last update: {last_update:?}), \
+                         which {}",
                         framework.number,
-                        if is_running { "lives" } else { "does not live" },
+                        if is_running {
+                            "is running"
+                        } else {
+                            "is not running"
+                        },
                     ));
                 }
                 None if is_running => {
                     return Some(format!(
-                        "task {id} lives, and its framework believes that it has ended: {last_update:?}"
+                        "task {id} is running, but its framework considers it terminated: \
+                         {last_update:?}"
                     ));
                 }
                 _ => {}
             }
             if launch.kill_acknowledged && is_running {
-                return Some(format!("task {id} lives on, and a KILL was taken"));
+                return Some(format!("task {id} is still running after an accepted KILL"));
             }
             if is_running && launch.plan.runs_for.is_some() {
-                return Some(format!("task {id} has not done its work"));
+                return Some(format!("task {id} has not finished"));
             }
         }
         None
@@ -230,14 +248,14 @@ impl World {
             let id = agent.id();
             let record = state.agent(&id.as_str().into())?;
             if let Some(message) = agent.describe_unacknowledged() {
-                return Some(format!("agent {} keeps {message}", agent.number));
+                return Some(format!("agent {} still holds {message}", agent.number));
             }
             if !agent.has_reserve() {
-                return Some(format!("agent {} keeps no reserve", agent.number));
+                return Some(format!("agent {} has no reserved disk space", agent.number));
             }
             if agent.is_draining() != record.drain.is_some() {
                 return Some(format!(
-                    "agent {} drains: {}, and the log says {:?}",
+                    "agent {} has draining = {}, but the log has {:?}",
                     agent.number,
                     agent.is_draining(),
                     record.drain
@@ -245,7 +263,7 @@ impl World {
             }
             let draining = DrainState::Draining as i32;
             if record.drain.as_ref().is_some_and(|it| it.state == draining) {
-                return Some(format!("agent {} is not empty yet", agent.number));
+                return Some(format!("agent {} is still draining", agent.number));
             }
             let records = state.executors_of_agent(&id.as_str().into());
             let records = records.map(|(_, it, _)| it.as_str().to_owned());
@@ -254,7 +272,7 @@ impl World {
             let running: BTreeSet<String> = running.into_keys().collect();
             if records != running {
                 return Some(format!(
-                    "agent {} runs the executors {running:?}, and the log says {records:?}",
+                    "agent {} runs executors {running:?}, but the log has {records:?}",
                     agent.number
                 ));
             }
@@ -262,7 +280,7 @@ impl World {
             let in_log = record.resources();
             if !in_log.is_equivalent(&on_agent) {
                 return Some(format!(
-                    "agent {} has {on_agent} on its disk, and the log says {in_log}",
+                    "agent {} has {on_agent} checkpointed, but the log has {in_log}",
                     agent.number
                 ));
             }
@@ -282,7 +300,7 @@ impl World {
             let renamed = self.core.checkers.tasks.has_agent_id_changed(agent.number);
             if !(volumes == directories || renamed && volumes.is_subset(&directories)) {
                 return Some(format!(
-                    "agent {} has the volumes {directories:?}, and the log says {volumes:?}",
+                    "agent {} has volumes {directories:?}, but the log has {volumes:?}",
                     agent.number
                 ));
             }
@@ -296,7 +314,7 @@ impl World {
         let mut remaining = state.operations().filter(|it| is_present(&it.agent_id));
         let remaining = remaining.next()?;
         Some(format!(
-            "operation {} of framework {} is kept in state {}",
+            "operation {} of framework {} is still stored in state {}",
             remaining.operation_id, remaining.framework_id, remaining.state
         ))
     }
@@ -304,20 +322,20 @@ impl World {
     fn unconverged_state_clients(&self, state: &ClusterState) -> Option<String> {
         if let Some(lease) = state.leases().next() {
             return Some(format!(
-                "lease {} is there and nobody renews it",
+                "lease {} has not expired although it is not renewed",
                 lease.lease_id
             ));
         }
         for (number, client) in self.state_clients.iter().enumerate() {
             if client.has_pending_request() || !client.is_watching() {
-                return Some(format!("keeper {number} waits for an answer"));
+                return Some(format!("state client {number} is waiting for a response"));
             }
             let variables = state.variables(PRINCIPAL, "", None);
             let stored = variables.map(|it| (it.name.clone(), it.version));
             let stored: BTreeMap<String, u64> = stored.collect();
             if stored != client.mirror {
                 return Some(format!(
-                    "keeper {number} has watched {:?}, and there is {stored:?}",
+                    "state client {number} has {:?} from its watch, but the state has {stored:?}",
                     client.mirror
                 ));
             }
@@ -363,7 +381,7 @@ impl World {
     /// What nobody uses and nobody is offered.
     fn unoffered_resources(&self) -> Option<String> {
         let Some((leader, state)) = self.leader_state() else {
-            return Some("nobody leads".to_owned());
+            return Some("there is no leader".to_owned());
         };
         for (id, record) in state.agents() {
             let attached = record.state() == tepui_model::log::AgentState::Admitted
@@ -382,7 +400,7 @@ impl World {
             let idle = |(name, min): &(&str, i64)| {
                 let idle = offers.idle_amount(leader, state, id, name);
                 (idle >= *min).then(|| {
-                    format!("{idle} (thousandths) of {name} of agent {id} are offered to nobody")
+                    format!("{idle} (thousandths) of {name} on agent {id} are free but not offered")
                 })
             };
             if let Some(message) = min.iter().find_map(idle) {
@@ -395,7 +413,7 @@ impl World {
             .net
             .is_partitioned(SimHost::Framework(probe), SimHost::Master(leader))
         {
-            true => Some("the probe is cut off".to_owned()),
+            true => Some("the probe framework is partitioned from the leader".to_owned()),
             false => None,
         }
     }

@@ -296,7 +296,7 @@ impl World {
 
     /// Everything that goes wrong is over; whoever is down comes up.
     pub(crate) fn heal(&mut self) {
-        note!(self.core, "PLAN", "everything is mended");
+        note!(self.core, "PLAN", "all faults are healed");
         self.core.healed = true;
         self.core.heal_all_partitions();
         for host in self.core.paused_hosts() {
@@ -369,7 +369,7 @@ impl World {
             .and_then(|it| self.masters[it].process.as_ref());
         if let Some(process) = leader {
             self.backup = Some(process.back_up());
-            note!(self.core, SimHost::Operator, "makes a backup");
+            note!(self.core, SimHost::Operator, "takes a backup");
         }
     }
 

@@ -196,7 +196,7 @@ fn decode_event(
             Some(event)
         }
         Err(error) => {
-            core.report_violation("wire", format!("an event: {error}"));
+            core.report_violation("wire", format!("cannot decode a scheduler event: {error}"));
             None
         }
     }
@@ -352,7 +352,7 @@ impl SimFramework {
         if self.stop_scheduler() {
             self.epoch += 1;
             self.is_slow_reader = false;
-            note!(core, self.host(), "is taken over");
+            note!(core, self.host(), "fails over to a new scheduler");
             self.start_after(core, MILLI);
         }
     }
@@ -385,7 +385,7 @@ impl SimFramework {
             ))),
         };
         let Some(client) = client else {
-            core.report_violation("frameworks", "no session can be made".to_owned());
+            core.report_violation("frameworks", "cannot create a scheduler session".to_owned());
             return;
         };
         self.start_process(core, client, demand);
@@ -871,7 +871,7 @@ impl SimFramework {
         if self.random.chance(200) {
             // A task that has no executor of its own is named like it. No answer says that it was
             // there: a KILL follows.
-            note!(core, self.host(), "shuts {task} down");
+            note!(core, self.host(), "shuts down executor {task}");
             let shutdown = call::Shutdown {
                 executor_id: wire::ExecutorId {
                     value: task.to_owned(),
@@ -1031,7 +1031,7 @@ impl SimFramework {
         if let Some(known_id) = &self.store.id
             && *known_id != id
         {
-            let text = format!("framework {known_id} subscribes and is called {id}");
+            let text = format!("framework {known_id} resubscribed but was assigned the id {id}");
             core.report_violation("frameworks", text);
         }
         note!(core, self.host(), "is subscribed as {id}");
@@ -1069,7 +1069,7 @@ impl SimFramework {
 
     /// An ERROR is the last event of its stream.
     fn handle_error(&mut self, core: &mut SimContext, text: &str) {
-        note!(core, self.host(), "is told an error: {text}");
+        note!(core, self.host(), "receives an error: {text}");
         if text.contains("has been removed") {
             let id = self.store.id.take().unwrap_or_default();
             let verdict = core

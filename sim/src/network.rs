@@ -41,7 +41,7 @@ impl fmt::Display for SimHost {
             SimHost::Agent(it) => write!(f, "agent {it}"),
             SimHost::Framework(it) => write!(f, "fw {it}"),
             SimHost::Operator => f.write_str("operator"),
-            SimHost::StateClient(it) => write!(f, "keeper {it}"),
+            SimHost::StateClient(it) => write!(f, "client {it}"),
         }
     }
 }

@@ -35,7 +35,7 @@ pub struct SimOperator {
 impl SimOperator {
     /// Something is to be done; the number of the order.
     pub fn submit(&mut self, core: &mut SimContext, request: OperatorRequest) -> usize {
-        note!(core, SimHost::Operator, "wants {request:?}");
+        note!(core, SimHost::Operator, "submits {request:?}");
         let number = core.checkers.operator_requests.on_request_sent(request);
         self.queue.push_back(number);
         if self.queue.len() == 1 && self.in_flight.is_none() {
@@ -77,7 +77,11 @@ impl SimOperator {
 
     fn finish_request(&mut self, core: &mut SimContext, outcome: OperatorRequestOutcome) {
         if let Some((number, _)) = self.in_flight.take() {
-            note!(core, SimHost::Operator, "order {number} is {outcome:?}");
+            note!(
+                core,
+                SimHost::Operator,
+                "request {number} finished: {outcome:?}"
+            );
             let verdict = core
                 .checkers
                 .operator_requests

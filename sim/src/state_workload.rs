@@ -106,7 +106,8 @@ pub struct StateWorkloadClient {
 /// leads.
 fn new_router(random: &mut SimRng, masters: usize) -> RequestRouter {
     let first = random.index(masters);
-    RequestRouter::new(&addresses(masters, first), random.next()).expect("addresses of masters")
+    RequestRouter::new(&addresses(masters, first), random.next())
+        .expect("master addresses are valid")
 }
 
 impl StateWorkloadClient {
@@ -163,7 +164,7 @@ impl StateWorkloadClient {
             StateWorkloadEvent::Timeout(conn) => {
                 if let Some(route) = self.route_of(conn) {
                     core.send(conn, ConnEnd::Server, SimFrame::Closed);
-                    self.handle_attempt_failure(core, route, "the master did not answer");
+                    self.handle_attempt_failure(core, route, "the master did not respond");
                 } else if self.watch == Some(conn) && self.next_revision == 0 {
                     core.send(conn, ConnEnd::Server, SimFrame::Closed);
                     self.restart_watch(core);
@@ -281,7 +282,7 @@ impl StateWorkloadClient {
         let election_request = self.next_election_request(core);
         let is_for_election = election_request.is_some();
         let operation = election_request.unwrap_or_else(|| self.draw_request());
-        note!(core, self.host(), "asks for {operation:?}");
+        note!(core, self.host(), "sends {operation:?}");
         let now = Instant(core.now);
         let until = now + Duration::from_nanos(self.random.between(SECOND, 30 * SECOND));
         let request = match operation {
@@ -395,7 +396,7 @@ impl StateWorkloadClient {
         let Some(pending) = self.pending.take() else {
             return;
         };
-        note!(core, self.host(), "is told {result:?}");
+        note!(core, self.host(), "receives {result:?}");
         let operation = core.checkers.registers.request(pending.number).cloned();
         if let Ok(reply) = &result {
             if let RegisterResponse::Found { revision, .. }
@@ -585,12 +586,8 @@ impl StateWorkloadClient {
                 }
                 self.step(core, RequestInput::NotLeader(route, address(leader)));
             }
-            SimFrame::NotLeader(None) => {
-                self.handle_attempt_failure(core, route, "no master leads")
-            }
-            SimFrame::Closed => {
-                self.handle_attempt_failure(core, route, "the connection is closed")
-            }
+            SimFrame::NotLeader(None) => self.handle_attempt_failure(core, route, "no leader"),
+            SimFrame::Closed => self.handle_attempt_failure(core, route, "connection closed"),
             _ => {}
         }
     }
@@ -605,7 +602,7 @@ impl StateWorkloadClient {
         if is_first != (self.next_revision == 0) || !is_first && event_revision < self.next_revision
         {
             let message = format!(
-                "keeper {} watches, is at {} and is told {event:?}",
+                "state client {} is watching at revision {} and received {event:?} out of order",
                 self.number,
                 self.next_revision.saturating_sub(1)
             );

@@ -28,5 +28,8 @@ fn tasks_run_and_are_acknowledged() {
     assert_eq!(outcome.violation, None);
     let stats = outcome.stats;
     assert!(stats.tasks_run > 25, "{stats:?}");
-    assert_eq!(stats.terms, 1, "nothing gives cause for an election");
+    assert_eq!(
+        stats.terms, 1,
+        "a fault-free run must have only one election"
+    );
 }

@@ -11,11 +11,11 @@ fn every_mutation_applies() {
         .parent()
         .expect("root");
     let all = mutations::load_all().expect("mutations");
-    assert!(all.len() >= 20, "only {}", all.len());
+    assert!(all.len() >= 20, "only {} mutations found", all.len());
     for mutation in &all {
         assert!(
             !mutation.description.is_empty(),
-            "{} says what it is",
+            "{} has no description",
             mutation.name
         );
         let applied = mutation.apply(root);

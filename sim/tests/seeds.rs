@@ -91,7 +91,7 @@ fn a_seed_determines_the_trace_hash() {
         .lines
         .iter()
         .any(|it| it.contains("is elected in term"));
-    assert!(has_election_line, "the trace can be read");
+    assert!(has_election_line, "the trace must record the election");
 }
 
 #[test]
@@ -120,7 +120,9 @@ fn shrinking_keeps_only_the_necessary_steps() {
             }
         })
     };
-    let violation = terms(&plan).violation.expect("another leader");
+    let violation = terms(&plan)
+        .violation
+        .expect("stepping down starts a second term");
     let shrunk = shrink(&plan, violation, 40, |plan| terms(plan).violation);
     assert_eq!(shrunk.step_indices, [2], "{shrunk:?}");
     assert!(shrunk.duration < plan.cluster.duration);

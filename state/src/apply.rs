@@ -31,12 +31,14 @@ use crate::{
 pub enum ApplyError {
     /// The oneof of the operation has no variant of this release.
     #[error(
-        "the log holds an operation that this release does not know; run a release at least as new as the leader's"
+        "the log contains an operation that this release does not support; run a release at \
+         least as new as the leader's"
     )]
     UnknownOperation,
     /// The cluster goes on to a version that this release does not know.
     #[error(
-        "the cluster was raised to version {version} and this release knows versions up to {supported}; run a newer release"
+        "the cluster was upgraded to version {version}, but this release supports versions up to \
+         {supported}; run a newer release"
     )]
     NewerVersion {
         /// Of the cluster from now on.
@@ -53,11 +55,11 @@ pub enum ApplyError {
         version: u64,
     },
     /// The bytes of an entry are no entry.
-    #[error("log entry cannot be decoded")]
+    #[error("cannot decode the log entry")]
     Malformed(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// This replica's rows are not the leader's.
     #[error(
-        "state differs from the leader's: hash {found:016x} where the log says {expected:016x}"
+        "state differs from the leader's: hash {found:016x} but the log entry has {expected:016x}"
     )]
     Diverged {
         /// The hash in the entry.
@@ -643,7 +645,7 @@ fn terminate_task(record: &mut TaskRecord, status: impl FnOnce() -> log::TaskSta
         return;
     }
     let status = status().encode_to_vec();
-    let status = TaskStatusView::parse(&status).expect("what was just encoded can be read");
+    let status = TaskStatusView::parse(&status).expect("a freshly encoded status parses");
     record.state = status.state;
     record.push_status(&status);
 }

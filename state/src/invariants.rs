@@ -18,21 +18,24 @@ impl ClusterState {
         let completed = self.completed_frameworks().count();
         assert!(completed <= MAX_COMPLETED_FRAMEWORKS, "{completed}");
         for (id, tasks) in &self.tasks {
-            assert!(!tasks.is_empty(), "{id}: empty table");
+            assert!(!tasks.is_empty(), "{id}: empty task table");
             for (task, slot) in tasks {
                 let record = &slot.record;
-                assert!(!record.completed, "{id}: {task} is completed");
+                assert!(
+                    !record.completed,
+                    "{id}: {task} is completed but in the live task table"
+                );
                 assert_eq!(record.unreachable, record.ring_sequence > 0, "{id}: {task}");
             }
             let unreachable = self.unreachable_tasks(id).count();
             assert!(unreachable <= MAX_UNREACHABLE_TASKS, "{id}: {unreachable}");
         }
         for (id, ring) in &self.completed_tasks {
-            assert!(!ring.is_empty(), "{id}: empty ring");
+            assert!(!ring.is_empty(), "{id}: empty ring of completed tasks");
             assert!(ring.len() <= MAX_COMPLETED_TASKS, "{id}: {}", ring.len());
             assert!(
                 ring.values().all(|it| it.record.completed),
-                "{id}: live task"
+                "{id}: live task in the ring of completed tasks"
             );
         }
         if self.cluster_version() >= COMPLETED_BYTES_VERSION {
@@ -47,7 +50,10 @@ impl ClusterState {
         for (id, commands) in &self.commands {
             let last = self.agent(id).map(|it| it.last_command);
             let newest = commands.get_max().map(|(sequence, _)| *sequence);
-            assert!(last >= newest, "{id}: command {newest:?} after {last:?}");
+            assert!(
+                last >= newest,
+                "{id}: pending command {newest:?} is newer than last_command {last:?}"
+            );
         }
         self.state_service.check_invariants();
         let mut copy = self.clone();
@@ -55,7 +61,7 @@ impl ClusterState {
             .keys()
             .iter()
             .map(|key| {
-                let slot = self.slot(key).expect("a key of this state");
+                let slot = self.slot(key).expect("every listed key has a record");
                 record_hash(key, &slot.encode())
             })
             .fold(0, u64::wrapping_add);

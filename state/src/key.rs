@@ -47,13 +47,13 @@ pub enum RecordKey {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The tag belongs to a table of a later release, or to none.
-    #[error("row key begins with unknown tag {tag}; written by a newer release?")]
+    #[error("record key has unknown tag {tag}; it may have been written by a newer release")]
     UnknownTag {
         /// The first byte.
         tag: u8,
     },
     /// Too short, too long, or not UTF-8.
-    #[error("row key of table {tag} is malformed ({length} bytes)")]
+    #[error("record key of table {tag} is malformed ({length} bytes)")]
     Malformed {
         /// The first byte.
         tag: u8,
@@ -61,7 +61,7 @@ pub enum KeyError {
         length: usize,
     },
     /// No bytes at all.
-    #[error("row key is empty; expected a table's tag first")]
+    #[error("record key is empty; expected a table tag")]
     Empty,
 }
 

@@ -19,10 +19,10 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// A key that is none.
-    #[error("stored row has no readable key")]
+    #[error("cannot decode the key of a stored record")]
     Key(#[source] KeyError),
     /// A row that does not decode.
-    #[error("stored row {key:?} cannot be decoded")]
+    #[error("cannot decode stored record {key:?}")]
     Record {
         /// Names the row.
         key: RecordKey,
@@ -32,7 +32,8 @@ pub enum LoadError {
     },
     /// Rows of a cluster that has gone on to a version which this release does not know.
     #[error(
-        "the rows are of cluster version {version} and this release knows versions up to {supported}; run a newer release"
+        "the stored state has cluster version {version}, but this release supports versions up \
+         to {supported}; run a newer release"
     )]
     NewerVersion {
         /// Of the rows.
@@ -41,7 +42,7 @@ pub enum LoadError {
         supported: u64,
     },
     /// A row that lies under a key that is not its own.
-    #[error("stored row {key:?} holds the row {found:?}")]
+    #[error("the record stored under key {key:?} belongs to key {found:?}")]
     KeyMismatch {
         /// Where the row lies.
         key: RecordKey,

@@ -61,7 +61,9 @@ where
     if !tables.contains_key(key) {
         tables.insert(key.into(), B::default());
     }
-    tables.get_mut(key).expect("it is there now")
+    tables
+        .get_mut(key)
+        .expect("the table exists or was just inserted")
 }
 
 // The place after the newest one of a ring. Rings lose rows at the old end alone while they

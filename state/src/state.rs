@@ -423,7 +423,11 @@ impl ClusterState {
     /// operations were applied to it: from here on both hold each row once. Which rows are dirty
     /// stays as it was. Returns what was held before, for whoever has the time to drop it.
     pub fn share_records(&mut self, mut copy: ClusterState) -> ClusterState {
-        debug_assert_eq!(self.hash(), copy.hash(), "copies to be shared differ");
+        debug_assert_eq!(
+            self.hash(),
+            copy.hash(),
+            "only equal states can share records"
+        );
         self.tracker.transfer_dirty(&mut copy.tracker);
         std::mem::replace(self, copy)
     }

@@ -98,7 +98,7 @@ impl IdInterner for NoInterning {
 impl From<&log::Task> for TaskRecord {
     fn from(task: &log::Task) -> TaskRecord {
         TaskRecord::parse(&task.encode_to_vec(), &NoInterning)
-            .expect("what was just encoded can be read")
+            .expect("a freshly encoded task parses")
     }
 }
 

@@ -278,11 +278,14 @@ impl StateServiceTables {
                     .leases
                     .get(owner)
                     .and_then(|it| it.get(&record.lease_id));
-                assert!(record.lease_id == 0 || lease.is_some(), "{owner}: {name}");
+                assert!(
+                    record.lease_id == 0 || lease.is_some(),
+                    "{owner}: the lease of {name} does not exist"
+                );
                 let account_revision = self.accounts.get(owner).map_or(0, |it| it.record.revision);
                 assert!(
                     record.version <= account_revision,
-                    "{owner}: {name} of {account_revision}"
+                    "{owner}: {name} is newer than revision {account_revision}"
                 );
             }
         }

@@ -157,7 +157,7 @@ proptest! {
     fn task_encoding_matches_prost(task in task()) {
         let key = RecordKey::Task(task.framework_id.as_str().into(), task.task_id.as_str().into());
         let stored = (Bytes::from(key.to_bytes()), Bytes::from(task.encode_to_vec()));
-        let state = ClusterState::load([stored.clone()]).expect("a row");
+        let state = ClusterState::load([stored.clone()]).expect("a valid record");
         prop_assert_eq!(state.records().last(), Some(stored));
     }
 
@@ -165,7 +165,7 @@ proptest! {
     fn agent_encoding_matches_prost(agent in agent()) {
         let key = RecordKey::Agent(agent.agent_id.as_str().into());
         let stored = (Bytes::from(key.to_bytes()), Bytes::from(agent.encode_to_vec()));
-        let state = ClusterState::load([stored.clone()]).expect("a row");
+        let state = ClusterState::load([stored.clone()]).expect("a valid record");
         prop_assert_eq!(state.records().last(), Some(stored));
         let record = AgentRecord::from(&agent);
         prop_assert_eq!((&record.total(), record.state()), (&agent.total, agent.state()));
@@ -233,7 +233,7 @@ fn observer_skips_normal_task_progress() {
         &mut state,
         &encode_entry(agent_and_task_operations().into_iter().chain(updates)),
     );
-    assert_eq!(observed.expect("an entry"), [0, 3]);
+    assert_eq!(observed.expect("a valid entry"), [0, 3]);
     let task = state.task_by_str("F", "t").expect("launched");
     assert_eq!(task.statuses().count(), 2);
     assert_eq!(state.cluster_time().0, 7);
@@ -242,7 +242,7 @@ fn observer_skips_normal_task_progress() {
 #[test]
 fn pending_command_is_found_by_content() {
     let mut state = ClusterState::new();
-    apply(&mut state, &encode_entry(agent_and_task_operations())).expect("an entry");
+    apply(&mut state, &encode_entry(agent_and_task_operations())).expect("a valid entry");
     let agent = "A".into();
     let found = state.pending_command(&agent, &kill("t")).expect("pending");
     let command = log::Command {

@@ -360,7 +360,7 @@ fn completed_tasks_have_a_size_limit_from_version_2() {
         complete(&mut state, n, LARGE);
     }
     assert_eq!(completed(&state), 20);
-    let mut loaded = ClusterState::load(state.records()).expect("own rows");
+    let mut loaded = ClusterState::load(state.records()).expect("valid records");
     for state in [&mut state, &mut loaded] {
         apply_unchecked(state, raise());
         state.check_invariants();
@@ -380,7 +380,10 @@ fn completed_tasks_have_a_size_limit_from_version_2() {
     assert_eq!(completed(&state), 1);
     state.check_invariants();
     complete(&mut state, 2001, 0);
-    let newest = state.completed_tasks(&"F".into()).next().expect("it");
+    let newest = state
+        .completed_tasks(&"F".into())
+        .next()
+        .expect("a completed task");
     assert_eq!(newest.task_id.as_str(), "C2001");
 }
 
@@ -470,25 +473,35 @@ fn version_upgrade_fails_on_older_releases() {
     let mut new = ClusterState::new().with_supported_version(SYNTHETIC_VERSION);
     assert_eq!((old.cluster_version(), new.cluster_version()), (1, 1));
     assert!(old.apply(&raise(1)).is_ok() && new.apply(&raise(1)).is_ok());
-    assert_eq!(old.hash(), new.hash(), "what a release can is no row");
+    assert_eq!(
+        old.hash(),
+        new.hash(),
+        "the supported version is not replicated"
+    );
 
     let error = old.apply(&raise(SYNTHETIC_VERSION)).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the cluster was raised to version 3 and this release knows versions up to 2; run a newer release"
+        "the cluster was upgraded to version 3, but this release supports versions up to 2; run \
+         a newer release"
     );
     let unknown = old.apply(&synthetic).unwrap_err();
     assert!(matches!(unknown, ApplyError::UnknownOperation), "{unknown}");
 
     new.apply(&raise(SYNTHETIC_VERSION)).unwrap();
     new.apply(&raise(1)).unwrap();
-    assert_eq!(new.cluster_version(), SYNTHETIC_VERSION, "it only rises");
+    assert_eq!(
+        new.cluster_version(),
+        SYNTHETIC_VERSION,
+        "the cluster version never decreases"
+    );
     new.apply(&synthetic).unwrap();
     let records: Vec<_> = new.records().collect();
     let error = ClusterState::load(records.clone()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the rows are of cluster version 3 and this release knows versions up to 2; run a newer release"
+        "the stored state has cluster version 3, but this release supports versions up to 2; run \
+         a newer release"
     );
     let mut loaded = ClusterState::load_supporting(SYNTHETIC_VERSION, records).unwrap();
     assert_eq!(loaded.unhashed_len(), 0);

@@ -324,7 +324,7 @@ proptest! {
         // Any order must do.
         let mut stored: Vec<_> = state.records().collect();
         stored.reverse();
-        let mut loaded = ClusterState::load(stored).expect("own rows");
+        let mut loaded = ClusterState::load(stored).expect("valid records");
         loaded.check_invariants();
         prop_assert_eq!(loaded.dirty_len(), 0);
         prop_assert_eq!(loaded.hash(), state.hash());
@@ -373,7 +373,7 @@ proptest! {
                 ..log::Entry::default()
             };
             let bytes = prost::Message::encode_to_vec(&entry);
-            let entry = tepui_state::EncodedEntry::parse(&bytes).expect("an entry");
+            let entry = tepui_state::EncodedEntry::parse(&bytes).expect("a valid entry");
             committed.apply_encoded(&entry, |_, _, _| {}).expect("known");
             if *shares {
                 committed.share_records(machine.clone());

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 /// # Panics
 /// When the test does not lie in a target folder.
 pub fn binary_dir() -> PathBuf {
-    let mut dir = std::env::current_exe().expect("this test has a path");
+    let mut dir = std::env::current_exe().expect("path of the test executable is unknown");
     dir.pop();
     if dir.ends_with("deps") {
         dir.pop();
@@ -50,7 +50,7 @@ pub fn pymesos_python() -> Result<String> {
     let output = Command::new(script).arg(&environment).output()?;
     ensure!(
         output.status.success(),
-        "pymesos cannot be installed: {}",
+        "failed to install pymesos: {}",
         String::from_utf8_lossy(&output.stderr)
     );
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
@@ -63,7 +63,7 @@ pub fn pymesos_python() -> Result<String> {
 pub fn install_packages(packages: &[&str]) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/packages.sh");
     let status = Command::new(script).args(packages).status()?;
-    ensure!(status.success(), "{packages:?} cannot be installed");
+    ensure!(status.success(), "failed to install {packages:?}");
     Ok(())
 }
 
@@ -107,8 +107,8 @@ pub fn wait_for<T>(
         }
         if started.elapsed() > timeout {
             return match result {
-                Err(error) => Err(error.context(format!("waited in vain for {description}"))),
-                _ => bail!("waited in vain for {description}"),
+                Err(error) => Err(error.context(format!("timed out waiting for {description}"))),
+                _ => bail!("timed out waiting for {description}"),
             };
         }
         // The condition is asked again, not assumed, after this pause.
@@ -167,7 +167,7 @@ impl DaemonProcess {
         let output = self.output();
         let lines: Vec<&str> = output.lines().collect();
         let tail = lines[lines.len().saturating_sub(60)..].join("\n");
-        format!("--- the end of {} ---\n{tail}", self.log.display())
+        format!("--- tail of {} ---\n{tail}", self.log.display())
     }
 
     /// What it wrote so far.
@@ -352,7 +352,7 @@ pub(crate) fn start_agent(
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let mut all_flags = vec![format!("--master={master}")];
     all_flags.extend(flags.iter().map(|it| (*it).to_owned()));
-    let dir = work_dir.parent().context("a work folder lies somewhere")?;
+    let dir = work_dir.parent().context("work directory has no parent")?;
     let work_dir = work_dir.to_owned();
     spawn_daemon("tepui-agent", dir, work_dir, address, &all_flags, &[])
 }

@@ -62,12 +62,12 @@ impl SupportPage {
                 || self.kinds.iter().any(|it| it.0 == row[0])
         };
         let unlisted = rows.iter().find(|it| !is_known(it));
-        ensure!(unlisted.is_none(), "no table has {unlisted:?}");
+        ensure!(unlisted.is_none(), "no table covers {unlisted:?}");
         let unused_rules = self.rules.iter().zip(&used).filter(|(_, used)| !**used);
         let unused_rules: Vec<&SupportRule> = unused_rules.map(|(rule, _)| rule).collect();
         ensure!(
             unused_rules.is_empty(),
-            "no row is meant by {unused_rules:?}"
+            "rules match no API item: {unused_rules:?}"
         );
         self.compare_or_update(&root, &(tables.trim_end().to_owned() + "\n"))
     }
@@ -87,8 +87,8 @@ impl SupportPage {
                     && matches_pattern(it.1, scope)
                     && matches_pattern(it.2, match_key)
             });
-            let rule_index =
-                rule_index.with_context(|| format!("{kind} {scope} {name} has no state"))?;
+            let rule_index = rule_index
+                .with_context(|| format!("{kind} {scope} {name} matches no support rule"))?;
             let label = match kind {
                 "endpoint" => format!("`{method} {}`", (self.display_path)(row)),
                 "query" => format!("`{method} {}?{name}`", (self.display_path)(row)),
@@ -115,14 +115,16 @@ impl SupportPage {
         let path = root.join("docs").join(self.page);
         let page = std::fs::read_to_string(&path)?;
         let first_heading = format!("## {}\n", self.kinds[0].1);
-        let (head, current_tables) =
-            page.split_at(page.find(&first_heading).context("the tables")?);
+        let (head, current_tables) = page.split_at(
+            page.find(&first_heading)
+                .context("the page lacks the first table heading")?,
+        );
         if std::env::var_os("UPDATE").is_some() {
             return Ok(std::fs::write(&path, format!("{head}{tables}"))?);
         }
         ensure!(
             current_tables == tables,
-            "UPDATE=1 writes what docs/{} lacks",
+            "docs/{} is out of date; run the test with UPDATE=1 to regenerate it",
             self.page
         );
         Ok(())
@@ -138,8 +140,13 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
 
 /// A test as a cell of the table; it has to be there.
 fn test_link_cell(root: &Path, test: &str) -> Result<String> {
-    let (file, name) = test.split_once(' ').context("each row has a test")?;
+    let (file, name) = test
+        .split_once(' ')
+        .context("a rule must name its test as \"file function\"")?;
     let source = std::fs::read_to_string(root.join(file)).with_context(|| file.to_owned())?;
-    ensure!(source.contains(&format!("fn {name}(")), "{file}: no {name}");
+    ensure!(
+        source.contains(&format!("fn {name}(")),
+        "{file}: test {name} not found"
+    );
     Ok(format!("[`{name}`](../{file})"))
 }

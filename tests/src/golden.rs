@@ -239,7 +239,7 @@ impl KnownDifferences {
         {
             let columns: Vec<&str> = line.split('\t').collect();
             let [exchange, finding, _reason] = columns.as_slice() else {
-                anyhow::bail!("not three columns: {line:?}");
+                anyhow::bail!("differences.tsv: expected three columns: {line:?}");
             };
             patterns.push(((*exchange).to_owned(), (*finding).to_owned()));
         }

@@ -57,8 +57,14 @@ impl<'a> GoldenReplay<'a> {
         let operator_stream = open_stream(cluster, &load_stream("streams-operator-json")?.request)?;
         let scheduler = TestScheduler::subscribe(cluster.master.address, info.clone())?;
         let slaves = http::get(cluster.master.address, "/slaves")?;
-        let agent = slaves["slaves"][0]["id"].as_str().context("an agent")?;
-        let work_dir = &cluster.agents.first().context("an agent")?.work_dir;
+        let agent = slaves["slaves"][0]["id"]
+            .as_str()
+            .context("no agent is registered")?;
+        let work_dir = &cluster
+            .agents
+            .first()
+            .context("the cluster has no agent")?
+            .work_dir;
         let replacements = BTreeMap::from([
             (format!("{RECORDED_MASTER_ID}-S0"), agent.to_owned()),
             (
@@ -95,7 +101,7 @@ impl<'a> GoldenReplay<'a> {
                 continue;
             }
             if let Err(error) = self.wait_for_trigger(&exchange.request) {
-                let findings = vec![format!("no event to answer: {error}")];
+                let findings = vec![format!("trigger event missing: {error}")];
                 let findings = self.differences.unexpected(&exchange.title(), findings);
                 self.findings.extend(findings);
                 continue;
@@ -119,7 +125,7 @@ impl<'a> GoldenReplay<'a> {
             let recorded = self
                 .recorded_statuses
                 .get(uuid)
-                .context("a recorded update")?;
+                .context("no recorded update has this UUID")?;
             let live = self.wait_for_matching_update(&recorded.clone())?;
             let mut ids = vec![(uuid.to_owned(), live["uuid"].clone())];
             let container =
@@ -128,7 +134,10 @@ impl<'a> GoldenReplay<'a> {
                 ids.push((id.to_owned(), container(&live)));
             }
             for (recorded, live) in ids {
-                let live = live.as_str().context("an id in the update")?.to_owned();
+                let live = live
+                    .as_str()
+                    .context("the live update lacks an ID")?
+                    .to_owned();
                 self.replacements.insert(recorded, live);
             }
         }
@@ -186,7 +195,9 @@ impl<'a> GoldenReplay<'a> {
                     continue;
                 }
                 if scalar_amount(offer, "cpus") >= MIN_OFFER_CPUS {
-                    let id = offer["id"]["value"].as_str().context("an offer's id")?;
+                    let id = offer["id"]["value"]
+                        .as_str()
+                        .context("the offer has no ID")?;
                     return Ok(id.to_owned());
                 }
                 self.scheduler.decline(offer, 0.0)?;
@@ -221,7 +232,7 @@ impl<'a> GoldenReplay<'a> {
         let transient = TestScheduler::subscribe(self.cluster.master.address, info.clone())?;
         let id = transient.framework_id.clone();
         drop(transient);
-        wait_for("the framework's end", http::DEFAULT_TIMEOUT, || {
+        wait_for("the framework's removal", http::DEFAULT_TIMEOUT, || {
             let frameworks = http::get(self.cluster.master.address, "/frameworks")?;
             let completed = frameworks["completed_frameworks"].as_array();
             let is_removed = completed
@@ -247,7 +258,7 @@ impl<'a> GoldenReplay<'a> {
         let response = http::send(address, method, path, &headers, body.as_bytes())?;
         if !(200..300).contains(&response.status) {
             bail!(
-                "{method} {path} answered {}: {}",
+                "{method} {path} returned {}: {}",
                 response.status,
                 response.text()
             );
@@ -337,7 +348,7 @@ impl<'a> GoldenReplay<'a> {
         };
         let live = containers(&http::get(self.cluster.agents[0].address, "/state")?);
         let state = recorded.iter().find(|it| it.name == "GET /state");
-        let state = state.context("a recorded state")?;
+        let state = state.context("the recording has no GET /state")?;
         for (executor, container) in containers(&state.response["json"]) {
             if let Some(live) = live.get(&executor) {
                 self.replacements.insert(container, live.clone());
@@ -475,7 +486,10 @@ fn group_by_subject(events: &[Value]) -> BTreeMap<String, Vec<&Value>> {
 /// When the file cannot be read or is empty.
 pub fn load_stream(file: &str) -> Result<RecordedExchange> {
     let exchanges = golden::load(file, &BTreeMap::new())?;
-    exchanges.into_iter().next().context("one exchange")
+    exchanges
+        .into_iter()
+        .next()
+        .context("the recording is empty")
 }
 
 /// Sends a recorded subscription and reads the head of its answer.
@@ -489,7 +503,7 @@ fn open_stream(cluster: &Cluster, request: &Value) -> Result<http::StreamingResp
     let request = http::request_bytes("POST", path, &headers, body.as_bytes());
     let stream = http::StreamingResponse::open(cluster.master.address, &request)?;
     if stream.status != 200 {
-        bail!("{path} answered {}", stream.status);
+        bail!("{path} returned {}", stream.status);
     }
     Ok(stream)
 }

@@ -107,7 +107,9 @@ impl KeepAliveConnection {
             }
         } else if let Some(length) = find_header(&headers, "content-length") {
             body.resize(length.parse().context("content-length")?, 0);
-            reader.read_exact(&mut body).context("the body")?;
+            reader
+                .read_exact(&mut body)
+                .context("reading the response body")?;
         }
         Ok(Some(Response {
             status,
@@ -137,7 +139,7 @@ pub fn send(
     body: &[u8],
 ) -> Result<Response> {
     exchange(address, &request_bytes(method, path, headers, body))?
-        .with_context(|| format!("{method} {path}: closed without an answer"))
+        .with_context(|| format!("{method} {path}: connection closed without a response"))
 }
 
 /// GET as JSON.
@@ -148,7 +150,7 @@ pub fn get(address: SocketAddr, path: &str) -> Result<Value> {
     let response = send(address, "GET", path, &[], &[])?;
     if response.status != 200 {
         bail!(
-            "GET {path} answered {}: {}",
+            "GET {path} returned {}: {}",
             response.status,
             response.text()
         );
@@ -261,7 +263,8 @@ impl StreamingResponse {
         let mut stream = connect(address)?;
         stream.write_all(request)?;
         let mut reader = BufReader::new(stream);
-        let (status, headers) = read_head(&mut reader)?.context("closed without an answer")?;
+        let (status, headers) =
+            read_head(&mut reader)?.context("connection closed without a response")?;
         Ok(StreamingResponse {
             status,
             headers,
@@ -279,18 +282,18 @@ impl StreamingResponse {
     /// # Errors
     /// When nothing comes within [`PATIENCE`], or a chunk is not one whole record.
     pub fn next_record(&mut self) -> Result<Option<Vec<u8>>> {
-        let Some(chunk) = read_chunk(&mut self.reader).context("the next record")? else {
+        let Some(chunk) = read_chunk(&mut self.reader).context("reading the next record")? else {
             return Ok(None);
         };
         let newline = chunk
             .iter()
             .position(|byte| *byte == b'\n')
-            .context("a record starts with its length")?;
+            .context("record has no length prefix")?;
         let length: usize = std::str::from_utf8(&chunk[..newline])?.parse()?;
         let record = &chunk[newline + 1..];
         if record.len() != length {
             bail!(
-                "a chunk holds {} bytes of a record of {length}",
+                "chunk holds {} bytes, but the record length is {length}",
                 record.len()
             );
         }

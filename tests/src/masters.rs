@@ -116,7 +116,10 @@ impl MultiMasterCluster {
     pub fn start_master(&mut self, index: usize) -> Result<()> {
         let dir = self.temp_dir.path().to_owned();
         let master = &mut self.masters[index];
-        ensure!(master.process.is_none(), "master {index} runs already");
+        ensure!(
+            master.process.is_none(),
+            "master {index} is already running"
+        );
         let process = cluster::spawn_daemon(
             "tepui-master",
             &dir,
@@ -180,7 +183,7 @@ impl MultiMasterCluster {
     /// When it does not.
     pub fn process(&self, index: usize) -> Result<&DaemonProcess> {
         let process = self.masters[index].process.as_ref();
-        process.with_context(|| format!("master {index} does not run"))
+        process.with_context(|| format!("master {index} is not running"))
     }
 
     /// Whether a master that was started still runs.
@@ -252,7 +255,7 @@ impl MultiMasterCluster {
                 let list = list.map(|it| String::from_utf8_lossy(&it.body).into_owned());
                 format!("{}\n{list:?}", process.log_tail())
             }
-            None => format!("{} does not run", it.address),
+            None => format!("{} is not running", it.address),
         });
         tails.collect::<Vec<_>>().join("\n")
     }
@@ -346,11 +349,15 @@ impl MultiMasterCluster {
     /// # Errors
     /// When it does not come to that.
     pub fn wait_for_voter(&self, index: usize) -> Result<u64> {
-        wait_for("a vote for the new master", http::DEFAULT_TIMEOUT, || {
-            let entry = self.member_entry(index)?.context("not a member yet")?;
-            let is_voter = entry["votes"] == true && entry["connected"] == true;
-            Ok(is_voter.then_some(entry["id"].as_u64()).flatten())
-        })
+        wait_for(
+            "the new master to become a voter",
+            http::DEFAULT_TIMEOUT,
+            || {
+                let entry = self.member_entry(index)?.context("not a member yet")?;
+                let is_voter = entry["votes"] == true && entry["connected"] == true;
+                Ok(is_voter.then_some(entry["id"].as_u64()).flatten())
+            },
+        )
     }
 
     /// Waits until a master has everything that the leader has.
@@ -358,7 +365,7 @@ impl MultiMasterCluster {
     /// # Errors
     /// When it does not come to that.
     pub fn wait_for_follower(&self, index: usize) -> Result<()> {
-        wait_for("it to follow", http::DEFAULT_TIMEOUT, || {
+        wait_for("the follower to catch up", http::DEFAULT_TIMEOUT, || {
             let entry = self.member_entry(index)?.context("entry")?;
             let is_caught_up = entry["connected"] == true && entry["entries_behind"] == 0;
             Ok(is_caught_up.then_some(()))
@@ -381,7 +388,7 @@ impl MultiMasterCluster {
     /// # Errors
     /// When it does not run, or goes on.
     pub fn wait_for_exit(&mut self, index: usize) -> Result<String> {
-        wait_for("a master to end", http::DEFAULT_TIMEOUT, || {
+        wait_for("a master to exit", http::DEFAULT_TIMEOUT, || {
             let process = self.masters[index].process.as_mut().context("process")?;
             Ok(process.exit_status()?.map(drop))
         })?;

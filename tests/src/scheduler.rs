@@ -44,7 +44,7 @@ impl TestScheduler {
         let request = http::request_bytes("POST", "/api/v1/scheduler", &headers, body.as_bytes());
         let stream = StreamingResponse::open(master, &request)?;
         if stream.status != 200 {
-            bail!("SUBSCRIBE answered {}", stream.status);
+            bail!("SUBSCRIBE returned {}", stream.status);
         }
         let stream_id = stream
             .header("mesos-stream-id")
@@ -60,7 +60,7 @@ impl TestScheduler {
         };
         let first = scheduler.read_event()?;
         if first["type"] != "SUBSCRIBED" {
-            bail!("the first event is {first}");
+            bail!("expected SUBSCRIBED as the first event, got {first}");
         }
         let id = first["subscribed"]["framework_id"]["value"].as_str();
         scheduler.framework_id = id.context("framework_id")?.to_owned();
@@ -78,7 +78,7 @@ impl TestScheduler {
 
     fn read_event(&mut self) -> Result<Value> {
         let record = self.stream.next_record()?.context("the stream ended")?;
-        let event: Value = serde_json::from_slice(&record).context("an event is JSON")?;
+        let event: Value = serde_json::from_slice(&record).context("event is not valid JSON")?;
         self.received.push(event.clone());
         Ok(event)
     }
@@ -91,7 +91,7 @@ impl TestScheduler {
         self.stream.set_read_timeout(http::DEFAULT_TIMEOUT)?;
         while let Some(record) = self.stream.next_record()? {
             self.received
-                .push(serde_json::from_slice(&record).context("an event is JSON")?);
+                .push(serde_json::from_slice(&record).context("event is not valid JSON")?);
         }
         Ok(())
     }
@@ -107,14 +107,17 @@ impl TestScheduler {
         mut predicate: impl FnMut(&Value) -> bool,
     ) -> Result<Value> {
         if let Some(position) = self.pending.iter().position(&mut predicate) {
-            return self.pending.remove(position).context("it was there");
+            return self
+                .pending
+                .remove(position)
+                .context("pending event is missing");
         }
         let started = Instant::now();
         loop {
             let remaining = timeout.saturating_sub(started.elapsed());
             if remaining.is_zero() {
                 bail!(
-                    "no {description} within {timeout:?}; kept: {}",
+                    "no {description} within {timeout:?}; pending events: {}",
                     self.format_pending()
                 );
             }
@@ -248,7 +251,7 @@ impl TestScheduler {
     pub fn call_expecting_accepted(&self, call: Value) -> Result<()> {
         let response = self.call(call.clone())?;
         if response.status != 202 {
-            bail!("{call} answered {}: {}", response.status, response.text());
+            bail!("{call} returned {}: {}", response.status, response.text());
         }
         Ok(())
     }

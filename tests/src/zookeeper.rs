@@ -36,7 +36,7 @@ pub fn kazoo_python() -> Result<String> {
         .output()?;
     ensure!(
         output.status.success(),
-        "scripts/zookeeper.sh cannot install Debian's ZooKeeper and kazoo: see above"
+        "scripts/zookeeper.sh failed to install Debian's ZooKeeper and kazoo: see above"
     );
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
@@ -128,7 +128,10 @@ impl ZooKeeperServer {
     /// # Errors
     /// When it runs, or the disk cannot be taken.
     pub fn wipe(&self) -> Result<()> {
-        ensure!(self.child.is_none(), "it runs");
+        ensure!(
+            self.child.is_none(),
+            "ZooKeeper must be stopped before it is wiped"
+        );
         Ok(std::fs::remove_dir_all(self.temp_dir.path().join("data"))?)
     }
 
@@ -145,7 +148,7 @@ impl ZooKeeperServer {
         let output = self.client_command(command, path)?.output()?;
         ensure!(output.status.success(), "{output:?}");
         let text = String::from_utf8(output.stdout)?;
-        let last = text.lines().last().context("it says nothing")?;
+        let last = text.lines().last().context("the client printed nothing")?;
         Ok(serde_json::from_str(last)?)
     }
 
@@ -173,7 +176,7 @@ impl ZooKeeperServer {
     /// When it cannot be started.
     pub fn spawn_fake_mesos_master(&self, path: &str) -> Result<LegacyZkClient> {
         let master = self.spawn(self.client_command("mesos", path)?)?;
-        wait_for("a master of Mesos", Duration::from_secs(30), || {
+        wait_for("the fake Mesos master", Duration::from_secs(30), || {
             Ok(master.observations().first().map(|_| ()))
         })?;
         Ok(master)
@@ -240,10 +243,12 @@ impl LegacyZkClient {
         timeout: Duration,
     ) -> Result<(String, Value, Duration)> {
         let started = Instant::now();
-        let description = format!("an old client to find the master on {port}");
+        let description = format!("the legacy client to find the master on {port}");
         let result = wait_for(&description, timeout, || {
             let observations = self.observations();
-            let last = observations.last().context("it has seen nothing")?;
+            let last = observations
+                .last()
+                .context("the client has observed nothing yet")?;
             let result = last["info"]["port"] == port;
             let name = last["nodes"][0].as_str().unwrap_or_default();
             Ok(result.then(|| (name.to_owned(), last["info"].clone())))
@@ -257,10 +262,14 @@ impl LegacyZkClient {
     /// # Errors
     /// When it does not.
     pub fn wait_for_masters(&self, ports: &[u16], timeout: Duration) -> Result<()> {
-        let result = wait_for("an old client to know all masters", timeout, || {
+        let result = wait_for("the legacy client to list all masters", timeout, || {
             let observations = self.observations();
-            let last = observations.last().context("it has seen nothing")?;
-            let masters = last["masters"].as_array().context("no list")?;
+            let last = observations
+                .last()
+                .context("the client has observed nothing yet")?;
+            let masters = last["masters"]
+                .as_array()
+                .context("the observation has no master list")?;
             let mut actual: Vec<u64> = masters.iter().filter_map(Value::as_u64).collect();
             let is_leader_first = actual.first() == ports.first().map(|it| u64::from(*it)).as_ref();
             let mut expected: Vec<u64> = ports.iter().map(|it| (*it).into()).collect();
@@ -268,7 +277,7 @@ impl LegacyZkClient {
             expected.sort_unstable();
             Ok((is_leader_first && actual == expected).then_some(()))
         });
-        result.with_context(|| format!("{ports:?}, and not {:?}", self.observations().last()))
+        result.with_context(|| format!("expected {ports:?}, got {:?}", self.observations().last()))
     }
 
     /// Waits until it finds nobody.
@@ -277,9 +286,11 @@ impl LegacyZkClient {
     /// When it does not.
     pub fn wait_for_no_leader(&self, timeout: Duration) -> Result<Duration> {
         let started = Instant::now();
-        wait_for("an old client to find nobody", timeout, || {
+        wait_for("the legacy client to find no master", timeout, || {
             let observations = self.observations();
-            let last = observations.last().context("it has seen nothing")?;
+            let last = observations
+                .last()
+                .context("the client has observed nothing yet")?;
             Ok((last["nodes"].as_array().is_some_and(Vec::is_empty)).then_some(()))
         })?;
         Ok(started.elapsed())

@@ -22,7 +22,9 @@ fn start_cluster() -> Result<(Cluster, String)> {
         "--usage_interval=200ms",
     ])?;
     let agents = http::get(cluster.master.address, "/tepui/v1/list/agents")?;
-    let id = agents["rows"][0]["id"].as_str().context("an agent")?;
+    let id = agents["rows"][0]["id"]
+        .as_str()
+        .context("no agent is registered")?;
     let id = id.to_owned();
     Ok((cluster, id))
 }
@@ -137,7 +139,7 @@ fn master_reports_usage_series_and_event_history() -> Result<()> {
     let mut framework = TestScheduler::subscribe_default(master, "shop")?;
     launch_task(&mut framework, "busy", "while :; do :; done")?;
     framework.wait_for_state("busy", "TASK_RUNNING")?;
-    wait_for("what the task uses", WAIT_TIMEOUT, || {
+    wait_for("the task's measured usage", WAIT_TIMEOUT, || {
         let rows = http::get(
             master,
             "/tepui/v1/list/tasks?where=cpus_measured%3E0.05+mem_measured%3E=0",
@@ -156,7 +158,7 @@ fn master_reports_usage_series_and_event_history() -> Result<()> {
         is_positive(&overview["resources"]["mem"]["measured"]),
         "{overview}"
     );
-    let series = wait_for("a first minute", WAIT_TIMEOUT, || {
+    let series = wait_for("the first time series sample", WAIT_TIMEOUT, || {
         let series = http::get(master, "/tepui/v1/series?columns=cpus_total,agents")?;
         let first = &series["series"]["cpus_total"][0];
         Ok(first.is_number().then_some(series))

@@ -272,7 +272,9 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
 
     // Sandboxes are their users', through the master as well.
     let agents = get_as(master, "ops", "/slaves")?;
-    let agent_id = agents["slaves"][0]["id"].as_str().context("an agent")?;
+    let agent_id = agents["slaves"][0]["id"]
+        .as_str()
+        .context("no agent is registered")?;
     let sandbox = |framework: &TestScheduler, task: &str| {
         let id = &framework.framework_id;
         format!("/frameworks/{id}/executors/{task}/runs/latest")
@@ -319,7 +321,7 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
     let headers: Vec<_> = headers.iter().map(|(name, it)| (*name, &**it)).collect();
     let request = http::request_bytes("POST", "/api/v1", &headers, subscribe.as_bytes());
     let mut stream = StreamingResponse::open(master, &request)?;
-    let first = String::from_utf8(stream.next_record()?.context("an event")?)?;
+    let first = String::from_utf8(stream.next_record()?.context("the event stream ended")?)?;
     ensure!(
         first.contains("web-1") && !first.contains("batch"),
         "{first}"
@@ -327,7 +329,7 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
     batch.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
     web.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
     loop {
-        let event = String::from_utf8(stream.next_record()?.context("an event")?)?;
+        let event = String::from_utf8(stream.next_record()?.context("the event stream ended")?)?;
         ensure!(!event.contains("batch"), "{event}");
         if event.contains("FRAMEWORK_REMOVED") {
             break;
@@ -336,7 +338,7 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
 
     // Rules are read again.
     std::fs::write(&file, "{}")?;
-    wait_for("other rules", DEFAULT_TIMEOUT, || {
+    wait_for("the ACLs to be reloaded", DEFAULT_TIMEOUT, || {
         let open = send_as(master, "web", "GET", "/flags", "")?.status == 200;
         Ok((open && send_as(agent, "web", "GET", "/flags", "")?.status == 200).then_some(()))
     })

@@ -28,7 +28,9 @@ fn log_in(master: SocketAddr) -> Result<String> {
     })?;
     ensure!(response.status == 200, "{response:?}");
     ensure!(response.json()?["principal"] == "ops", "{response:?}");
-    let cookie = response.header("set-cookie").context("a cookie")?;
+    let cookie = response
+        .header("set-cookie")
+        .context("no Set-Cookie header")?;
     for part in ["Path=/;", "HttpOnly", "SameSite=Strict", "Max-Age=43200"] {
         ensure!(cookie.contains(part), "{cookie}");
     }
@@ -75,9 +77,9 @@ fn csrf_requests_and_foreign_cookies_are_rejected() -> Result<()> {
     let preflight = http::send(master, "OPTIONS", "/weights", &[cross_site[0]], b"")?;
     ensure!(preflight.header("access-control-allow-origin").is_none());
     // The same account with the same password, in another cluster: whatever the cookie is called there.
-    let (_, value) = cookie.split_once('=').context("a value")?;
+    let (_, value) = cookie.split_once('=').context("cookie has no value")?;
     let other_cookie = log_in(other_cluster.master.address)?;
-    let (name, _) = other_cookie.split_once('=').context("a name")?;
+    let (name, _) = other_cookie.split_once('=').context("cookie has no name")?;
     for cookie in [cookie.clone(), format!("{name}={value}")] {
         let rejected = set_weight(
             other_cluster.master.address,
@@ -254,19 +256,21 @@ fn every_master_serves_web_ui_requests() -> Result<()> {
         let request = http::request_bytes("GET", "/tepui/v1/list/roles", &sse_headers, b"");
         let mut stream = StreamingResponse::open(follower, &request)?;
         ensure!(stream.status == 200, "{stream:?}");
-        let first = stream.next_chunk()?.context("the first page")?;
+        let first = stream
+            .next_chunk()?
+            .context("the stream ended before the first page")?;
         ensure!(first.starts_with(b"event: page"), "{first:?}");
         masters.kill(leader)?;
         while stream.next_chunk()?.is_some() {}
         find_leader(&masters, Some(leader))?;
-        wait_for("the next leader's answer", DEFAULT_TIMEOUT, || {
+        wait_for("a response from the new leader", DEFAULT_TIMEOUT, || {
             let list = http::send(follower, "GET", "/tepui/v1/list/roles", &ui_headers, b"")?;
             ensure!(list.status == 200, "{list:?}");
             Ok(list.header("tepui-stale").is_none().then_some(()))
         })?;
         // Without a majority there is what there was.
         masters.kill((leader + 2) % 3)?;
-        wait_for("an answer of the past", DEFAULT_TIMEOUT, || {
+        wait_for("a stale response", DEFAULT_TIMEOUT, || {
             let list = http::send(follower, "GET", "/tepui/v1/list/roles", &ui_headers, b"")?;
             ensure!(list.status == 200, "{list:?}");
             Ok(list.header("tepui-stale").map(drop))

@@ -127,7 +127,7 @@ fn indigo_orchestrator_runs_a_template() -> Result<()> {
     let second_delete = jobs.request("DELETE", &format!("{PREFIX}/job/11ee-first"), &Value::Null);
     ensure!(
         second_delete.is_err_and(|it| it.to_string().contains(": 400 ")),
-        "it takes 400 for gone"
+        "the orchestrator expects 400 for a deleted job"
     );
     Ok(())
 }
@@ -313,7 +313,7 @@ fn job_can_use_custom_executor() -> Result<()> {
     jobs.request("POST", "/v1/scheduler/iso8601", &job)?;
     jobs.wait_for_runs("boxed", &["succeeded"])?;
     let name = format!("{}", binary("trial_executor").display());
-    wait_for("the end of the executor", http::DEFAULT_TIMEOUT, || {
+    wait_for("the executor to exit", http::DEFAULT_TIMEOUT, || {
         let mut all = procfs::process::all_processes()?.flatten();
         let is_executor = |it: procfs::process::Process| {
             it.cmdline().is_ok_and(|argv| argv.first() == Some(&name))

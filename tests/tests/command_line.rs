@@ -108,7 +108,10 @@ fn kill_terminates_task_of_another_framework() -> Result<()> {
     let killed = run_cli(&cluster, &["kill", "long"])?;
     ensure!(killed.status.success(), "{killed:?}");
     let status = running.wait()?;
-    ensure!(!status.success(), "a killed task is no success: {status}");
+    ensure!(
+        !status.success(),
+        "run must fail when its task is killed: {status}"
+    );
     Ok(())
 }
 
@@ -264,15 +267,15 @@ fn run_explains_why_task_cannot_be_placed() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     let args = ["run", "--patience=4", "--cpus=999", "--", "true"];
     let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &args)?;
-    let line = stderr.next().context("a line")??;
-    ensure!(line.contains("there are no agents"), "{line}");
+    let line = stderr.next().context("stderr ended early")??;
+    ensure!(line.contains("no agents are registered"), "{line}");
     ensure!(run.wait()?.code() == Some(124));
 
     cluster.add_agent(AGENT_FLAGS)?;
     let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &args)?;
-    let line = stderr.next().context("a line")??;
+    let line = stderr.next().context("stderr ended early")??;
     ensure!(
-        line.contains("the nearest of 1 has 4 cpus and 2048 MB"),
+        line.contains("the closest match (of 1 active) has 4 cpus and 2048 MB"),
         "{line}"
     );
     ensure!(run.wait()?.code() == Some(124));
@@ -296,23 +299,23 @@ fn sigint_terminates_run() -> Result<()> {
     ];
 
     let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &unplaceable_args)?;
-    stderr.next().context("a line")??;
+    stderr.next().context("stderr ended early")??;
     interrupt(&run)?;
     ensure!(run.wait()?.code() == Some(130));
 
     let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &long_running_args)?;
-    ensure!(stderr.next().context("a line")?? == "up");
+    ensure!(stderr.next().context("stderr ended early")?? == "up");
     interrupt(&run)?;
     ensure!(
         run.wait()?.code() == Some(128 + 15),
-        "the task's own status"
+        "expected the task's own exit status"
     );
 
     let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &long_running_args)?;
-    ensure!(stderr.next().context("a line")?? == "up");
+    ensure!(stderr.next().context("stderr ended early")?? == "up");
     let (mut waiting_run, mut waiting_stderr) =
         spawn_with_stderr_lines(&cluster, &unplaceable_args)?;
-    waiting_stderr.next().context("a line")??;
+    waiting_stderr.next().context("stderr ended early")??;
     cluster.master.kill()?;
     for run in [&mut run, &mut waiting_run] {
         interrupt(run)?;
@@ -348,7 +351,7 @@ fn local_cluster_exits_on_signal_and_cleans_up() -> Result<()> {
             .stdout(Stdio::piped())
             .spawn()?;
         let entry_count = || std::fs::read_dir(dir.path()).map(|it| it.count());
-        wait_for("its folder", DEFAULT_TIMEOUT, || {
+        wait_for("the cluster's temporary directory", DEFAULT_TIMEOUT, || {
             Ok((entry_count()? > 0).then_some(()))
         })?;
         let lines = BufReader::new(local.stdout.take().context("stdout")?).lines();
@@ -356,13 +359,13 @@ fn local_cluster_exits_on_signal_and_cleans_up() -> Result<()> {
         let mut lines = lines.map_while(Result::ok);
         lines
             .find(|it| it.contains(ready_marker))
-            .context("a line")?;
+            .context("stdout ended early")?;
         kill_process(Pid::from_child(&local), signal)?;
         lines.for_each(drop);
         ensure!(local.wait()?.success(), "{signal:?} {ready_marker}");
         ensure!(
             entry_count()? == 0,
-            "{signal:?} {ready_marker}: something is left"
+            "{signal:?} {ready_marker}: temporary files were left behind"
         );
     }
     Ok(())
@@ -416,7 +419,7 @@ fn second_local_cluster_uses_next_free_ports() -> Result<()> {
     let stdout = stdout_text(&output);
     ensure!(output.status.success(), "{stdout}");
     for port in [5050, 5051, 5052] {
-        let expected = format!("port {port} is taken by tepui (pid ");
+        let expected = format!("port {port} is in use by tepui (pid ");
         ensure!(stdout.contains(&expected), "no {expected:?} in {stdout}");
     }
     ensure!(stdout.contains("http://127.0.0.1:5053"), "{stdout}");

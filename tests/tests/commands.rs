@@ -133,7 +133,7 @@ fn json_output_is_backward_compatible() -> Result<()> {
     let missing: Vec<_> = expected.difference(&fields).collect();
     ensure!(
         !expected.is_empty() && missing.is_empty(),
-        "fields that programs read are gone: {missing:#?}"
+        "fields are missing from the JSON output: {missing:#?}"
     );
     Ok(())
 }
@@ -150,7 +150,7 @@ fn detached_task_keeps_running_and_its_framework_completes_with_it() -> Result<(
     ensure!(json(&cluster, "status --json")?["attention"] == serde_json::json!([]));
     stdout_of(&cluster, "kill web")?;
     stdout_of(&cluster, "wait task web --for ended --timeout 60s")?;
-    wait_for("the end of its framework", DEFAULT_TIMEOUT, || {
+    wait_for("the task's framework to complete", DEFAULT_TIMEOUT, || {
         Ok(stdout_of(&cluster, "framework list -q")?
             .is_empty()
             .then_some(()))
@@ -199,33 +199,41 @@ fn agent_can_be_drained_and_reactivated() -> Result<()> {
 fn foreign_commands_get_hints_and_errors_set_exit_status() -> Result<()> {
     let cluster = cluster_with_tasks()?;
     for (line, status, expected) in [
-        ("alloc status", 0, "here this is `tepui task list`"),
+        (
+            "alloc status",
+            0,
+            "running the equivalent command `tepui task list`",
+        ),
         ("node status -json", 0, "`tepui agent list --json`"),
         ("alloc logs done", 0, "`tepui logs done`"),
         (
             "alloc stop web",
             2,
-            "nothing was done: here this is `tepui kill web`",
+            "no changes were made; the equivalent command is `tepui kill web`",
         ),
         ("plan web.nomad", 2, "tepui service create -f FILE"),
         ("exec -it web -- sh", 2, "later release"),
         ("run -it --rm alpine sh", 2, "later release"),
         ("ps --format json", 2, "--json"),
         ("explain", 0, ""),
-        ("task list --where name=zz", 0, "no task matches"),
+        ("task list --where name=zz", 0, "no tasks match the filter"),
         ("frobnicate", 2, "frobnicate"),
-        ("task show nobody", 3, "no task \"nobody\""),
+        ("task show nobody", 3, "task \"nobody\" not found"),
         (
             "task list --where sate=running",
             2,
-            "there is no field \"sate\"",
+            "unknown field \"sate\"",
         ),
         (
             "wait task web --timeout 1ms",
             124,
-            "is still running after 1ms: it was not over in time",
+            "timed out after 1ms waiting for task web to be terminated; it is still running",
         ),
-        ("wait task done --for running", 1, "is finished for good"),
+        (
+            "wait task done --for running",
+            1,
+            "is in terminal state finished",
+        ),
         ("--context none ps", 2, "none"),
     ] {
         let output = tepui(&cluster, line)?;

@@ -231,78 +231,66 @@ const IMPURE_PATTERNS: &[&str] = &[
 /// is reached by `tepui_beneath` alone.
 const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/checkpoint.rs", "the checkpoints"),
-    ("agent/src/config.rs", "what flags name"),
+    ("agent/src/config.rs", "paths given in flags"),
     (
         "agent/src/doors/search.rs",
-        "lists the runs of an executor, a folder that is the agent's own",
+        "lists an executor's runs, in a directory owned by the agent",
     ),
     (
         "agent/src/shell/meter.rs",
-        "how full the disk of the work folder is",
+        "disk usage of the work directory",
     ),
-    ("agent/src/doors/output.rs", "whether a sandbox is there"),
-    ("agent/src/doors/sight.rs", "whose a sandbox is"),
-    ("agent/src/resources.rs", "what the kernel tells"),
-    ("agent/src/shell/containers.rs", "a volume as a whole"),
-    ("agent/src/shell/executors.rs", "a key in the work folder"),
-    ("agent/src/shell/gc.rs", "the folders above sandboxes"),
-    ("agent/src/shell/volumes.rs", "volumes as a whole"),
-    ("containerizer/src/attic.rs", "the runtime folder"),
+    ("agent/src/doors/output.rs", "checks that a sandbox exists"),
+    ("agent/src/doors/sight.rs", "the owner of a sandbox"),
+    ("agent/src/resources.rs", "kernel interfaces"),
+    ("agent/src/shell/containers.rs", "the root of a volume"),
+    (
+        "agent/src/shell/executors.rs",
+        "a key in the work directory",
+    ),
+    ("agent/src/shell/gc.rs", "parent directories of sandboxes"),
+    ("agent/src/shell/volumes.rs", "volume roots"),
+    ("containerizer/src/attic.rs", "the runtime directory"),
     ("containerizer/src/cgroups/devices.rs", "cgroups, devices"),
     ("containerizer/src/cgroups/mod.rs", "cgroups"),
     ("containerizer/src/cgroups/v1.rs", "cgroups"),
     ("containerizer/src/cgroups/v2.rs", "cgroups"),
-    ("containerizer/src/checks/mod.rs", "what the kernel tells"),
-    (
-        "containerizer/src/checks/target.rs",
-        "what the kernel tells",
-    ),
+    ("containerizer/src/checks/mod.rs", "kernel interfaces"),
+    ("containerizer/src/checks/target.rs", "kernel interfaces"),
     (
         "containerizer/src/containerizer/recovery.rs",
-        "the runtime folder",
+        "the runtime directory",
     ),
     (
         "containerizer/src/docker/mod.rs",
-        "the agent's login, the runtime folder",
+        "the agent's registry login, the runtime directory",
     ),
-    ("containerizer/src/docker/pins.rs", "what the kernel tells"),
-    ("containerizer/src/docker/relay.rs", "the runtime folder"),
-    (
-        "containerizer/src/docker/volumes.rs",
-        "folders of the machine",
-    ),
-    ("containerizer/src/fuzzing.rs", "a folder of its own"),
-    ("containerizer/src/owner.rs", "the work folder"),
-    ("containerizer/src/memory.rs", "folders of its own"),
-    ("containerizer/src/places.rs", "the runtime folder"),
-    (
-        "containerizer/src/process/command.rs",
-        "the machine's shell",
-    ),
+    ("containerizer/src/docker/pins.rs", "kernel interfaces"),
+    ("containerizer/src/docker/relay.rs", "the runtime directory"),
+    ("containerizer/src/docker/volumes.rs", "host directories"),
+    ("containerizer/src/fuzzing.rs", "a private directory"),
+    ("containerizer/src/owner.rs", "the work directory"),
+    ("containerizer/src/memory.rs", "private directories"),
+    ("containerizer/src/places.rs", "the runtime directory"),
+    ("containerizer/src/process/command.rs", "the host's shell"),
     (
         "containerizer/src/process/mod.rs",
-        "the shim, the runtime folder",
+        "the shim, the runtime directory",
     ),
     (
         "containerizer/src/process/protocol.rs",
-        "the runtime folder",
+        "the runtime directory",
     ),
-    ("containerizer/src/process/shim.rs", "the runtime folder"),
-    (
-        "containerizer/src/process/strays.rs",
-        "what the kernel tells",
-    ),
-    (
-        "containerizer/src/process/volumes.rs",
-        "folders of the machine",
-    ),
-    ("containerizer/src/readers.rs", "the runtime folder"),
-    ("containerizer/src/runtime.rs", "the runtime folder"),
-    ("containerizer/src/sandbox.rs", "sandboxes as a whole"),
-    ("containerizer/src/secrets.rs", "a folder of its own"),
+    ("containerizer/src/process/shim.rs", "the runtime directory"),
+    ("containerizer/src/process/strays.rs", "kernel interfaces"),
+    ("containerizer/src/process/volumes.rs", "host directories"),
+    ("containerizer/src/readers.rs", "the runtime directory"),
+    ("containerizer/src/runtime.rs", "the runtime directory"),
+    ("containerizer/src/sandbox.rs", "sandbox roots"),
+    ("containerizer/src/secrets.rs", "a private directory"),
     (
         "server/src/files.rs",
-        "a log that is attached, users of the machine",
+        "an attached log file, the host's user database",
     ),
 ];
 
@@ -321,7 +309,7 @@ const PATH_ACCESS_PATTERNS: &[&str] = &[
 fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .expect("the tests live one level below the root")
+        .expect("the tests crate is directly under the workspace root")
         .to_owned()
 }
 
@@ -337,7 +325,7 @@ fn workspace_dependencies() -> BTreeMap<String, BTreeSet<String>> {
         ])
         .current_dir(workspace_root())
         .output()
-        .expect("cargo runs");
+        .expect("failed to run cargo metadata");
     assert!(
         output.status.success(),
         "cargo metadata failed: {}",
@@ -346,7 +334,10 @@ fn workspace_dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("metadata is JSON");
     let mut packages = BTreeMap::new();
     for package in metadata["packages"].as_array().expect("packages") {
-        let name = package["name"].as_str().expect("a name").to_owned();
+        let name = package["name"]
+            .as_str()
+            .expect("package has a name")
+            .to_owned();
         let dependencies = package["dependencies"].as_array().expect("dependencies");
         let normal = dependencies
             .iter()
@@ -370,7 +361,7 @@ fn crates_use_only_allowed_dependencies() {
         .collect();
     assert_eq!(
         workspace_crates, listed,
-        "every crate has its place in the drawing"
+        "every workspace crate must be listed in ALLOWED_DEPENDENCIES or TOP_LEVEL_CRATES"
     );
     let mut violations = Vec::new();
     for (name, dependencies) in &packages {
@@ -392,7 +383,7 @@ fn crates_use_only_allowed_dependencies() {
     }
     assert!(
         violations.is_empty(),
-        "arrows that the design does not draw: {violations:?}"
+        "forbidden dependencies: {violations:?}"
     );
 }
 
@@ -411,8 +402,8 @@ fn pure_crates_have_no_impure_dependencies() {
 }
 
 fn collect_sources(dir: &Path, files: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).expect("the folder of sources can be read") {
-        let path = entry.expect("an entry").path();
+    for entry in std::fs::read_dir(dir).expect("failed to read source directory") {
+        let path = entry.expect("failed to read directory entry").path();
         if path.is_dir() {
             collect_sources(&path, files);
         } else if path.extension().is_some_and(|it| it == "rs") {
@@ -427,9 +418,9 @@ fn pure_crates_use_no_clock_io_or_randomness() {
     for (_, dir) in PURE_CRATES {
         let mut files = Vec::new();
         collect_sources(&workspace_root().join(dir).join("src"), &mut files);
-        assert!(!files.is_empty(), "{dir} has sources");
+        assert!(!files.is_empty(), "{dir} has no source files");
         for file in files {
-            let text = std::fs::read_to_string(&file).expect("a source can be read");
+            let text = std::fs::read_to_string(&file).expect("failed to read source file");
             // Tests inside a pure crate may print and read scenario files.
             let code = text.split("#[cfg(test)]").next().unwrap_or_default();
             for (number, line) in code.lines().enumerate() {
@@ -443,7 +434,10 @@ fn pure_crates_use_no_clock_io_or_randomness() {
             }
         }
     }
-    assert!(violations.is_empty(), "impure words: {violations:#?}");
+    assert!(
+        violations.is_empty(),
+        "clock, I/O or randomness in pure crates: {violations:#?}"
+    );
 }
 
 /// Whether a line calls a function of `std::fs`, or what comes to the same.
@@ -466,9 +460,11 @@ fn task_writable_files_are_not_opened_by_path() {
         collect_sources(&workspace_root().join(dir), &mut files);
     }
     for file in files {
-        let path = file.strip_prefix(workspace_root()).expect("below the root");
+        let path = file
+            .strip_prefix(workspace_root())
+            .expect("file is under the workspace root");
         let path = path.to_string_lossy().into_owned();
-        let text = std::fs::read_to_string(&file).expect("a source can be read");
+        let text = std::fs::read_to_string(&file).expect("failed to read source file");
         let code = text.split("#[cfg(test)]").next().unwrap_or_default();
         let mut lines = code
             .lines()
@@ -483,7 +479,8 @@ fn task_writable_files_are_not_opened_by_path() {
         .collect();
     assert_eq!(
         actual, allowed,
-        "by `tepui_beneath`, or with a reason in the list"
+        "access files through `tepui_beneath`, or list the source file in PATH_ACCESS_ALLOWLIST \
+         with a reason"
     );
 }
 
@@ -493,8 +490,8 @@ fn every_source_file_has_a_module_doc() {
     let packages = workspace_dependencies();
     assert!(!packages.is_empty());
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(workspace_root()).expect("the root can be read") {
-        let path = entry.expect("an entry").path();
+    for entry in std::fs::read_dir(workspace_root()).expect("failed to read workspace root") {
+        let path = entry.expect("failed to read directory entry").path();
         let name = path
             .file_name()
             .and_then(|it| it.to_str())
@@ -504,13 +501,13 @@ fn every_source_file_has_a_module_doc() {
         }
     }
     for file in files {
-        let text = std::fs::read_to_string(&file).expect("a source can be read");
+        let text = std::fs::read_to_string(&file).expect("failed to read source file");
         if !text.lines().take(3).any(|line| line.starts_with("//!")) {
             undocumented.push(file);
         }
     }
     assert!(
         undocumented.is_empty(),
-        "files that do not open with //!: {undocumented:#?}"
+        "files without a //! module comment: {undocumented:#?}"
     );
 }

@@ -26,7 +26,7 @@ fn ensure_test_image() {
     ONCE.call_once(|| {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
             .parent()
-            .expect("the root");
+            .expect("the workspace root");
         for script in ["docker.sh", "test-image.sh"] {
             let output = Command::new(root.join("scripts").join(script))
                 .output()
@@ -213,7 +213,7 @@ fn containers_survive_agent_restart() -> Result<()> {
         .count();
     ensure!(
         unchanged >= count,
-        "{unchanged} of {count} containers are the same: {before:?} {after:?}"
+        "{unchanged} of {count} containers kept their PID: {before:?} {after:?}"
     );
     teardown_and_wait_for_removal(&scheduler, &[name])
 }

@@ -30,7 +30,10 @@ fn agents_endpoint_is_alias_of_slaves() -> Result<()> {
             "{path}: {one}"
         );
         let jsonp = http::get(master, &format!("{path}?jsonp=call"));
-        ensure!(jsonp.is_err(), "{path}: JSONP is no JSON");
+        ensure!(
+            jsonp.is_err(),
+            "{path}: a JSONP response must not parse as JSON"
+        );
     }
     Ok(())
 }
@@ -74,11 +77,17 @@ fn read_endpoints_accept_json_suffix() -> Result<()> {
                 http::get(address, path)?,
                 http::get(address, &format!("{path}.json"))?,
             );
-            ensure!(plain == with_suffix, "{path}: {plain} is not {with_suffix}");
+            ensure!(
+                plain == with_suffix,
+                "{path}: {plain} differs from {with_suffix}"
+            );
         }
     }
     let read = http::send(agent, "GET", "/files/read.json", &[], &[])?;
-    ensure!(read.status == 400, "it wants a path: {read:?}");
+    ensure!(
+        read.status == 400,
+        "the path parameter is required: {read:?}"
+    );
     for path in ["/quota.json", "/api/v1.json", "/state.xml"] {
         let response = http::send(master, "GET", path, &[], &[])?;
         ensure!(response.status == 404, "{path}: {response:?}");

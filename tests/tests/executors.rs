@@ -72,9 +72,10 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
     let (executor_id, message) = (json!({ "value": "trial" }), "MESSAGE");
     let call = json!({ "agent_id": agent_id, "executor_id": executor_id, "data": data });
     scheduler.call_expecting_accepted(json!({ "type": message, "message": call }))?;
-    let response = scheduler.wait_for_event("an answer", http::DEFAULT_TIMEOUT, |it| {
-        it["type"] == message
-    })?;
+    let response =
+        scheduler.wait_for_event("the executor's reply", http::DEFAULT_TIMEOUT, |it| {
+            it["type"] == message
+        })?;
     ensure!(response["message"]["data"] == data, "{response}");
 
     // The agent is killed and comes back; the executor is the same.
@@ -84,7 +85,7 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
     };
     cluster.agents[0].kill()?;
     cluster.restart_agent(0, AGENT)?;
-    wait_for("the executor's return", http::DEFAULT_TIMEOUT, || {
+    wait_for("the executor to resubscribe", http::DEFAULT_TIMEOUT, || {
         Ok((output()?.matches("SUBSCRIBED").count() == 2).then_some(()))
     })?;
     ensure!(output()?.matches("pid").count() == 1, "{}", output()?);
@@ -98,9 +99,11 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
     scheduler.call_expecting_accepted(json!({ "type": "SHUTDOWN", "shutdown": call }))?;
     let status = scheduler.wait_for_state("two", "TASK_FAILED")?;
     ensure!(status["reason"] == "REASON_EXECUTOR_TERMINATED", "{status}");
-    let failure = scheduler.wait_for_event("its end", http::DEFAULT_TIMEOUT, |it| {
-        it["type"] == "FAILURE"
-    })?;
+    let failure = scheduler.wait_for_event(
+        "the executor's FAILURE event",
+        http::DEFAULT_TIMEOUT,
+        |it| it["type"] == "FAILURE",
+    )?;
     ensure!(
         failure["failure"]["executor_id"] == executor_id,
         "{failure}"

@@ -49,7 +49,7 @@ fn explanation_is_identical_across_apis() -> Result<()> {
     scheduler.decline(&offer, 3600.0)?;
     let id = &scheduler.framework_id;
     let path = format!("/allocator/explain?framework={id}&role=*");
-    let from_get = wait_for("the filter to be told of", TIMEOUT, || {
+    let from_get = wait_for("the filter to appear in the explanation", TIMEOUT, || {
         let response = http::get(master, &path)?;
         let reason = &response["clients"][0]["reasons"][0];
         Ok((reason["reason"] == "FILTERED").then_some(response))
@@ -133,7 +133,7 @@ fn invalid_request_error_names_the_field() -> Result<()> {
             response.text()
         );
         let rejection = call_grpc(master, proto_json::from_value(&call)?)?;
-        let rejection = rejection.err().context("it is refused")?;
+        let rejection = rejection.err().context("the call should be rejected")?;
         ensure!(
             rejection.code() == code && rejection.message().contains(expected_text),
             "{call}: {rejection}"

@@ -51,7 +51,7 @@ fn replay(
 fn assert_no_differences(findings: &[String]) {
     assert!(
         findings.is_empty(),
-        "{} differences from the recorded answers:\n{}",
+        "{} differences from the recorded responses:\n{}",
         findings.len(),
         findings.join("\n")
     );

@@ -179,7 +179,7 @@ fn framework_lifecycle_matches_recording() -> Result<()> {
     let findings = &replay.findings;
     assert!(
         findings.is_empty(),
-        "{} differences from the recorded answers:\n{}",
+        "{} differences from the recorded responses:\n{}",
         findings.len(),
         findings.join("\n")
     );

@@ -180,7 +180,7 @@ fn bodies_with_too_many_elements_are_rejected() -> Result<()> {
             "application/json",
             expression.as_bytes(),
             200,
-            "repeats too much",
+            "too many repetitions",
         ),
     ] {
         let method = if path == "/weights" { "PUT" } else { "POST" };
@@ -339,7 +339,8 @@ fn csrf_and_dns_rebinding_are_rejected() -> Result<()> {
     }
     for address in [master, agent] {
         let rebound = b"GET /state HTTP/1.1\r\nHost: stranger.example:5050\r\n\r\n";
-        let response = http::exchange(address, rebound)?.context("closed without an answer")?;
+        let response =
+            http::exchange(address, rebound)?.context("connection closed without a response")?;
         ensure!(response.status == 421, "{response:?}");
     }
     assert_still_serves(&cluster, "after-pages")
@@ -451,7 +452,7 @@ fn stalled_subscriber_is_disconnected() -> Result<()> {
         "reconcile_operations": { "operations": operations }
     });
     wait_for(
-        "the sleeper to be disconnected",
+        "the stalled scheduler to be disconnected",
         Duration::from_secs(60),
         || {
             let response = http::post(master, "/api/v1/scheduler", &stream, &reconcile)?;
@@ -511,7 +512,7 @@ fn panic_closes_only_the_causing_connection() -> Result<()> {
     )?;
     ensure!(cluster.master.output().contains("a step panicked"));
     // The term goes on: the same master, and nothing is counted from zero again.
-    ensure!(master_id()? == id, "the master has another id");
+    ensure!(master_id()? == id, "the master ID changed");
     let after = read_counters()?;
     let mut pairs = before.iter().zip(&after);
     ensure!(pairs.all(|(a, b)| a <= b), "{before:?}, then {after:?}");

@@ -14,10 +14,10 @@ use tepui_tests::{cluster, http};
 fn images_build_without_a_registry_and_start() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .context("the root")?;
+        .context("the workspace root")?;
     let target = cluster::binary_dir()
         .parent()
-        .context("the target folder")?
+        .context("the target directory")?
         .to_owned();
     let build_output = Command::new(root.join("scripts/images.sh"))
         .env("PROFILE", "dev")
@@ -38,7 +38,7 @@ fn images_build_without_a_registry_and_start() -> Result<()> {
 fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
     let install = root.join("scripts/compose.sh");
     let installed = Command::new(install).status()?;
-    ensure!(installed.success(), "docker-compose cannot be had");
+    ensure!(installed.success(), "cannot install docker-compose");
     let mut compose = Compose::new(root)?;
     compose.run(&["up", "-d"])?;
     let masters = compose.masters.clone();
@@ -71,7 +71,7 @@ fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
         .enumerate()
         .filter_map(|(index, it)| (index != first).then_some(*it))
         .collect();
-    cluster::wait_for("another leader", http::DEFAULT_TIMEOUT, || leader(&others))?;
+    cluster::wait_for("a new leader", http::DEFAULT_TIMEOUT, || leader(&others))?;
     Ok(())
 }
 
@@ -91,7 +91,7 @@ impl LongTask {
         let mut launched = false;
         loop {
             let event = tokio::time::timeout(http::DEFAULT_TIMEOUT, session.events.next()).await?;
-            match event.context("the session")?? {
+            match event.context("the session ended")?? {
                 Event::Offers(offers) if !launched => {
                     let offer = offers.first().context("an offer")?;
                     let line = "until [ -e /stop/now ]; do sleep 0.1; done";
@@ -124,7 +124,7 @@ impl LongTask {
         loop {
             let event =
                 tokio::time::timeout(http::DEFAULT_TIMEOUT, self.session.events.next()).await?;
-            match event.context("the session")?? {
+            match event.context("the session ended")?? {
                 Event::Subscribed { again: true, .. } => {
                     std::fs::write(self.stop_dir.path().join("now"), "")?;
                 }

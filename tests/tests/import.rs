@@ -107,24 +107,24 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     );
 
     let (_, printed) = import(&source.replace("ann", "bob"), &services, &[])?;
-    assert_contains_all(&printed, &["does not know this account"])?;
+    assert_contains_all(&printed, &["rejected the credentials"])?;
     let (is_complete, printed) = import(&source, &services, &[])?;
     assert_contains_all(
         &printed,
         &[
             "start /ticker 1 instance",
             "start /shop/web 1 instance",
-            "define /lab-dev/database no instance: suspended there",
+            "define /lab-dev/database 0 instances: suspended on the source",
             "cannot /store/mounted /role: ",
-            "cannot /pair a pod",
+            "cannot /pair pods are not supported",
             "secret developer/my-secret is missing",
-            "nothing was done: --yes does it",
+            "no changes were made; pass --yes to apply this plan",
         ],
     )?;
     ensure!(!is_complete && app_count(&services)? == 0, "{printed}");
 
     let (_, printed) = import(&source, &services, &["--yes"])?;
-    assert_contains_all(&printed, &["5 taken;"])?;
+    assert_contains_all(&printed, &["5 imported;"])?;
     services.wait_for_app("/ticker", 1)?;
     let web = services.wait_for_app("/shop/web", 1)?;
     ensure!(web["portDefinitions"][0]["port"] == 10000, "{web}");
@@ -147,10 +147,10 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     assert_contains_all(
         &printed,
         &[
-            "leave /shop/web runs here with 2 instances, there with 1",
-            "leave /ticker its definition is another one here",
-            "3 already here",
-            "nothing is left to be done",
+            "leave /shop/web has 2 instances on the target and 1 on the source",
+            "leave /ticker definition differs on the target",
+            "3 already imported",
+            "nothing to import",
         ],
     )?;
 
@@ -209,12 +209,15 @@ fn jobs_are_imported_from_recorded_chronos() -> Result<()> {
     ensure!(is_complete, "{printed}");
     assert_contains_all(
         &printed,
-        &["(Chronos 3)", &format!("{} taken;", jobs.len())],
+        &["(Chronos 3)", &format!("{} imported;", jobs.len())],
     )?;
     // They are the same here as there, however odd.
     let (_, printed) = import(&[])?;
     assert_contains_all(
         &printed,
-        &[&format!("{} already here", jobs.len()), "nothing is left"],
+        &[
+            &format!("{} already up to date", jobs.len()),
+            "nothing to do",
+        ],
     )
 }

@@ -109,7 +109,7 @@ fn job_cli_manages_jobs_across_scheduler_crash() -> Result<()> {
     )?;
     ensure!(
         !delete_output.status.success(),
-        "daily keeps it: {delete_output:?}"
+        "the calendar is in use by daily: {delete_output:?}"
     );
     run(&["--yes", "job", "delete", "daily"])?;
     run(&["--yes", "job", "calendar", "delete", "holidays"])?;
@@ -145,7 +145,7 @@ fn job_cli_manages_jobs_across_scheduler_crash() -> Result<()> {
     let rejected = tepui(&jobs, &cluster, &["--yes", "job", "delete", "nightly"])?;
     ensure!(
         !rejected.status.success(),
-        "report runs after it: {rejected:?}"
+        "report depends on nightly: {rejected:?}"
     );
     run(&["--yes", "job", "delete", "nightly", "--children=detach"])?;
     let summary = http::get(jobs.address, "/v1/scheduler/jobs/summary")?;
@@ -170,7 +170,7 @@ fn run_due_during_downtime_starts_after_restart() -> Result<()> {
     jobs.request("POST", path, &job("missed", 4))?;
     jobs.wait_for_runs("soon", &["succeeded"])?;
     drop(jobs);
-    wait_for("its time", DEFAULT_TIMEOUT, || {
+    wait_for("the scheduled time to pass", DEFAULT_TIMEOUT, || {
         Ok((unix_now()? > start + 5).then_some(()))
     })?;
     let jobs = ChronosProcess::start(&cluster, port, &[])?;
@@ -198,12 +198,16 @@ fn rejected_role_blocks_only_its_own_jobs() -> Result<()> {
     let start =
         |name: &str| jobs.request("PUT", &format!("/v1/scheduler/job/{name}"), &Value::Null);
     start("bad")?;
-    wait_for("the reason", DEFAULT_TIMEOUT, || {
-        let runs = http::get(jobs.address, "/v1/scheduler/job/bad/runs")?;
-        let waits_for = &runs[0]["waitsFor"];
-        let reason = waits_for["reason"].as_str().unwrap_or_default();
-        Ok((waits_for["kind"] == "role" && reason.contains("'secret'")).then_some(()))
-    })?;
+    wait_for(
+        "the run to report the rejected role",
+        DEFAULT_TIMEOUT,
+        || {
+            let runs = http::get(jobs.address, "/v1/scheduler/job/bad/runs")?;
+            let waits_for = &runs[0]["waitsFor"];
+            let reason = waits_for["reason"].as_str().unwrap_or_default();
+            Ok((waits_for["kind"] == "role" && reason.contains("'secret'")).then_some(()))
+        },
+    )?;
     start("good")?;
     jobs.wait_for_runs("good", &["succeeded"])?;
     // The next leader names all roles at once when it subscribes.
@@ -340,7 +344,7 @@ fn owners_are_notified_of_failed_runs() -> Result<()> {
         ensure!(mail.contains(&format!("Subject: {subject}")), "{mail}");
         ensure!(mail.contains(&format!("To: {owner}")), "{mail}");
         ensure!(mail.contains("status 7"), "{mail}");
-        ensure!(mail.contains("It wrote last:"), "{mail}");
+        ensure!(mail.contains("Last output:"), "{mail}");
         ensure!(mail.contains("\nno disk"), "{mail}");
         let body = bodies.recv_timeout(timeout).context("no POST")?;
         ensure!(body["to"] == owner && body["subject"] == subject, "{body}");
@@ -355,7 +359,9 @@ fn owners_are_notified_of_failed_runs() -> Result<()> {
     let output = http::send(jobs.address, "GET", path, &[], &[])?.text();
     ensure!(output == "no disk\n", "{link}: {output}");
     // All who read there have one.
-    let text = chat_messages.recv_timeout(timeout).context("no chat")?;
+    let text = chat_messages
+        .recv_timeout(timeout)
+        .context("no Slack message")?;
     ensure!(
         text["text"]
             .as_str()
@@ -365,7 +371,7 @@ fn owners_are_notified_of_failed_runs() -> Result<()> {
     jobs.request("DELETE", "/v1/scheduler/job/backup", &Value::Null)?;
     let text = chat_messages
         .recv_timeout(timeout)
-        .context("one text for both owners")?;
+        .context("no Slack message for the deletion")?;
     ensure!(text.to_string().contains("deleted"), "{text}");
     Ok(())
 }
@@ -398,14 +404,14 @@ fn import_keeps_jobs_enabled_on_only_one_scheduler() -> Result<()> {
     };
     let plan = import(&[])?;
     ensure!(
-        plan.contains("define  hourly") && plan.contains("--yes does it"),
+        plan.contains("define  hourly") && plan.contains("pass --yes to apply"),
         "{plan}"
     );
     ensure!(disabled(&new)?.is_empty());
     import(&["--yes"])?;
     ensure!(disabled(&new)? == [true, true] && disabled(&old)? == [false, false]);
     let again = import(&["--yes"])?;
-    ensure!(again.contains("2 already here"), "{again}");
+    ensure!(again.contains("2 already up to date"), "{again}");
     import(&["--hand-over", "--yes"])?;
     ensure!(disabled(&new)? == [false, false] && disabled(&old)? == [true, true]);
     let imported = http::get(new.address, "/v1/scheduler/job/hourly")?;

@@ -56,7 +56,7 @@ impl JobCluster {
 
     /// The scheduler that leads, as those say that answer.
     fn leader(&self) -> Result<usize> {
-        wait_for("a scheduler that leads", DEFAULT_TIMEOUT, || {
+        wait_for("a leading scheduler", DEFAULT_TIMEOUT, || {
             let reported_leader = self.schedulers.iter().find_map(|it| {
                 let leader = http::get(it.address, "/v1/scheduler/leader").ok()?;
                 Some(leader["leader"].as_str()?.to_owned())
@@ -161,12 +161,12 @@ fn check_runs(runs: &[Value], run_log: &Path) -> Result<()> {
     let lines: BTreeSet<&str> = text.lines().collect();
     ensure!(
         lines.len() == text.lines().count(),
-        "something was done twice: {text}"
+        "a run executed twice: {text}"
     );
     // The last one may be under way.
     ensure!(
         lines.len() >= succeeded,
-        "{succeeded} runs have succeeded, and {} were done",
+        "{succeeded} runs have succeeded, but only {} executed",
         lines.len()
     );
     Ok(())

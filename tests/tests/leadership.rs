@@ -22,7 +22,11 @@ fn followers_redirect_to_leader_and_serve_stale_reads() -> Result<()> {
             .redirect_target(follower)?
             .filter(|it| *it == leader_addr.to_string()))
     };
-    tepui_tests::cluster::wait_for("the leader's name", TIMEOUT, follower_knows_leader)?;
+    tepui_tests::cluster::wait_for(
+        "the follower to redirect to the leader",
+        TIMEOUT,
+        follower_knows_leader,
+    )?;
 
     for (method, path) in [
         ("GET", "/state?x=1"),

@@ -121,7 +121,7 @@ backend web
             }
             let used_slots: Vec<u16> = self.slots.values().copied().collect();
             let slot = (1..=SERVER_SLOTS).find(|it| !used_slots.contains(it));
-            let slot = slot.context("more tasks than places")?;
+            let slot = slot.context("more tasks than server slots")?;
             let server = format!("set server web/task{slot}");
             self.admin_command(&format!(
                 "{server} addr 127.0.0.1 port {port}; {server} state ready"
@@ -233,16 +233,19 @@ fn no_request_fails_during_rolling_upgrade_with_failovers() -> Result<()> {
         for client in clients {
             client
                 .join()
-                .expect("a client")
+                .expect("client thread panicked")
                 .context("a request failed")?;
         }
-        balancing.join().expect("the balancer")?;
+        balancing.join().expect("backend sync thread panicked")?;
         upgraded?;
-        ensure!(content? == "two\n", "an old task is still there");
+        ensure!(content? == "two\n", "an old task is still serving");
         Ok(())
     })?;
     let response_count = load.response_count.load(Relaxed);
-    ensure!(response_count > 100, "{response_count} answers are no load");
+    ensure!(
+        response_count > 100,
+        "too little load: only {response_count} responses"
+    );
     Ok(())
 }
 
@@ -255,7 +258,10 @@ fn upgrade_with_failures(
     marathons[0].request("PUT", "/v2/apps/web", &web_app("two"))?;
     let leader = http::get(marathons[0].address, "/v2/leader")?;
     let is_leader = |it: &MarathonProcess| leader["leader"] == it.address.to_string();
-    let leader = marathons.iter().position(is_leader).context("who leads")?;
+    let leader = marathons
+        .iter()
+        .position(is_leader)
+        .context("no Marathon instance is the leader")?;
     masters.kill(masters.wait_for_leader()?)?;
     masters.agents[0].kill()?;
     drop(marathons.remove(leader));

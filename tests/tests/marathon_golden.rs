@@ -114,7 +114,7 @@ impl RecordedStep {
         let has_deployment_id = response.header("marathon-deployment-id").is_some();
         if has_deployment_id != (expected["deploys"] == true) {
             differences.push(format!(
-                "it names a deployment in its headers: {has_deployment_id}"
+                "Marathon-Deployment-Id header present: {has_deployment_id}"
             ));
         }
         // Nothing that could be shown is in some.
@@ -202,7 +202,7 @@ fn responses_with_running_tasks_match_marathon() -> Result<()> {
                 DEFAULT_TIMEOUT
             };
             // What is still different then is in the report.
-            let _ = wait_for("the same answer", timeout, || {
+            let _ = wait_for("a matching response", timeout, || {
                 response = step.send(services.address)?;
                 differences = step.differences(&response);
                 Ok(differences.is_empty().then_some(()))
@@ -211,7 +211,7 @@ fn responses_with_running_tasks_match_marathon() -> Result<()> {
         if DEVIATIONS.contains(&&*step.request) {
             ensure!(
                 !differences.is_empty(),
-                "{} is no deviation any more",
+                "{} now matches the recording: remove it from DEVIATIONS",
                 step.request
             );
         } else if !differences.is_empty() {
@@ -239,7 +239,7 @@ fn requests_over_concurrency_limit_are_rejected() -> Result<()> {
     let master = cluster.master.address.to_string();
     let flags = ["--http_max_concurrent_requests=0"];
     let services = MarathonProcess::spawn(cluster.dir(), &master, free_port()?, &flags)?;
-    let response = wait_for("an answer", DEFAULT_TIMEOUT, || {
+    let response = wait_for("a response", DEFAULT_TIMEOUT, || {
         http::send(services.address, "GET", "/v2/info", &[], b"").map(Some)
     })?;
     ensure!(

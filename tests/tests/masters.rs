@@ -39,7 +39,7 @@ fn three_masters_survive_successive_leader_failures() -> Result<()> {
         set_weight(&masters, leader, &format!("role-{round}"), 2.0)?;
         masters.kill(leader)?;
         let next = masters.wait_for_leader()?;
-        ensure!(next != leader, "a dead master leads");
+        ensure!(next != leader, "the killed master is still the leader");
         let stored_weights = weights(&masters, next)?;
         let count = stored_weights.as_array().map_or(0, Vec::len);
         ensure!(count == round + 1, "{stored_weights}");
@@ -59,7 +59,7 @@ fn bootstrap_waits_for_all_peers() -> Result<()> {
     masters.start_master(2)?;
     masters.start_master(0)?;
     wait_for(
-        "the first two to say what they wait for",
+        "the first master to log the missing peer",
         http::DEFAULT_TIMEOUT,
         || {
             let output = masters.process(0)?.output();
@@ -95,7 +95,10 @@ fn leader_without_quorum_stops_serving() -> Result<()> {
     }
     let next = masters.wait_for_leader()?;
     set_weight(&masters, next, "after", 2.0)?;
-    ensure!(masters.process(leader)?.id() == pid, "it was restarted");
+    ensure!(
+        masters.process(leader)?.id() == pid,
+        "the old leader's process was restarted"
+    );
     Ok(())
 }
 
@@ -120,11 +123,14 @@ fn paused_master_does_not_trigger_election() -> Result<()> {
         })?;
         masters.resume(paused)?;
         masters.set_weight(&format!("late-{paused}"))?;
-        ensure!(metric("tepui/raft/term")? == term, "another term began");
+        ensure!(metric("tepui/raft/term")? == term, "the Raft term changed");
     }
     ensure!(metric("tepui/raft/elections/no_majority")? == 0.0);
     let elections_started = metric("tepui/raft/elections/start")?;
-    ensure!(elections_started >= 1.0, "whoever leads asked for votes");
+    ensure!(
+        elections_started >= 1.0,
+        "the leader must have started an election"
+    );
     Ok(())
 }
 

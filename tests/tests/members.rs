@@ -97,7 +97,7 @@ fn masters_are_added_and_removed_by_command() -> Result<()> {
         let new = masters.join("wait")?;
         let address = masters.masters[new].raft_address.clone();
         wait_for(
-            "the new one to say what it waits for",
+            "the new master to log the add command",
             http::DEFAULT_TIMEOUT,
             || {
                 let output = masters.process(new)?.output();
@@ -115,12 +115,12 @@ fn masters_are_added_and_removed_by_command() -> Result<()> {
         ensure!(printed.contains("is a voter"), "{printed}");
     }
     let printed = run_master_command(&masters.addresses(), &["transfer", "--to", "2"])?;
-    ensure!(printed.contains("master 2 leads"), "{printed}");
+    ensure!(printed.contains("master 2 is now the leader"), "{printed}");
     ensure!(masters.wait_for_leader()? == 1);
 
     masters.kill(0)?;
     let printed = run_master_command(&masters.addresses(), &["remove", "1"])?;
-    ensure!(printed.contains("master 1 is removed"), "{printed}");
+    ensure!(printed.contains("master 1 removed"), "{printed}");
     let list = run_master_command(&masters.addresses(), &["list", "--json"])?;
     let list: Value = serde_json::from_str(&list)?;
     ensure!(
@@ -141,7 +141,7 @@ fn masters_are_added_and_removed_by_command() -> Result<()> {
 
 /// A member that was removed says so and ends.
 fn wait_for_removed_master_exit(masters: &mut MultiMasterCluster, index: usize) -> Result<()> {
-    wait_for("the removed master to end", http::DEFAULT_TIMEOUT, || {
+    wait_for("the removed master to exit", http::DEFAULT_TIMEOUT, || {
         let process = masters.masters[index].process.as_mut();
         Ok(process.context("process")?.exit_status()?.map(drop))
     })?;
@@ -160,7 +160,7 @@ fn running_follower_exits_when_removed() -> Result<()> {
     let follower = (leader + 1) % 3;
     let id = masters.member_entry(follower)?.context("entry")?["id"].to_string();
     let stdout = run_master_command(&masters.addresses(), &["remove", &id])?;
-    ensure!(stdout.contains("is removed"), "{stdout}");
+    ensure!(stdout.contains("removed"), "{stdout}");
     wait_for_removed_master_exit(&mut masters, follower)?;
     let list = run_master_command(&masters.addresses(), &["list", "--json"])?;
     let list: Value = serde_json::from_str(&list)?;
@@ -186,22 +186,29 @@ fn invalid_membership_commands_are_rejected() -> Result<()> {
             .map(|it| it["id"].to_string())
             .unwrap_or_default()
     };
-    wait_for("the dead one to be noticed", http::DEFAULT_TIMEOUT, || {
-        let entry = masters.member_entry(others[0])?.context("entry")?;
-        Ok((entry["connected"] == false).then_some(()))
-    })?;
+    wait_for(
+        "the killed master to be listed as disconnected",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let entry = masters.member_entry(others[0])?.context("entry")?;
+            Ok((entry["connected"] == false).then_some(()))
+        },
+    )?;
     let assert_rejected = |arguments: &[&str], reason: &str| -> Result<()> {
         let error = run_master_command(&masters.addresses(), arguments);
-        let error = error.err().context("it was done")?.to_string();
+        let error = error
+            .err()
+            .context("the command should have failed")?
+            .to_string();
         ensure!(error.contains(reason), "{error}");
         Ok(())
     };
-    assert_rejected(&["remove", &id(others[1])], "nothing could be decided")?;
-    assert_rejected(&["remove", "17"], "none of the masters")?;
-    assert_rejected(&["transfer", "--to", &id(others[0])], "does not answer")?;
+    assert_rejected(&["remove", &id(others[1])], "would lose the quorum")?;
+    assert_rejected(&["remove", "17"], "is not a member of the cluster")?;
+    assert_rejected(&["transfer", "--to", &id(others[0])], "is disconnected")?;
     assert_rejected(
         &["add", &format!("127.0.0.1:{}", free_port()?)],
-        "cannot be reached",
+        "cannot connect to master",
     )?;
     Ok(())
 }
@@ -216,7 +223,7 @@ fn a_lost_disk_is_replaced() -> Result<()> {
     masters.wipe(wiped)?;
     masters.start_master(wiped)?;
     let id = masters.wait_for_voter(wiped)?;
-    ensure!(id == 4, "{id}: an id was given twice");
+    ensure!(id == 4, "{id}: a member ID was reused");
     let list = masters.list_members()?;
     ensure!(
         list["masters"].as_array().map(Vec::len) == Some(3),
@@ -274,7 +281,7 @@ fn restore_from_backup_starts_new_incarnation() -> Result<()> {
     masters.set_weight("saved")?;
     let file = masters.dir().join("backup").display().to_string();
     let stdout = run_master_command(&masters.addresses(), &["backup", "--output", &file])?;
-    ensure!(stdout.contains("bytes are in"), "{stdout}");
+    ensure!(stdout.contains("bytes to"), "{stdout}");
     masters.set_weight("after")?;
     let old = masters.list_members()?;
     for index in 0..3 {
@@ -294,17 +301,23 @@ fn restore_from_backup_starts_new_incarnation() -> Result<()> {
     for bad in [truncated, damaged] {
         let bad = bad.display().to_string();
         let error = run_master_command("", &["restore", "--input", &bad, "--work-dir", &work_dir]);
-        let error = error.err().context("a bad backup was taken")?.to_string();
-        ensure!(error.contains("cut off or damaged"), "{error}");
+        let error = error
+            .err()
+            .context("a corrupt backup was accepted")?
+            .to_string();
+        ensure!(error.contains("truncated or corrupted"), "{error}");
     }
 
     let stdout = run_master_command("", &["restore", "--input", &file, "--work-dir", &work_dir])?;
-    ensure!(stdout.contains("is the whole of cluster"), "{stdout}");
+    ensure!(
+        stdout.contains("is now the only member of cluster"),
+        "{stdout}"
+    );
     let second_restore =
         run_master_command("", &["restore", "--input", &file, "--work-dir", &work_dir]);
     let second_restore = second_restore.err().context("restored twice")?.to_string();
     ensure!(
-        second_restore.contains("has state already"),
+        second_restore.contains("already contains master state"),
         "{second_restore}"
     );
     restored.start_master(0)?;
@@ -336,7 +349,10 @@ fn a_lost_quorum_is_recovered() -> Result<()> {
     masters.kill(last)?;
     let work_dir = masters.masters[survivor].work_dir.display().to_string();
     let error = run_master_command("", &["recover", "--work-dir", &work_dir]);
-    let error = error.err().context("done without being asked")?.to_string();
+    let error = error
+        .err()
+        .context("recovered without confirmation")?
+        .to_string();
     ensure!(error.contains("--others-are-gone"), "{error}");
     let error = run_master_command(
         "",
@@ -344,7 +360,7 @@ fn a_lost_quorum_is_recovered() -> Result<()> {
     );
     let error = error
         .err()
-        .context("done under a running master")?
+        .context("recovered while the master was running")?
         .to_string();
     ensure!(error.contains("in use"), "{error}");
     masters.kill(survivor)?;
@@ -358,7 +374,7 @@ fn a_lost_quorum_is_recovered() -> Result<()> {
     // The former leader does not know that it was given up.
     masters.start_master(leader)?;
     wait_for(
-        "the old incarnation to be refused",
+        "the old incarnation to be rejected",
         http::DEFAULT_TIMEOUT,
         || {
             let output = masters.process(leader)?.output();
@@ -384,7 +400,10 @@ fn masters_of_different_clusters_reject_each_other() -> Result<()> {
     let mut other = MultiMasterCluster::start(3, &[])?;
     let foreign_master = &one.masters[0];
     let error = run_master_command(&other.addresses(), &["add", &foreign_master.raft_address]);
-    let error = error.err().context("it was added")?.to_string();
+    let error = error
+        .err()
+        .context("a master of another cluster was added")?
+        .to_string();
     ensure!(error.contains("belongs to cluster"), "{error}");
     // A master of the one cluster starts at the address of a member of the other.
     let leader = other.wait_for_leader()?;
@@ -399,12 +418,16 @@ fn masters_of_different_clusters_reject_each_other() -> Result<()> {
     impostor.update_flags(0, |flags| *flags = vec![format!("--raft_port={port}")]);
     impostor.start_master(0)?;
     impostor.wait_for_leader()?;
-    wait_for("the others to say so", http::DEFAULT_TIMEOUT, || {
-        let output = other.process(leader)?.output();
-        Ok(output
-            .contains("masters of different clusters do not speak")
-            .then_some(()))
-    })?;
+    wait_for(
+        "the leader to log the cluster mismatch",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let output = other.process(leader)?.output();
+            Ok(output
+                .contains("masters of different clusters cannot communicate")
+                .then_some(()))
+        },
+    )?;
     ensure!(other.wait_for_leader()? == leader || other.current_leader().is_some());
     Ok(())
 }
@@ -425,7 +448,7 @@ fn cluster_key_is_required_to_join() -> Result<()> {
         .raft_address
         .clone();
     for (flag, reason) in [
-        (vec![wrong], "its cluster key is another one"),
+        (vec![wrong], "cluster key mismatch"),
         (vec![], "closed the connection"),
     ] {
         let mut outsider = MultiMasterCluster::configure(0, &[])?;
@@ -433,10 +456,14 @@ fn cluster_key_is_required_to_join() -> Result<()> {
         outsider.kill(index)?;
         outsider.update_flags(index, |flags| flags.extend(flag.clone()));
         outsider.start_master(index)?;
-        wait_for("the stranger to be told", http::DEFAULT_TIMEOUT, || {
-            let output = outsider.process(index)?.output();
-            Ok(output.contains(reason).then_some(()))
-        })?;
+        wait_for(
+            "the joining master to log its rejection",
+            http::DEFAULT_TIMEOUT,
+            || {
+                let output = outsider.process(index)?.output();
+                Ok(output.contains(reason).then_some(()))
+            },
+        )?;
     }
     let list = masters.list_members()?;
     ensure!(
@@ -446,9 +473,9 @@ fn cluster_key_is_required_to_join() -> Result<()> {
     // Another key in the same file: what is connected stays, who comes back proves the new one.
     key("right", "00112233445566778899aabbccddeeff\n")?;
     for index in 0..3 {
-        wait_for("the key to be read again", http::DEFAULT_TIMEOUT, || {
+        wait_for("the key to be reloaded", http::DEFAULT_TIMEOUT, || {
             let output = masters.process(index)?.output();
-            Ok(output.contains("read again").then_some(()))
+            Ok(output.contains("reloaded from disk").then_some(()))
         })?;
     }
     for _ in 0..2 {
@@ -472,15 +499,21 @@ fn lagging_follower_receives_snapshot() -> Result<()> {
     for round in 0..120 {
         masters.set_weight(&format!("{long}-{round}"))?;
     }
-    wait_for("the log to be cut", http::DEFAULT_TIMEOUT, || {
+    wait_for("the log to be compacted", http::DEFAULT_TIMEOUT, || {
         let compacted_index = masters.list_members()?["cut"].as_u64();
         Ok(compacted_index.is_some_and(|it| it > 50).then_some(()))
     })?;
     masters.start_master(lagging)?;
-    wait_for("the rows to be in place", http::DEFAULT_TIMEOUT, || {
-        let output = masters.process(lagging)?.output();
-        Ok(output.contains("in place of ours").then_some(()))
-    })?;
+    wait_for(
+        "the snapshot to be installed",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let output = masters.process(lagging)?.output();
+            Ok(output
+                .contains("installed a snapshot from another master")
+                .then_some(()))
+        },
+    )?;
     // It has everything: with it as the only other voter, and after a restart.
     let third = (0..3)
         .find(|it| *it != leader && *it != lagging)
@@ -508,7 +541,7 @@ fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
     let store = masters.masters[victim].work_dir.join("replica");
     let mut round = 0;
     // Several flushes, of one a second.
-    wait_for("rows to be written", http::DEFAULT_TIMEOUT, || {
+    wait_for("records to be written", http::DEFAULT_TIMEOUT, || {
         masters.set_weight(&format!("role-{}", round % 20))?;
         round += 1;
         let size = std::fs::metadata(newest_file(&store.join("rows"), "log")?)?.len();
@@ -517,12 +550,16 @@ fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
     masters.kill(victim)?;
     corrupt_file(&newest_file(&store.join("rows"), "log")?)?;
     masters.start_master(victim)?;
-    wait_for("the rows of another master", http::DEFAULT_TIMEOUT, || {
-        let output = masters.process(victim)?.output();
-        Ok(output
-            .contains("take the place of those that were lost")
-            .then_some(()))
-    })?;
+    wait_for(
+        "a snapshot from another master",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let output = masters.process(victim)?.output();
+            Ok(output
+                .contains("replacing the local state with a snapshot")
+                .then_some(()))
+        },
+    )?;
     masters.kill(third)?;
     masters.set_weight("with-the-repaired")?;
     masters.kill(leader)?;
@@ -534,16 +571,20 @@ fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
     masters.kill(victim)?;
     corrupt_file(&newest_file(&store.join("log"), "log")?)?;
     masters.start_master(victim)?;
-    wait_for("the damaged log to be told", http::DEFAULT_TIMEOUT, || {
-        let process = masters.masters[victim]
-            .process
-            .as_mut()
-            .context("process")?;
-        Ok(process.exit_status()?.map(drop))
-    })?;
+    wait_for(
+        "the master with the corrupt log to exit",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let process = masters.masters[victim]
+                .process
+                .as_mut()
+                .context("process")?;
+            Ok(process.exit_status()?.map(drop))
+        },
+    )?;
     let process = masters.masters[victim].process.take().context("process")?;
     ensure!(
-        process.output().contains("is damaged"),
+        process.output().contains("is corrupted"),
         "{}",
         process.output()
     );
@@ -622,10 +663,14 @@ fn full_disk_stops_only_its_own_master() -> Result<()> {
     masters.set_weight("without-it")?;
     disk.run("mount", &["-o", "remount,size=256M"])?;
     masters.start_master(2)?;
-    wait_for("it to follow", http::DEFAULT_TIMEOUT, || {
-        let entry = masters.member_entry(2)?.context("entry")?;
-        Ok((entry["connected"] == true && entry["entries_behind"] == 0).then_some(()))
-    })?;
+    wait_for(
+        "the restarted master to catch up",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let entry = masters.member_entry(2)?.context("entry")?;
+            Ok((entry["connected"] == true && entry["entries_behind"] == 0).then_some(()))
+        },
+    )?;
     masters.kill(2)?;
     Ok(())
 }
@@ -663,7 +708,7 @@ fn leadership_transfer_under_load_loses_no_writes() -> Result<()> {
     for role in &written {
         ensure!(
             stored_roles.contains(role),
-            "{role} was acknowledged and is gone"
+            "{role} was acknowledged but is missing"
         );
     }
     Ok(())

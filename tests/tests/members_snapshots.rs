@@ -27,7 +27,7 @@ fn corrupt_sst_block(masters: &mut MultiMasterCluster, victim: usize) -> Result<
         masters.set_weight(&format!("{long}-{round}"))?;
     }
     // In order, which writes the rows; the next start makes a table of what was written.
-    let store_open_message = "the store is open";
+    let store_open_message = "opened the Raft store";
     let process = masters.process(victim)?;
     process.signal(rustix::process::Signal::TERM)?;
     let before = masters
@@ -52,7 +52,7 @@ fn corrupt_block_is_repaired_from_snapshot() -> Result<()> {
     let third = (leader + 2) % 3;
     corrupt_sst_block(&mut masters, victim)?;
     masters.start_master(victim)?;
-    masters.wait_for_log(victim, "take the place of those that were lost")?;
+    masters.wait_for_log(victim, "replacing the local state with a snapshot")?;
     // It is as good as before: with it as the only other one.
     masters.wait_for_follower(victim)?;
     masters.kill(third)?;
@@ -70,7 +70,7 @@ fn single_master_reports_corrupt_store() -> Result<()> {
     masters.start_master(0)?;
     let output = masters.wait_for_exit(0)?;
     let (_, error_text) = output.rsplit_once("cannot be used").unwrap_or_default();
-    for part in ["are damaged", "block checksum mismatch", "from a backup"] {
+    for part in ["is corrupted", "block checksum mismatch", "from a backup"] {
         ensure!(error_text.contains(part), "{part}: {output}");
     }
     // Asked again it does not guess either.
@@ -144,7 +144,7 @@ impl LaggingCluster {
         let last = self.masters.list_members()?["applied"]
             .as_u64()
             .unwrap_or_default();
-        wait_for("the logs to be cut", http::DEFAULT_TIMEOUT, || {
+        wait_for("the logs to be compacted", http::DEFAULT_TIMEOUT, || {
             // An entry and a while: rows are written after entries.
             self.masters.set_weight("tick")?;
             for index in [self.leader, self.third] {
@@ -167,7 +167,10 @@ impl LaggingCluster {
 
     fn has_installed_snapshot(&self, before: usize) -> Result<bool> {
         let output = self.masters.process(self.follower)?.output();
-        Ok(output.matches("in place of ours").count() > before)
+        Ok(output
+            .matches("installed a snapshot from another master")
+            .count()
+            > before)
     }
 
     /// Starts the one that is away and returns amid the transfer of the rows: it is stopped.
@@ -175,15 +178,21 @@ impl LaggingCluster {
         for _ in 0..5 {
             self.masters.start_master(self.follower)?;
             let before = self.masters.process(self.follower)?.output();
-            let before = before.matches("in place of ours").count();
+            let before = before
+                .matches("installed a snapshot from another master")
+                .count();
             let old = self.store_directories()?;
-            wait_for("rows to arrive", http::DEFAULT_TIMEOUT, || {
-                let arriving = self
-                    .store_directories()?
-                    .into_iter()
-                    .any(|it| !old.contains(&it));
-                Ok(arriving.then_some(()))
-            })?;
+            wait_for(
+                "the snapshot transfer to start",
+                http::DEFAULT_TIMEOUT,
+                || {
+                    let arriving = self
+                        .store_directories()?
+                        .into_iter()
+                        .any(|it| !old.contains(&it));
+                    Ok(arriving.then_some(()))
+                },
+            )?;
             self.masters.pause(self.follower)?;
             let directories = self.store_directories()?;
             if directories.len() == 2 && !self.has_installed_snapshot(before)? {
@@ -193,14 +202,14 @@ impl LaggingCluster {
             self.masters.kill(self.follower)?;
             self.fall_behind()?;
         }
-        anyhow::bail!("the transfer was never seen under way")
+        anyhow::bail!("could not pause the follower during a snapshot transfer")
     }
 
     /// It follows, with all rows and one folder of them.
     fn check_caught_up(mut self) -> Result<()> {
         self.masters.wait_for_follower(self.follower)?;
         // The folder before a swap goes when rows are next written.
-        wait_for("one folder of rows", http::DEFAULT_TIMEOUT, || {
+        wait_for("a single store directory", http::DEFAULT_TIMEOUT, || {
             self.masters.set_weight("tick")?;
             Ok((self.store_directories()?.len() == 1).then_some(()))
         })?;
@@ -238,15 +247,25 @@ fn snapshot_transfer_restarts_after_receiver_crash() -> Result<()> {
     ensure!(cluster.masters.process(cluster.leader)?.id() == sender);
     let growth = peak_memory(sender)?.saturating_sub(before);
     println!("the sender's memory grew by {} KiB", growth >> 10);
-    ensure!(growth < 24 << 20, "{growth} bytes for a reader that sleeps");
+    ensure!(
+        growth < 24 << 20,
+        "{growth} bytes buffered for a stalled receiver"
+    );
     cluster.masters.kill(cluster.follower)?;
     let partial = cluster.store_directories()?;
     ensure!(partial.len() == 2, "{partial:?}");
     cluster.masters.start_master(cluster.follower)?;
-    wait_for("half of the rows to go", http::DEFAULT_TIMEOUT, || {
-        let remaining = cluster.store_directories()?;
-        Ok((!remaining.contains(&partial[1]) || !remaining.contains(&partial[0])).then_some(()))
-    })?;
+    wait_for(
+        "the partial snapshot to be deleted",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let remaining = cluster.store_directories()?;
+            Ok(
+                (!remaining.contains(&partial[1]) || !remaining.contains(&partial[0]))
+                    .then_some(()),
+            )
+        },
+    )?;
     cluster.check_caught_up()
 }
 
@@ -261,17 +280,21 @@ fn next_leader_resends_snapshot_after_sender_crash() -> Result<()> {
     cluster.masters.resume(cluster.follower)?;
     cluster
         .masters
-        .wait_for_log(cluster.follower, "rows were not fetched")?;
-    wait_for("half of the rows to go", http::DEFAULT_TIMEOUT, || {
-        let remaining = cluster.store_directories()?;
-        Ok((!partial.iter().all(|it| remaining.contains(it))).then_some(()))
-    })?;
+        .wait_for_log(cluster.follower, "cannot fetch the snapshot")?;
+    wait_for(
+        "the partial snapshot to be deleted",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let remaining = cluster.store_directories()?;
+            Ok((!partial.iter().all(|it| remaining.contains(it))).then_some(()))
+        },
+    )?;
     // Only who has everything can lead now, and it sends its rows.
     cluster.leader = cluster.masters.wait_for_leader()?;
     ensure!(cluster.leader == cluster.third);
     cluster
         .masters
-        .wait_for_log(cluster.follower, "in place of ours")?;
+        .wait_for_log(cluster.follower, "installed a snapshot from another master")?;
     cluster.masters.start_master(dead)?;
     cluster.third = dead;
     cluster.check_caught_up()

@@ -16,7 +16,10 @@ fn install_next_release(masters: &mut MultiMasterCluster, index: usize) -> Resul
 
 fn assert_upgrade_rejected(masters: &MultiMasterCluster, reason: &str) -> Result<()> {
     let error = run_master_command(&masters.addresses(), &["upgrade", "--to", "3"]);
-    let error = error.err().context("it was done")?.to_string();
+    let error = error
+        .err()
+        .context("the upgrade should have been rejected")?
+        .to_string();
     ensure!(error.contains(reason), "{error}");
     Ok(())
 }
@@ -25,11 +28,11 @@ fn assert_upgrade_rejected(masters: &MultiMasterCluster, reason: &str) -> Result
 fn rolling_upgrade_raises_cluster_version() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
     masters.set_weight("before")?;
-    assert_upgrade_rejected(&masters, "knows versions up to 2")?;
+    assert_upgrade_rejected(&masters, "versions up to 2")?;
     let leader = masters.wait_for_leader()?;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     install_next_release(&mut masters, followers[0])?;
-    assert_upgrade_rejected(&masters, "knows versions up to 2")?;
+    assert_upgrade_rejected(&masters, "versions up to 2")?;
     install_next_release(&mut masters, followers[1])?;
     // The leader last, and only it is of the old release now.
     assert_upgrade_rejected(&masters, "version")?;
@@ -51,7 +54,7 @@ fn rolling_upgrade_raises_cluster_version() -> Result<()> {
     masters.restart(downgraded)?;
     let output = masters.wait_for_exit(downgraded)?;
     ensure!(output.contains("newer release"), "{output}");
-    ensure!(!output.contains("the rows are lost"), "{output}");
+    ensure!(!output.contains("but the log is intact"), "{output}");
     install_next_release(&mut masters, downgraded)?;
     let third = (current_leader + 2) % 3;
     masters.kill(third)?;

@@ -93,7 +93,10 @@ fn metric_names_match_mesos() -> Result<()> {
         }
         // A row that is not needed any more is to be deleted.
         rows.retain(|row| !missing.iter().any(|name| covers(row, name)));
-        ensure!(rows.is_empty(), "{server}: not missing: {rows:?}");
+        ensure!(
+            rows.is_empty(),
+            "{server}: obsolete rows in metrics-missing.tsv: {rows:?}"
+        );
     }
     Ok(())
 }
@@ -185,7 +188,7 @@ fn framework_activity_is_counted() -> Result<()> {
     let declined = &metrics[framework_metric("calls/decline")];
     ensure!(
         *declined != 0.0 && metrics[framework_metric("offers/declined")] == *declined,
-        "one offer a call: {declined}"
+        "expected one declined offer per DECLINE call: {declined}"
     );
     for kind in ["calls", "events"] {
         ensure!(

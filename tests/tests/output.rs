@@ -60,7 +60,7 @@ impl<R: Read> Write for ComparingWriter<'_, R> {
                     |it: &[u8]| String::from_utf8_lossy(&it[..it.len().min(40)]).into_owned();
                 let (actual, wanted) = (text(&self.1), text(expected));
                 Err(std::io::Error::other(format!(
-                    "{actual:?} in the place of {wanted:?}"
+                    "got {actual:?}, expected {wanted:?}"
                 )))
             }
         }
@@ -97,7 +97,10 @@ impl<R: Read> SequenceReader<R> {
     /// All that are left, and nothing behind them.
     fn read_to_end(&mut self) -> Result<()> {
         self.read(self.last)?;
-        ensure!(self.reader.read(&mut [0])? == 0, "there is more");
+        ensure!(
+            self.reader.read(&mut [0])? == 0,
+            "unexpected output after the last line"
+        );
         Ok(())
     }
 }
@@ -252,7 +255,7 @@ fn lost_output_is_reported() -> Result<()> {
     let script = format!("seq 1 {LINE_COUNT}; echo end >&2; sleep 1000");
     let task = scheduler::command_task("free", &offer, 1.0, 64.0, &script);
     scheduler.launch(&offer, vec![task])?;
-    wait_for("the end", TIMEOUT, || {
+    wait_for("the task to finish writing", TIMEOUT, || {
         let output = tepui(&cluster, &["logs", "--stderr", "free"]).output()?;
         Ok((output.stdout == b"end\n").then_some(()))
     })?;
@@ -262,7 +265,7 @@ fn lost_output_is_reported() -> Result<()> {
     let total_bytes: usize = (1..=LINE_COUNT).map(|it| it.to_string().len() + 1).sum();
     let lost = total_bytes - output.stdout.len();
     ensure!(
-        stderr.contains(&format!("{lost} bytes of stdout are lost")),
+        stderr.contains(&format!("{lost} bytes of stdout were lost")),
         "{stderr}"
     );
     let first = output

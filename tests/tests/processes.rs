@@ -50,16 +50,20 @@ fn kill_terminates_all_descendants() -> Result<()> {
     let task = scheduler::command_task("family", &offer, 0.5, 64.0, &line);
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("family", "TASK_RUNNING")?;
-    wait_for("the family", http::DEFAULT_TIMEOUT, || {
-        Ok((count_sleep_processes(&marker)? >= 3).then_some(()))
-    })?;
+    wait_for(
+        "the task's processes to start",
+        http::DEFAULT_TIMEOUT,
+        || Ok((count_sleep_processes(&marker)? >= 3).then_some(())),
+    )?;
     scheduler.call_expecting_accepted(
         json!({ "type": "KILL", "kill": { "task_id": { "value": "family" } } }),
     )?;
     scheduler.wait_for_state("family", "TASK_KILLED")?;
-    wait_for("the end of the family", Duration::from_secs(10), || {
-        Ok((count_sleep_processes(&marker)? == 0).then_some(()))
-    })?;
+    wait_for(
+        "the task's processes to exit",
+        Duration::from_secs(10),
+        || Ok((count_sleep_processes(&marker)? == 0).then_some(())),
+    )?;
     drop(cluster);
     Ok(())
 }
@@ -99,9 +103,11 @@ fn other_host_users_cannot_read_task_secrets() -> Result<()> {
         Ok(String::from_utf8(matches.stdout)?)
     };
     // The masters' log, the agent's checkpoints, the task's output.
-    wait_for("all of it", http::DEFAULT_TIMEOUT, || {
-        Ok((files_readable_by(0)?.lines().count() >= 3).then_some(()))
-    })?;
+    wait_for(
+        "the secret to reach all three files",
+        http::DEFAULT_TIMEOUT,
+        || Ok((files_readable_by(0)?.lines().count() >= 3).then_some(())),
+    )?;
     let matches = files_readable_by(65_534)?;
     ensure!(matches.is_empty(), "{matches}");
     // What only the launch needed is gone.
@@ -205,9 +211,11 @@ fn lost_task_is_killed_after_work_dir_removal() -> Result<()> {
     std::fs::remove_dir_all(&cluster.agents[0].work_dir)?;
     cluster.restart_agent(0, AGENT)?;
     scheduler.wait_for_state("lost", "TASK_LOST")?;
-    wait_for("its end", http::DEFAULT_TIMEOUT, || {
-        Ok((count_sleep_processes(&marker)? == 0).then_some(()))
-    })
+    wait_for(
+        "the task's processes to exit",
+        http::DEFAULT_TIMEOUT,
+        || Ok((count_sleep_processes(&marker)? == 0).then_some(())),
+    )
 }
 
 /// A packed Python environment: its interpreter is a link to the machine's.

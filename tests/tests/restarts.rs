@@ -61,7 +61,7 @@ fn master_recovers_state_after_crash() -> Result<()> {
     ensure!(status["state"] == "TASK_RUNNING", "{status}");
     ensure!(
         container_id_of(&cluster, "stays")? == before,
-        "another container"
+        "the container ID changed"
     );
     resubscribed.call_expecting_accepted(
         json!({ "type": "KILL", "kill": { "task_id": { "value": "stays" } } }),
@@ -129,7 +129,7 @@ fn agent_recovers_process_tasks_after_crash() -> Result<()> {
     let after = container_ids(&cluster)?;
     for n in 0..20 {
         let id = format!("stays-{n}");
-        ensure!(before[&id] == after[&id], "{id}: another container");
+        ensure!(before[&id] == after[&id], "{id}: the container ID changed");
     }
     let kill = json!({ "type": "KILL", "kill": { "task_id": { "value": "stays-7" } } });
     scheduler.call_expecting_accepted(kill)?;

@@ -27,7 +27,7 @@ async fn wait_for_event<T>(
     };
     tokio::time::timeout(Duration::from_secs(60), search)
         .await
-        .with_context(|| format!("waited in vain for {description}"))?
+        .with_context(|| format!("timed out waiting for {description}"))?
 }
 
 fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
@@ -72,7 +72,7 @@ fn check_session_survives_master_restart(transport: Transport) -> Result<()> {
         wait_for_event(&mut events, "RUNNING", state(v1::TaskState::TaskRunning)).await?;
 
         cluster.master.kill()?;
-        wait_for_event(&mut events, "the break", |event| {
+        wait_for_event(&mut events, "the disconnection", |event| {
             matches!(event, Event::Disconnected { .. }).then_some(())
         })
         .await?;
@@ -92,7 +92,7 @@ fn check_session_survives_master_restart(transport: Transport) -> Result<()> {
         .await?;
         ensure!(
             again == id,
-            "another framework id: {again:?} instead of {id:?}"
+            "the framework ID changed: {again:?} instead of {id:?}"
         );
         // The session reconciles by itself. The update may come once more, too, when its
         // acknowledgement died with the master.

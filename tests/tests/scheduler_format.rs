@@ -50,7 +50,7 @@ impl Fixture {
     /// Starts a scheduler and waits until it has stored a record as leader.
     fn start_leader(&self) -> Result<SchedulerProcess> {
         let leader = self.start_scheduler()?;
-        self.wait_for_log("this process leads", 1)?;
+        self.wait_for_log("elected leader", 1)?;
         let (route, body) = &self.create;
         wait_for("a stored record", DEFAULT_TIMEOUT, || {
             leader.request("POST", route, body).map(Some)

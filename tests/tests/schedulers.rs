@@ -81,7 +81,7 @@ fn wait_for_leader(counters: &[CounterProcess]) -> Result<usize> {
 fn increment_with_retry(counter: &CounterProcess, last: &mut u64) -> Result<Duration> {
     let started_at = Instant::now();
     let next = wait_for("the next number", TIMEOUT, || counter.increment())?;
-    ensure!(next > *last, "{next} comes after {last}");
+    ensure!(next > *last, "{next} is not greater than {last}");
     *last = next;
     Ok(started_at.elapsed())
 }
@@ -105,7 +105,7 @@ fn scheduler_survives_leader_and_master_failures() -> Result<()> {
         let elapsed = increment_with_retry(other, &mut last)?;
         ensure!(
             elapsed < Duration::from_secs(4),
-            "its lease was waited for: {elapsed:?}"
+            "failover waited for the lease to expire: {elapsed:?}"
         );
         counters[dead].child.wait()?;
         counters[dead] = CounterProcess::start(&masters, ports[dead])?;
@@ -129,7 +129,7 @@ fn scheduler_survives_leader_and_master_failures() -> Result<()> {
     let teardown = format!("frameworkId={id}");
     let master = masters.address(masters.wait_for_leader()?);
     http::send(master, "POST", "/teardown", &[], teardown.as_bytes())?;
-    wait_for("another framework", TIMEOUT, || {
+    wait_for("a new framework", TIMEOUT, || {
         Ok(single_framework()?.filter(|it| *it != [id.clone()]))
     })?;
 

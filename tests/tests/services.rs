@@ -110,7 +110,10 @@ fn web_ui_proxy_exposes_only_own_tasks() -> Result<()> {
         own_runs["runs"].as_array().map(Vec::len) == Some(1),
         "{own_runs}"
     );
-    ensure!(runs("another").is_err(), "tasks of others are shown");
+    ensure!(
+        runs("another").is_err(),
+        "another framework's tasks are exposed"
+    );
     Ok(())
 }
 
@@ -141,7 +144,7 @@ fn service_can_use_custom_executor() -> Result<()> {
         &cluster,
         &["--yes", "service", "delete", "boxed", "--wait"],
     )?;
-    wait_for("the executor's end", http::DEFAULT_TIMEOUT, || {
+    wait_for("the executor to exit", http::DEFAULT_TIMEOUT, || {
         let remaining = executors()?;
         Ok(remaining.as_array().is_none_or(Vec::is_empty).then_some(()))
     })

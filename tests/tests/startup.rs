@@ -51,10 +51,10 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
     let credentials = format!("--credentials={}", credentials.display());
 
     let good = run("tepui-master", &["--check", "--port=0", &work_dir], &[])?;
-    assert_output(&good, 0, &["tepui-master would start"])?;
+    assert_output(&good, 0, &["tepui-master: configuration is valid"])?;
     ensure!(
         !directory.path().join("work").exists(),
-        "--check made the folder"
+        "--check created the work directory"
     );
     let bad = [
         "--check",
@@ -76,22 +76,26 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
     let parts = [
         "--port: 127.0.0.1:",
         "--credentials",
-        "none of them is this master",
+        "no entry matches this master",
         "--whitelist",
         "--log_dir",
         "--domain",
         "--prot",
-        "MESOS_HOOKS is not taken",
+        "MESOS_HOOKS is not supported",
         "--quorum=7",
         "MESOS_REGISTRY: ",
     ];
     assert_output(&output, 1, &parts)?;
 
     let agent = ["--check", "--port=0", "--master=127.0.0.1:1", &work_dir];
-    assert_output(&run("tepui-agent", &agent, &[])?, 0, &["would start"])?;
+    assert_output(
+        &run("tepui-agent", &agent, &[])?,
+        0,
+        &["configuration is valid"],
+    )?;
     ensure!(
         !directory.path().join("work").exists(),
-        "--check made the folder"
+        "--check created the work directory"
     );
     let bad = [
         "--check",
@@ -108,7 +112,7 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
         "--work_dir",
         "--credential",
         "--docker_config",
-        "MESOS_ISOLATION is not taken: linux/seccomp",
+        "MESOS_ISOLATION is not supported: linux/seccomp",
     ];
     assert_output(&output, 1, &parts)
 }
@@ -151,7 +155,7 @@ fn log_files_use_mesos_paths() -> Result<()> {
     }
     ensure!(
         !cluster.agents[0].output().contains("INFO"),
-        "it is not quiet"
+        "the agent printed INFO lines despite --quiet"
     );
     Ok(())
 }

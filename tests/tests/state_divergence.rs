@@ -145,14 +145,21 @@ fn a_diverged_follower_replaces_its_state_and_stays_a_voter() -> Result<()> {
     masters.wait_for_log(follower, "state differs from the leader's")?;
     ensure!(metric(&masters, follower, "tepui/raft/diverged")? == 0.0);
     masters.wait_for_follower(follower)?;
-    ensure!(masters.wait_for_voter(follower)? == id, "it joined again");
+    ensure!(
+        masters.wait_for_voter(follower)? == id,
+        "the follower rejoined with a new ID"
+    );
     let address = masters.masters[follower].raft_address.clone();
-    wait_for("it to lead", http::DEFAULT_TIMEOUT, || {
-        if masters.wait_for_leader()? != follower {
-            run_master_command(&masters.addresses(), &["transfer", "--to", &address])?;
-        }
-        Ok((masters.wait_for_leader()? == follower).then_some(()))
-    })?;
+    wait_for(
+        "the follower to become leader",
+        http::DEFAULT_TIMEOUT,
+        || {
+            if masters.wait_for_leader()? != follower {
+                run_master_command(&masters.addresses(), &["transfer", "--to", &address])?;
+            }
+            Ok((masters.wait_for_leader()? == follower).then_some(()))
+        },
+    )?;
     ensure!(masters.weighted_roles()? == ["kept", "lost"]);
     Ok(())
 }

@@ -97,7 +97,7 @@ impl Candidate {
     fn token(&self) -> Option<u64> {
         let output = self.output();
         let is_leadership_change =
-            |it: &&str| it.contains("leads with token") || it.contains("not lead any more");
+            |it: &&str| it.contains("became leader with token") || it.contains("lost leadership");
         let last = output.lines().rfind(is_leadership_change)?;
         last.rsplit_once("token ")?.1.parse().ok()
     }
@@ -122,7 +122,7 @@ fn wait_for_leader(candidates: &[Candidate], excluded: &[usize]) -> Result<(usiz
 
 fn wait_for_progress(candidate: &Candidate) -> Result<()> {
     let before = candidate.counts().len();
-    wait_for("the leader to go on", TIMEOUT, || {
+    wait_for("the leader to make progress", TIMEOUT, || {
         Ok((candidate.counts().len() > before + 3).then_some(()))
     })
 }
@@ -153,7 +153,10 @@ fn election_survives_master_and_candidate_failures() -> Result<()> {
     let master = masters.wait_for_leader()?;
     masters.kill(master)?;
     wait_for_progress(&candidates[first])?;
-    ensure!(candidates[first].token() == Some(token), "it was not kept");
+    ensure!(
+        candidates[first].token() == Some(token),
+        "leadership was lost in the master failover"
+    );
     masters.start_master(master)?;
 
     // The elected one dies.
@@ -168,11 +171,14 @@ fn election_survives_master_and_candidate_failures() -> Result<()> {
     ensure!(last > next, "token {last} after {next}");
     wait_for_progress(&candidates[third])?;
     candidates[second].signal(rustix::process::Signal::CONT)?;
-    wait_for("the second to know", TIMEOUT, || {
+    wait_for("the resumed candidate to step down", TIMEOUT, || {
         Ok(candidates[second].token().is_none().then_some(()))
     })?;
     wait_for_progress(&candidates[third])?;
-    ensure!(candidates[third].token() == Some(last), "it was disturbed");
+    ensure!(
+        candidates[third].token() == Some(last),
+        "the resumed candidate displaced the leader"
+    );
     check_no_duplicate_counts(&candidates)
 }
 
@@ -310,7 +316,10 @@ fn slow_watcher_resyncs_from_snapshot() -> Result<()> {
                 count += 1;
             }
             if latest_version == last {
-                ensure!(count < 120, "everything was kept for a reader that slept");
+                ensure!(
+                    count < 120,
+                    "every change was buffered for a stalled watcher"
+                );
                 return Ok(());
             }
         }
@@ -331,7 +340,7 @@ fn commit_is_atomic() -> Result<()> {
             .set("plan", "1");
         ensure!(state.commit(step.clone()).await? == Committed::Done(1));
         let Committed::Unmet(unmet_conditions) = state.commit(step).await? else {
-            anyhow::bail!("it was there");
+            anyhow::bail!("the commit should fail because i/1 exists");
         };
         let [(name, Some(existing))] = &unmet_conditions[..] else {
             anyhow::bail!("{unmet_conditions:?}");
@@ -436,7 +445,11 @@ fn errors_name_the_field_and_principals_are_isolated() -> Result<()> {
         let short = one.lease(Duration::from_millis(10)).await;
         rejections.push(("ttl_seconds: ", 400, short.map(|_| Written::Done(0))));
         let bad_login = client_for("one", "secret2")?.get("name").await;
-        rejections.push(("the principal", 401, bad_login.map(|_| Written::Done(0))));
+        rejections.push((
+            "unknown principal",
+            401,
+            bad_login.map(|_| Written::Done(0)),
+        ));
         for (text, code, result) in rejections {
             match result {
                 Err(Error::Rejected { status, message }) => {
@@ -479,7 +492,7 @@ fn state_command(masters: &MultiMasterCluster, arguments: &[&str]) -> Result<Str
 fn assert_rejected(masters: &MultiMasterCluster, arguments: &[&str], reason: &str) -> Result<()> {
     let error = state_command(masters, arguments)
         .err()
-        .context("it was done")?;
+        .context("the command should have failed")?;
     ensure!(error.to_string().contains(reason), "{error}");
     Ok(())
 }
@@ -492,10 +505,14 @@ fn cli_reads_writes_and_watches_variables() -> Result<()> {
     assert_rejected(
         &masters,
         &["set", "plan", "x", "--if-absent"],
-        "there in version 1",
+        "exists at version 1",
     )?;
     ensure!(state_command(&masters, &["get", "plan"])? == "two of each");
-    assert_rejected(&masters, &["get", "nothing"], "there is no variable")?;
+    assert_rejected(
+        &masters,
+        &["get", "nothing"],
+        "variable \"nothing\" not found",
+    )?;
 
     // Bytes from standard input, and back as they were.
     let mut set = Command::new(binary("tepui"))
@@ -536,7 +553,7 @@ fn cli_reads_writes_and_watches_variables() -> Result<()> {
         assert_rejected(
             &masters,
             &["delete", "plan", "--if-version", "1"],
-            "in version 3",
+            "at version 3",
         )?;
         state_command(&masters, &["delete", "plan"])?;
         wait_for_output("deleted plan\n")

@@ -13,7 +13,7 @@ use tepui_tests::{
 fn pymesos_runs_unmodified() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .context("the root")?;
+        .context("the workspace root")?;
     let python = cluster::pymesos_python()?;
 
     let mut cluster = Cluster::start(&[])?;

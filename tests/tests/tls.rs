@@ -132,7 +132,7 @@ fn tls_works_across_certificate_rotation() -> Result<()> {
     // Nothing else would show it: they work either way, and take much more of their masters' memory.
     for agent_log in masters.agents.iter().map(|it| it.output()) {
         assert!(
-            agent_log.contains("registered") && !agent_log.contains("by HTTP/2"),
+            agent_log.contains("registered") && !agent_log.contains("over HTTP/2"),
             "{agent_log}"
         );
     }
@@ -168,7 +168,7 @@ fn subscribe(masters: &MultiMasterCluster, files: &TlsFiles, transport: Transpor
         let options = Options::new(addresses.clone(), info).transport(transport);
         let mut session = Session::start(options.tls(files.client()))?;
         let event = tokio::time::timeout(TIMEOUT, session.events.next()).await?;
-        let event = event.context("the end")??;
+        let event = event.context("the session ended")??;
         ensure!(matches!(event, Event::Subscribed { .. }), "{event:?}");
         session.driver.teardown().await?;
         let options = tepui_scheduler_api::state::Options::new(addresses);
@@ -192,17 +192,17 @@ fn tls_failures_report_their_cause() -> Result<()> {
     let agents = || run_expecting_failure(&address, &[], &["agents"]);
     // In clear text, over HTTP and over gRPC.
     ensure!(
-        agents()?.contains("this port speaks TLS alone"),
+        agents()?.contains("this port requires TLS"),
         "{}",
         agents()?
     );
     let get = run_expecting_failure(&address, &[], &["state", "get", "x"])?;
-    ensure!(get.contains("this port speaks TLS alone"), "{get}");
+    ensure!(get.contains("this port requires TLS"), "{get}");
     // Without authorities nobody is believed.
     let url = format!("https://{address}");
     let no_ca_error = run_expecting_failure(&url, &[], &["agents"])?;
     ensure!(
-        no_ca_error.contains("https needs --tls_ca_file"),
+        no_ca_error.contains("https requires --tls_ca_file"),
         "{no_ca_error}"
     );
     let untrusted_files = TlsFiles::new(&other_ca, "me", 2100)?;
@@ -242,7 +242,7 @@ fn client_certificate_authenticates_principal() -> Result<()> {
     run_expecting_success(&address, &operator_flags, &["agents"])?;
     let anonymous_error = run_expecting_failure(&address, &operator_flags[..1], &["agents"])?;
     ensure!(
-        anonymous_error.contains("asks for an account"),
+        anonymous_error.contains("requires authentication"),
         "{anonymous_error}"
     );
     Ok(())

@@ -93,7 +93,7 @@ fn masters_without_peers_never_form_separate_clusters() -> Result<()> {
     for index in 0..3 {
         masters.start_master(index)?;
     }
-    let exited = wait_for("two of three to end", TIMEOUT, || {
+    let exited = wait_for("two of three masters to exit", TIMEOUT, || {
         let mut exited = Vec::new();
         for index in 0..3 {
             if !masters.is_running(index)? {
@@ -120,7 +120,7 @@ fn masters_without_peers_never_form_separate_clusters() -> Result<()> {
     masters.kill(leader)?;
     client.wait_for_no_leader(TIMEOUT)?;
     masters.restart(exited[0])?;
-    wait_for("it to end again", TIMEOUT, || {
+    wait_for("the restarted master to exit again", TIMEOUT, || {
         Ok((!masters.is_running(exited[0])?).then_some(()))
     })?;
     for index in 0..3 {
@@ -145,10 +145,10 @@ fn nothing_is_published_while_mesos_masters_use_the_path() -> Result<()> {
     ];
     let masters = MultiMasterCluster::start(3, &flags.each_ref().map(String::as_str))?;
     let leader = masters.wait_for_leader()?;
-    let logged = wait_for("the leader to say so", TIMEOUT, || {
+    let logged = wait_for("the leader to log the conflict", TIMEOUT, || {
         let output = masters.process(leader)?.output();
         Ok(output
-            .contains("publishes nothing beside them")
+            .contains("does not publish its masters")
             .then_some(()))
     });
     logged.with_context(|| {
@@ -197,7 +197,7 @@ fn master_tolerates_zookeeper_outages() -> Result<()> {
     zookeeper.wipe()?;
     ensure!(http::get(address, "/state")?["id"] == info["id"]);
     zookeeper.start_process()?;
-    wait_for("the old session to be over", TIMEOUT, || {
+    wait_for("the old session to expire", TIMEOUT, || {
         let output = masters.process(0)?.output();
         Ok(output.contains("session has expired").then_some(()))
     })?;
@@ -277,7 +277,7 @@ fn pymesos_framework_follows_the_leader() -> Result<()> {
         leader = masters.wait_for_leader_other_than(old_leader)?;
         masters.restart(old_leader)?;
     }
-    wait_for("the one task that stays", TIMEOUT, || {
+    wait_for("only the long-running task to remain", TIMEOUT, || {
         let state = http::get(masters.address(leader), "/state")?;
         let tasks = &state["frameworks"][0]["tasks"];
         let has_one_task = tasks.as_array().is_some_and(|it| it.len() == 1);
@@ -308,6 +308,6 @@ fn cli_discovers_leader_through_zookeeper() -> Result<()> {
     }
     let error = run_master_command(&zookeeper.url("", "/nobody"), &["list"]);
     let error = error.err().context("found")?.to_string();
-    ensure!(error.contains("names no master that leads"), "{error}");
+    ensure!(error.contains("no leading master is published"), "{error}");
     Ok(())
 }

@@ -42,25 +42,25 @@ pub enum Error {
         cause: pem::Error,
     },
     /// A PEM file without what is looked for.
-    #[error("{} has no certificate", .0.display())]
+    #[error("{} contains no certificate", .0.display())]
     NoCertificate(PathBuf),
     /// An authority that nothing can be checked against.
-    #[error("a certificate cannot be used")]
+    #[error("invalid CA certificate")]
     Authority(#[source] rustls::Error),
     /// A key that belongs to another certificate.
-    #[error("not the key of the certificate")]
+    #[error("the private key does not match the certificate")]
     Key(#[source] rustls::Error),
     /// A key of a kind that is not known, or one that is not whole, as Java's keytool writes them.
     #[error(
-        "the key cannot be used: expected RSA, Ed25519, or P-256 or P-384 with the public part, which \
-         `openssl ec -in KEY -out NEW` adds where it is missing"
+        "unsupported private key: expected RSA, Ed25519, or P-256 or P-384 including the public \
+         key; add a missing public key with `openssl ec -in KEY -out NEW`"
     )]
     UnusableKey(#[source] rustls::Error),
     /// Certificates of clients are asked for, and there is nothing to check them against.
-    #[error("without authorities no certificate of a client can be checked")]
+    #[error("cannot verify client certificates without a CA file")]
     NoAuthorities,
     /// The server speaks something else.
-    #[error("it does not speak TLS")]
+    #[error("the server does not speak TLS")]
     ClearText,
     /// Nobody could be checked against these authorities.
     #[error(transparent)]
@@ -210,12 +210,12 @@ SKCVpayTonTFjm0PIXNrGPS4nQ==
         };
         assert!(server("one-key", ClientAuth::No).settings().is_ok());
         for (server, expected) in [
-            (server("other-key", ClientAuth::No), "not the key"),
-            (server("half-a-key", ClientAuth::No), "`openssl ec -in KEY"),
             (
-                server("one-key", ClientAuth::Optional),
-                "without authorities",
+                server("other-key", ClientAuth::No),
+                "does not match the certificate",
             ),
+            (server("half-a-key", ClientAuth::No), "`openssl ec -in KEY"),
+            (server("one-key", ClientAuth::Optional), "without a CA file"),
             (server("none", ClientAuth::No), "none: "),
             (server("one", ClientAuth::No), "one: "),
         ] {

@@ -110,7 +110,7 @@ impl CheckpointBarrier {
     /// The gate of a machine that was just born and has said this. If there are records, the log
     /// has to be written anew with them alone before anything else happens: what was forgotten at
     /// birth must not come back with the records before.
-    #[must_use = "the records come first"]
+    #[must_use = "the returned records must be written first"]
     pub fn new(
         machine: Machine,
         recovery_output: output::AgentOutput,

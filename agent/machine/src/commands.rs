@@ -135,12 +135,12 @@ impl Machine {
         let framework = self.state.framework_payloads.get(framework_id);
         if framework.is_none_or(bytes::Bytes::is_empty) {
             // Without it nobody knows whose user it is to run as.
-            let message = "the master has forgotten its framework";
+            let message = "the master no longer has the FrameworkInfo of the task's framework";
             Some((Reason::FrameworkRemoved, message))
         } else if self.state.draining.is_some() {
-            Some((Reason::AgentDraining, "the agent drains"))
+            Some((Reason::AgentDraining, "the agent is draining"))
         } else if !self.writable {
-            let message = "the disk of the agent's work folder is full";
+            let message = "the disk that holds the agent's work directory is full";
             Some((Reason::GcError, message))
         } else {
             None
@@ -159,8 +159,8 @@ impl Machine {
         for run in runs {
             run.task_info_payload = bytes::Bytes::new();
         }
-        let message = "the descriptions of the tasks that this agent has are too long together; those that have ended go \
-                    when their last updates are acknowledged";
+        let message = "the total TaskInfo size on this agent would exceed the limit; acknowledge the \
+             terminal status updates of finished tasks to free space";
         Some((Reason::ContainerLaunchFailed, message))
     }
 
@@ -176,7 +176,7 @@ impl Machine {
         match size_rejection.or_else(|| self.launch_rejection(&run.framework_id)) {
             Some((reason, message)) => self.drop_task(&key, reason, message),
             None if id_conflicts => {
-                let message = "an executor of its framework has the name of the task";
+                let message = "the task ID is already in use as an executor ID of this framework";
                 self.drop_task(&key, Reason::TaskInvalid, message);
             }
             None => self.launch_task_container(&key),

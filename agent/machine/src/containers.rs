@@ -325,7 +325,7 @@ impl Machine {
         let started = self.state.container_of(key).is_some_and(|it| it.started);
         match (started, killed) {
             (false, true) => {
-                let message = "killed before it was launched".to_owned();
+                let message = "killed before launch".to_owned();
                 self.handle_launch_failure(key, true, LaunchFailureCause::Failed, message);
             }
             (false, false) => self.launch_task_container(key),
@@ -346,7 +346,9 @@ impl Machine {
                 source: Some(Source::Agent as i32),
                 reason: Some(Reason::ExecutorReregistrationTimeout as i32),
                 executor_id: self.executor_id(key),
-                message: Some("the container did not survive".to_owned()),
+                message: Some(
+                    "the container was lost when the agent or its host restarted".to_owned(),
+                ),
                 ..Default::default()
             },
         );

@@ -156,12 +156,13 @@ impl Machine {
         let resources = runs.iter().flat_map(|it| &it.resources);
         let mut disks = resources.filter_map(|it| it.disk.as_ref());
         if executor.is_none() && self.state.executors.contains_key(key) {
-            let message = "a task without an executor has the name of its executor";
+            let message = "the executor ID is already in use as the ID of a command task";
             Some((Reason::TaskInvalid, message))
         } else if executor.map_or(first.executor_runs, |it| it.ending) {
-            Some((Reason::ExecutorTerminated, "its executor has ended"))
+            Some((Reason::ExecutorTerminated, "the executor has terminated"))
         } else if executor.is_some() && disks.any(|it| it.persistence.is_some()) {
-            let message = "its executor runs already, and a persistent volume can only be brought to a new one";
+            let message = "cannot add a persistent volume to a running executor; launch the task with a \
+                 new executor";
             Some((Reason::TaskInvalid, message))
         } else {
             None
@@ -369,7 +370,7 @@ impl Machine {
                 });
             }
             for task in tasks_to_kill {
-                let message = "killed before its executor had it".to_owned();
+                let message = "killed before delivery to the executor".to_owned();
                 self.handle_launch_failure(&task, true, LaunchFailureCause::Failed, message);
             }
             self.resize_executor(&key);
@@ -490,7 +491,8 @@ impl Machine {
             if is_staging && !tasks.contains(&task.1) {
                 // Nobody can say whether it has run.
                 if !self.forget_if_silent(&task) {
-                    let message = "its executor was told of it, and does not have it";
+                    let message = "the task was sent to the executor, which did not report it when it \
+                         resubscribed";
                     self.drop_task(&task, Reason::AgentRestarted, message);
                 }
             } else if progress.kill_ordered {
@@ -587,7 +589,7 @@ impl Machine {
                 message,
             } => {
                 for task in self.state.active_tasks_of(key) {
-                    let message = format!("its executor cannot be launched: {message}");
+                    let message = format!("cannot launch the executor: {message}");
                     self.handle_launch_failure(&task, killed, cause, message);
                 }
                 self.forget_executor(key, 0);
@@ -631,7 +633,7 @@ impl Machine {
                 )
             },
         };
-        let message = Some(format!("its executor has ended: {}", exit.message));
+        let message = Some(format!("the executor has terminated: {}", exit.message));
         self.enqueue_status_update(task, wire::TaskStatus { message, ..status });
     }
 
@@ -821,7 +823,7 @@ impl Machine {
                         wire::TaskStatus {
                             source: Some(Source::Agent as i32),
                             reason: Some(Reason::ExecutorRegistrationTimeout as i32),
-                            message: Some("its executor did not subscribe in time".to_owned()),
+                            message: Some("the executor did not subscribe within --executor_registration_timeout".to_owned()),
                             ..self.executor_status(&task, TaskState::TaskFailed)
                         },
                     ),

@@ -140,7 +140,7 @@ mod tests {
         }
         assert_eq!(ids(&containers), "c z a b y");
         let full = containers.full_id("y");
-        let parent_id = full.parent.expect("a parent");
+        let parent_id = full.parent.expect("y has a parent");
         assert_eq!((full.value.as_str(), parent_id.value.as_str()), ("y", "a"));
         assert_eq!(parent_id.parent.expect("another").value, "z");
         // Neither into nothing, nor into itself.

@@ -238,19 +238,20 @@ impl Machine {
             assert_eq!(key.0, task.launched.framework_id);
             assert!(
                 !task.pending_updates.is_empty() || !task.is_terminal() || task.progress.silent,
-                "{key:?} has ended, and nothing is left to be acknowledged"
+                "{key:?} is terminal but has no pending update"
             );
             assert_eq!(
                 self.task_update_manager.contains(key),
                 self.registered_link.is_some()
                     && !task.pending_updates.is_empty()
                     && !task.progress.silent,
-                "{key:?}: the head of its stream is in flight while registered"
+                "{key:?}: the head of the update stream must be in flight exactly when the agent \
+                 is registered"
             );
         }
         for (key, executor) in &self.state.executors {
             let container = self.state.containers.get(&executor.container_id);
-            assert!(container.is_some(), "{key:?} runs nowhere");
+            assert!(container.is_some(), "executor {key:?} has no container");
         }
         for (key, task) in &self.state.tasks {
             let executor = (key.0.clone(), task.launched.executor_id.clone());
@@ -258,7 +259,7 @@ impl Machine {
                 !task.launched.under_executor
                     || task.is_terminal()
                     || self.state.custom_executor(&executor).is_some(),
-                "{key:?} lives under no executor"
+                "active task {key:?} has no executor"
             );
         }
         for key in self
@@ -267,12 +268,15 @@ impl Machine {
             .chain(self.executor_deadlines.keys())
         {
             let exists = self.state.custom_executor(key).is_some();
-            assert!(exists, "{key:?} is waited for and has ended");
+            assert!(
+                exists,
+                "terminated executor {key:?} still has a subscription or deadline"
+            );
         }
         for key in self.task_update_manager.keys() {
             assert!(
                 self.state.tasks.contains_key(key),
-                "{key:?} is sent and unknown"
+                "unknown task {key:?} has an update in flight"
             );
         }
         if let Some(link) = self.registered_link {
@@ -348,8 +352,9 @@ fn validate_reconfiguration(state: &AgentState, options: &AgentOptions) -> Resul
     };
     old.check_reconfiguration(&new, policy).map_err(|error| {
         format!(
-            "{error}; start it as before, or with --reconfiguration_policy=additive for \
-                 additions, or remove the work folder to make it a new agent (its tasks are lost)"
+            "{error}; restore the previous configuration, pass --reconfiguration_policy=additive \
+             to allow additions, or remove the work directory to start as a new agent (its tasks \
+             are lost)"
         )
     })
 }

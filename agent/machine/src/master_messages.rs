@@ -97,8 +97,9 @@ impl Machine {
         let knows_cluster = !highest.cluster_id.is_empty();
         if knows_cluster && highest.cluster_id != fence.cluster_id && self.has_tasks() {
             let message = format!(
-                "this agent belongs to cluster {}, the master to {}: start the agent with another \
-                 work folder, or point it to its own masters",
+                "this agent belongs to cluster {}, but the master belongs to cluster {}; start \
+                 the agent with a different --work_dir, or set --master to the masters of its own \
+                 cluster",
                 highest.cluster_id, fence.cluster_id
             );
             self.push_process_command(ProcessCommand::Exit(message));

@@ -344,7 +344,7 @@ impl Machine {
         if let Some(link) = self.registered_link {
             self.send_to_master(link, agent_message::Kind::Unregister(link::Unregister {}));
         }
-        self.shut_down("the agent was asked to leave".to_owned());
+        self.shut_down("the agent was asked to unregister (SIGUSR1)".to_owned());
     }
 
     /// Kills everything and ends the process. The id is not used again.

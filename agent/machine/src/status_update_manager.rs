@@ -22,9 +22,8 @@ pub fn drop_oversized_data(status: &mut wire::TaskStatus, max_bytes: usize) {
     if let Some(data) = status.data.take_if(|it| it.len() > max_bytes) {
         let original = status.message.take().unwrap_or_default();
         let length = data.len();
-        let message = format!(
-            "{original} [data left out: {length} bytes, at most {max_bytes} can be kept now]"
-        );
+        let message =
+            format!("{original} [data omitted: {length} bytes, the current limit is {max_bytes}]");
         status.message = Some(message.trim_start().to_owned());
     }
 }

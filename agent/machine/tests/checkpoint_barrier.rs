@@ -199,7 +199,7 @@ fn full_disk_releases_reserve_and_rejects_new_tasks() {
     let _ = agent.step(BarrierInput::Flush);
     assert_eq!(describe_outgoing(&agent.step(DONE)), "update, done 2");
     assert!(agent.step(BarrierInput::Flush).disk_request.is_none());
-    agent.now = agent.barrier.next_deadline().expect("another try");
+    agent.now = agent.barrier.next_deadline().expect("a retry is scheduled");
     let retry = agent.step(BarrierInput::Flush).disk_request;
     assert!(matches!(retry, Some(DiskRequest::AllocateReserve)));
     assert!(agent.step(BarrierInput::DiskFailed).disk_request.is_none());
@@ -222,7 +222,7 @@ fn failing_disk_holds_all_outputs_except_pongs() {
     assert!(!agent.barrier.is_full());
     assert_eq!(agent.run_task(3), "");
     assert!(agent.barrier.is_full());
-    agent.now = agent.barrier.next_deadline().expect("another try");
+    agent.now = agent.barrier.next_deadline().expect("a retry is scheduled");
     assert_eq!(written_task_count(&agent.step(BarrierInput::Flush)), 3);
     let output = agent.step(DONE);
     assert_eq!(
@@ -240,7 +240,7 @@ fn log_is_compacted_only_when_nothing_is_held() {
     agent.run_task(2);
     assert_eq!(written_task_count(&agent.step(DONE_NEEDS_COMPACTION)), 1);
     let Some(DiskRequest::Compact(records)) = agent.step(DONE).disk_request else {
-        panic!("the log is long");
+        panic!("expected a compaction request");
     };
     assert_eq!(records, agent.barrier.machine().snapshot());
     assert!(agent.step(DONE).disk_request.is_none());

@@ -206,13 +206,17 @@ impl TestCluster {
         for (_, message) in outgoing.master_messages {
             match message.kind {
                 Some(agent_message::Kind::TaskUpdate(it)) => {
-                    let status = wire::TaskStatus::decode(it.status_payload).expect("a status");
+                    let status =
+                        wire::TaskStatus::decode(it.status_payload).expect("valid TaskStatus");
                     self.unacknowledged
                         .insert(status.task_id.value.clone(), status);
                 }
                 Some(agent_message::Kind::NextUpdate(it)) => {
-                    let status = it.update.expect("an update").status_payload;
-                    let status = wire::TaskStatus::decode(status).expect("a status");
+                    let status = it
+                        .update
+                        .expect("NextUpdate contains an update")
+                        .status_payload;
+                    let status = wire::TaskStatus::decode(status).expect("valid TaskStatus");
                     let id = status.task_id.value.clone();
                     // It may forget any of them.
                     if status.uuid().first().is_none_or(|it| it % 3 != 0) {
@@ -392,7 +396,7 @@ impl TestCluster {
         let Some(status) = self.unacknowledged.remove(id) else {
             return;
         };
-        let uuid = status.uuid.clone().expect("a uuid");
+        let uuid = status.uuid.clone().expect("update has a UUID");
         // The same update again: the acknowledgement was lost, or the retry came first.
         if self.acknowledged.insert(uuid.to_vec()) {
             self.history
@@ -445,8 +449,8 @@ fn recover_agent(
     seed: u64,
 ) -> (CheckpointBarrier, Vec<link::Record>) {
     let wall = WallTime(now as f64 / 1e9);
-    let (machine, output) =
-        Machine::recover(disk, options(), Instant(now), wall, seed).expect("the same agent");
+    let (machine, output) = Machine::recover(disk, options(), Instant(now), wall, seed)
+        .expect("recovery with unchanged options succeeds");
     CheckpointBarrier::new(machine, output, 1000)
 }
 
@@ -485,7 +489,7 @@ proptest! {
             let history = cluster.history.get(id).cloned().unwrap_or_default();
             let last = history.last().copied();
             let terminal = |it: &TaskState| tepui_agent_machine::model::task::is_terminal(*it);
-            prop_assert!(last.as_ref().is_some_and(terminal), "{id} has not ended: {history:?}");
+            prop_assert!(last.as_ref().is_some_and(terminal), "{id} is not terminal: {history:?}");
             let ends = history.iter().filter(|it| terminal(it)).count();
             prop_assert_eq!(ends, 1, "{}: {:?}", id, history);
             // STARTING, RUNNING, the end: each once, in this order.
@@ -519,6 +523,6 @@ proptest! {
                 );
             }
         }
-        prop_assert!(cluster.containers.is_empty(), "left: {:?}", cluster.containers);
+        prop_assert!(cluster.containers.is_empty(), "leaked containers: {:?}", cluster.containers);
     }
 }

@@ -39,7 +39,7 @@ fn options(boot_id: &str, resources: &str) -> AgentOptions {
         info: wire::AgentInfo {
             hostname: "host".into(),
             resources: tepui_agent_machine::model::Resources::parse(resources, "*")
-                .expect("resources of a scenario")
+                .expect("valid scenario resources")
                 .to_wire(),
             ..Default::default()
         },
@@ -150,7 +150,7 @@ impl TestAgent {
 
     fn run_command(&mut self, line: &str) -> String {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let number = |index: usize| words[index].parse::<u64>().expect("a number");
+        let number = |index: usize| words[index].parse::<u64>().expect("numeric argument");
         let framework = |capability: Option<&str>| {
             let kind = capability
                 .and_then(wire::framework_info::capability::Type::from_str_name)
@@ -477,11 +477,13 @@ impl TestAgent {
 /// What an agent of this version has left on its disk: records, each behind its length.
 fn load_checkpoint(version: &str) -> Vec<link::Record> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/checkpoints");
-    let bytes = std::fs::read(dir.join(version)).expect("a checkpoint");
+    let bytes = std::fs::read(dir.join(version)).expect("checkpoint fixture is readable");
     let mut rest = &bytes[..];
     let mut records = Vec::new();
     while !rest.is_empty() {
-        records.push(link::Record::decode_length_delimited(&mut rest).expect("a record"));
+        records.push(
+            link::Record::decode_length_delimited(&mut rest).expect("valid checkpoint record"),
+        );
     }
     records
 }
@@ -541,7 +543,7 @@ fn run_task_with_executor(executor: &str, id: &str) -> log::RunTask {
 /// What an executor says of a task: `t=TASK_RUNNING`. The same words have the same uuid.
 fn parse_executor_status(spec: &str) -> wire::TaskStatus {
     let (task, state) = spec.split_once('=').expect("task=state");
-    let state = wire::TaskState::from_str_name(state).expect("a state");
+    let state = wire::TaskState::from_str_name(state).expect("valid task state");
     let mut uuid = spec.as_bytes().to_vec();
     uuid.resize(16, 0);
     wire::TaskStatus {
@@ -781,13 +783,13 @@ fn scenarios() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let update = std::env::var_os("UPDATE").is_some();
     let mut files: Vec<_> = std::fs::read_dir(&dir)
-        .expect("the scenarios")
-        .map(|entry| entry.expect("an entry").path())
+        .expect("scenario directory is readable")
+        .map(|entry| entry.expect("directory entry is readable").path())
         .collect();
     files.sort();
     assert!(files.len() >= 10, "{} scenarios", files.len());
     for file in files {
-        let recorded = std::fs::read_to_string(&file).expect("a scenario");
+        let recorded = std::fs::read_to_string(&file).expect("scenario file is readable");
         let (mut agent, _) = TestAgent::new();
         let mut text = String::new();
         for line in recorded.lines().filter(|line| !line.starts_with('>')) {
@@ -797,7 +799,7 @@ fn scenarios() {
             }
         }
         if update {
-            std::fs::write(&file, text).expect("a scenario can be written");
+            std::fs::write(&file, text).expect("scenario file is writable");
         } else {
             assert_eq!(text, recorded, "{}", file.display());
         }

@@ -126,7 +126,7 @@ impl ApiContext {
         self.inbox.view().await.ok_or_else(|| {
             ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "the agent is about to end\n",
+                "the agent is shutting down\n",
             )
         })
     }

@@ -53,18 +53,18 @@ pub(super) async fn handle_call(
     let (framework_id, executor_id) = (call.framework_id.value, call.executor_id.value);
     let executor = app.inbox.executor_status(&framework_id, &executor_id).await;
     let executor = executor.ok_or_else(|| {
-        let text = "the agent looks for what an earlier one has left: ask again\n";
+        let text = "the agent is still recovering; retry later\n";
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
     })?;
     let executor = executor.ok_or_else(|| {
         let text = format!(
-            "framework {framework_id:?} has no executor {executor_id:?} here: tasks without an executor of \
-             their own are run by the agent itself\n"
+            "framework {framework_id:?} has no executor {executor_id:?} on this agent; tasks \
+             without a custom executor are run by the agent itself\n"
         );
         ApiError::bad_request(text)
     })?;
     if token_container.is_some_and(|it| it != executor.container_id) {
-        let text = "this token is that of another executor\n";
+        let text = "the token belongs to another executor\n";
         return Err(ApiError::new(StatusCode::FORBIDDEN, text).into());
     }
     let to_input = |call| AgentInput::Executor {
@@ -151,15 +151,15 @@ fn validate_status(status: &mut TaskStatus, executor_id: &str) -> Result<(), Api
     } else if status.source() != Source::Executor {
         "source: expected SOURCE_EXECUTOR"
     } else if status.state() == TaskState::TaskStaging {
-        "state: TASK_STAGING is the agent's word"
+        "state: TASK_STAGING may be set only by the agent"
     } else if status_executor_id.is_some_and(|it| it.value != executor_id) {
-        "executor_id: expected that of the call, or none"
+        "executor_id: expected the executor_id of the call, or none"
     } else {
         return Ok(());
     };
     let task = truncate::truncate_str(&status.task_id.value, truncate::MAX_NAME);
     Err(ApiError::bad_request(format!(
-        "the status of task {task:?} has a wrong {error}\n"
+        "the status of task {task:?} has an invalid {error}\n"
     )))
 }
 
@@ -171,7 +171,7 @@ fn authenticate_executor(app: &ApiContext, parts: &Parts) -> Result<Option<Strin
     let text = match bearer_token {
         Some(token) => match app.executors.verify_token(token) {
             Some(container) => return Ok(Some(container.to_owned())),
-            None => "this token is that of no executor here\n",
+            None => "the token does not belong to any executor on this agent\n",
         },
         None if !app.settings.authenticator.current().is_enabled() => return Ok(None),
         None => {

@@ -35,7 +35,7 @@ pub(super) async fn handle_containers(
         executor_id: parameter("executor_id"),
     };
     if filter.executor_id.is_some() && filter.framework_id.is_none() {
-        let reason = "expecting 'framework_id' beside 'executor_id' in the query\n";
+        let reason = "expecting 'framework_id' together with 'executor_id' in the query\n";
         return Err(Box::new(respond::bad_request(reason)));
     }
     let view = app

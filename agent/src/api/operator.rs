@@ -45,8 +45,8 @@ pub(super) async fn handle_call(
     let call = call.message;
     let kind = validate_call(&call)?;
     if is_stream != (kind == Type::AttachContainerInput) {
-        let reason = "'Content-Type' has to be application/recordio for ATTACH_CONTAINER_INPUT, \
-                      and for no other call\n";
+        let reason = "'Content-Type' must be application/recordio for ATTACH_CONTAINER_INPUT, and only \
+             for that call\n";
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         return Err(ApiError::new(status, reason).into());
     }
@@ -107,7 +107,7 @@ fn validate_call(call: &Call) -> Result<Type, ApiError> {
     #[allow(deprecated)]
     let (field, present) = match kind {
         Type::Unknown => {
-            let reason = "a call of type UNKNOWN cannot be served\n";
+            let reason = "calls of type UNKNOWN are not supported\n";
             return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
         Type::GetMetrics => ("get_metrics", call.get_metrics.is_some()),
@@ -333,7 +333,8 @@ async fn execute_call(
         | Type::KillNestedContainer
         | Type::AttachContainerInput
         | Type::AttachContainerOutput => {
-            let reason = "there is no such container: only tasks run on this agent yet\n";
+            let reason = "container not found: this agent does not support nested or standalone \
+                 containers yet\n";
             return Err(ApiError::new(StatusCode::NOT_FOUND, reason));
         }
         Type::Unknown

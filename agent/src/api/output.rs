@@ -189,7 +189,7 @@ impl Drop for ReaderGuard {
 
 /// 500: the disk does not give it.
 pub(super) fn read_error(error: std::io::Error) -> HttpRejection {
-    let text = format!("the output cannot be read: {error}\n");
+    let text = format!("cannot read the task's output: {error}\n");
     Box::new(respond::text(StatusCode::INTERNAL_SERVER_ERROR, text))
 }
 
@@ -216,7 +216,9 @@ pub(super) async fn find_run(
     };
     let (framework, executor) = (parameter("framework")?, parameter("executor")?);
     let not_found = || -> HttpRejection {
-        let text = format!("{executor:?} of framework {framework:?} has no output here\n");
+        let text = format!(
+            "executor {executor:?} of framework {framework:?} has no output on this agent\n"
+        );
         Box::new(respond::text(StatusCode::NOT_FOUND, text))
     };
     let runs = format!("/frameworks/{framework}/executors/{executor}/runs");

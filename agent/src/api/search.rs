@@ -56,10 +56,10 @@ pub(super) async fn handle_search(
     let run = output::find_run(&app, &request.client, query).await?;
     let stream = output::parse_stream(query)?;
     let text = query_param(query, "text").filter(|it| !it.is_empty());
-    let text = text.ok_or_else(|| bad_request("expecting 'text=something' in the query"))?;
+    let text = text.ok_or_else(|| bad_request("expecting 'text=value' in the query"))?;
     if text.len() > MAX_EXCERPT_BYTES {
         return Err(bad_request(format!(
-            "text has more than {MAX_EXCERPT_BYTES} bytes"
+            "text is longer than {MAX_EXCERPT_BYTES} bytes"
         )));
     }
     let from = parse_number(query, "offset")?.unwrap_or(0);

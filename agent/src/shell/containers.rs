@@ -171,9 +171,9 @@ impl ContainerManager {
         match self.try_launch(launch).await {
             Ok(()) => {}
             Err((message, cause)) => {
-                tracing::info!(container = id, message, "not launched");
+                tracing::info!(container = id, message, "container launch failed");
                 if let Err(error) = sandbox::append_to_stderr(&sandbox, &message) {
-                    tracing::warn!(container = id, %error, "tell the sandbox why");
+                    tracing::warn!(container = id, %error, "cannot write the launch error to the sandbox's stderr");
                 }
                 // Shown from now on, and deleted in its time.
                 if let Ok(view) = SandboxView::new(&sandbox, &[]) {
@@ -266,7 +266,11 @@ impl ContainerManager {
             Err(error) => Err(error),
         };
         if let Err(error) = resized {
-            tracing::warn!(container = id, error, "not resized");
+            tracing::warn!(
+                container = id,
+                error,
+                "cannot update the container's resource limits"
+            );
         }
         self.send_event(id, ContainerEvent::Resized).await;
     }
@@ -306,7 +310,7 @@ impl ContainerManager {
                     tracing::warn!(
                         container = id,
                         error = tepui_errors::chain(&error),
-                        "not removed yet"
+                        "cannot remove the container; retrying"
                     );
                 }
             }
@@ -385,13 +389,13 @@ impl ContainerManager {
                     tracing::warn!(
                         container = id,
                         error = tepui_errors::chain(&error),
-                        "left behind"
+                        "cannot remove the container at shutdown"
                     );
                 }
             });
         let all = futures_util::future::join_all(removals);
         if tokio::time::timeout(timeout, all).await.is_err() {
-            tracing::warn!("some containers did not end in time");
+            tracing::warn!("timed out waiting for containers to be destroyed");
         }
     }
 }
@@ -415,8 +419,8 @@ fn volume_owner(
         (containerizer::ContainerizerKind::Docker, lookup) => {
             Ok(lookup.ok().flatten().filter(|it| it.uid != 0))
         }
-        (_, Ok(None)) => Err(format!("there is no user {name:?} on this machine")),
-        (_, Err(error)) => Err(format!("user {name:?} cannot be looked up: {error}")),
+        (_, Ok(None)) => Err(format!("user {name:?} does not exist on this host")),
+        (_, Err(error)) => Err(format!("cannot look up user {name:?}: {error}")),
         (_, lookup) => Ok(lookup.ok().flatten()),
     }
 }
@@ -430,11 +434,12 @@ fn chown_volume(dir: &Path, owner: Option<&users::User>) -> Result<(), String> {
     let metadata = std::fs::metadata(dir)
         .ok()
         .filter(|it| it.is_dir())
-        .ok_or_else(|| format!("the persistent volume {path} is gone from this agent's disk"))?;
+        .ok_or_else(|| format!("the persistent volume {path} is missing from this agent's disk"))?;
     match owner {
         Some(user) if users::is_root() && metadata.uid() != user.uid => {
-            chown(dir, Some(user.uid), Some(user.gid))
-                .map_err(|it| format!("the persistent volume {path} cannot be given away: {it}"))
+            chown(dir, Some(user.uid), Some(user.gid)).map_err(|it| {
+                format!("cannot change the owner of the persistent volume {path}: {it}")
+            })
         }
         _ => Ok(()),
     }

@@ -98,7 +98,8 @@ impl MasterDetector {
         for part in parts.filter(|it| !it.is_empty()) {
             ensure!(
                 !part.contains("zk://"),
-                "--master: zk:// stands alone, with commas between its servers only"
+                "--master: a zk:// URL cannot be combined with other entries; use commas only \
+                 between its servers"
             );
             masters.push(MasterHostPort::parse(part)?);
         }
@@ -155,7 +156,7 @@ async fn watch_dns(masters: &[MasterHostPort], links: &Arc<MasterLinks>) {
                     // What it stood for last may still be right.
                     failed = true;
                     let host = &master.host;
-                    tracing::warn!(host, %error, "--master: this name has no address now");
+                    tracing::warn!(host, %error, "--master: cannot resolve the host name");
                 }
             }
         }

@@ -56,7 +56,7 @@ impl FlagValue for ResourceEstimator {
         }
         let mut all = resources.iter();
         match all.find(|it| !it.is_unreserved() || it.disk.is_some()) {
-            Some(it) => Err(format!("fixed:{it} is reserved or a disk of its own").into()),
+            Some(it) => Err(format!("fixed:{it} must not be reserved or have disk info").into()),
             None => Ok(ResourceEstimator::Fixed(to_revocable(&resources))),
         }
     }
@@ -216,7 +216,7 @@ mod tests {
         let ResourceEstimator::Fixed(it) =
             ResourceEstimator::parse("fixed:cpus:4;mem:1024").unwrap()
         else {
-            panic!("not fixed");
+            panic!("expected a fixed estimator");
         };
         assert!(it.iter().all(|it| it.revocable));
         assert_eq!(it.cpus().unwrap().as_f64(), 4.0);
@@ -245,13 +245,9 @@ mod tests {
             estimates.push(slack.observe(vec![sample("a", 2.0, timestamp, cpu_seconds)]));
             cpu_seconds += 15.0 * if round == 5 { 1.25 } else { 0.5 };
         }
-        assert_eq!(estimates[..4], [0.0; 4], "not known yet");
+        assert_eq!(estimates[..4], [0.0; 4], "not enough history yet");
         assert_eq!(estimates[4..6], [1.5; 2]);
-        assert_eq!(
-            estimates[6..14],
-            [0.7; 8],
-            "the burst counts for the window"
-        );
+        assert_eq!(estimates[6..14], [0.7; 8], "the burst stays in the window");
         assert_eq!(estimates[14..], [1.5; 2]);
     }
 

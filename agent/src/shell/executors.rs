@@ -155,7 +155,7 @@ impl ExecutorRegistry {
 }
 
 fn generate_key(file: &Path) -> io::Result<Vec<u8>> {
-    let unspecified = |_| io::Error::other("the system has no random numbers");
+    let unspecified = |_| io::Error::other("the system random number generator failed");
     let secret: [u8; 32] = ring::rand::generate(&SystemRandom::new())
         .map_err(unspecified)?
         .expose();

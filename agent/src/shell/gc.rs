@@ -175,14 +175,14 @@ impl SandboxCollector {
             match remover.remove(&run) {
                 Err(error) => {
                     self.failed.fetch_add(1, Relaxed);
-                    tracing::warn!(sandbox = %run.display(), %error, "cannot be deleted yet");
+                    tracing::warn!(sandbox = %run.display(), %error, "cannot delete the sandbox; will retry");
                     // Tried again an age later at the earliest when the disk has room.
                     self.lock().ended.add(schedule_key(&run), now);
                     continue;
                 }
                 Ok(()) => {
                     self.succeeded.fetch_add(1, Relaxed);
-                    tracing::info!(sandbox = %run.display(), "deleted");
+                    tracing::info!(sandbox = %run.display(), "deleted sandbox");
                 }
             }
             remove_empty_parents(&run, &self.work_dir.join("slaves"));
@@ -326,7 +326,7 @@ mod tests {
         collector.collect();
         assert!(
             !dir.path().join("slaves/a").exists(),
-            "empty folders go, too"
+            "empty parent directories are removed too"
         );
         assert_eq!(collector.succeeded.load(Relaxed), 2);
     }

@@ -245,7 +245,7 @@ impl MachineLoop {
                 result
             }
             DiskRequest::Compact(records) => self.log.compact(&records).inspect_err(|error| {
-                tracing::warn!(%error, "the checkpoint log cannot be made shorter: it grows on");
+                tracing::warn!(%error, "cannot compact the checkpoint log; it will keep growing");
             }),
         };
         match result {
@@ -261,12 +261,12 @@ impl MachineLoop {
         match (self.disk_state, has_reserve) {
             (DiskState::Healthy, false) => {
                 tracing::error!(
-                    "the disk of the work folder is full: no new tasks until it is not"
+                    "the disk of --work_dir is full; rejecting new tasks until space is freed"
                 );
                 self.disk_state = DiskState::Full;
             }
             (DiskState::Full | DiskState::Unwritable, true) => {
-                tracing::info!("the disk of the work folder has room again");
+                tracing::info!("the disk of --work_dir has free space again; accepting new tasks");
                 self.disk_state = DiskState::Healthy;
             }
             _ => {}
@@ -279,12 +279,13 @@ impl MachineLoop {
             (DiskState::Full, Err(error)) => {
                 tracing::error!(
                     %error,
-                    "the checkpoints cannot be written: nothing leaves until they can"
+                    "cannot write checkpoints; holding status updates and container commands \
+                     until writes succeed"
                 );
                 self.disk_state = DiskState::Unwritable;
             }
             (DiskState::Unwritable, Ok(())) => {
-                tracing::info!("the checkpoints can be written again");
+                tracing::info!("checkpoint writes have recovered");
                 self.disk_state = DiskState::Full;
             }
             // A disk that refuses for the first time gets the reserve.

@@ -170,7 +170,7 @@ impl MasterLinks {
                 master,
                 reason,
                 count,
-                "not registered: trying on, less often"
+                "registration failed; retrying with backoff"
             );
         }
     }
@@ -181,7 +181,7 @@ impl MasterLinks {
         address: &str,
         outgoing: impl Stream<Item = AgentMessage> + Send + 'static,
     ) -> Result<MasterMessageStream, Status> {
-        let timed_out = |_| Status::unavailable("it does not answer");
+        let timed_out = |_| Status::unavailable("timed out waiting for the master");
         let headers = self.authorized_request(()).into_parts().0.into_headers();
         let opened = UpgradedLink::open(address, self.tls.as_ref(), headers);
         match timeout(2 * CONNECT_TIMEOUT, opened)
@@ -194,10 +194,16 @@ impl MasterLinks {
             }
             Err(LinkOpenError::Rejected(head)) => {
                 let status = Status::from_header_map(&head);
-                return Err(status.unwrap_or_else(|| Status::unknown("it refuses the link")));
+                return Err(
+                    status.unwrap_or_else(|| Status::unknown("the master rejected the link"))
+                );
             }
             Err(LinkOpenError::UpgradeUnsupported(reason)) => {
-                tracing::info!(master = address, reason, "the link is tried by HTTP/2")
+                tracing::info!(
+                    master = address,
+                    reason,
+                    "connection upgrade is unsupported; opening the link over HTTP/2"
+                )
             }
         }
         let mut client = self.connect(address).await.map_err(Status::unavailable)?;
@@ -216,7 +222,7 @@ impl MasterLinks {
     /// Why there is none.
     pub(super) async fn connect(&self, address: &str) -> Result<AgentLinkClient<Channel>, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| format!("{address:?} is no address: {error}"))?
+            .map_err(|error| format!("invalid address {address:?}: {error}"))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(Duration::from_secs(20))
@@ -228,7 +234,7 @@ impl MasterLinks {
                 Ok(AgentLinkClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES))
             }
             Ok(Err(error)) => Err(tepui_errors::chain(&error)),
-            Err(_) => Err("it does not take connections".to_owned()),
+            Err(_) => Err("connection timed out".to_owned()),
         }
     }
 
@@ -544,7 +550,7 @@ async fn maintain_link(links: Arc<MasterLinks>, address: String, wake: Arc<Notif
             LinkAttemptOutcome::ClosedWhileRegistering => {
                 links.record_registration_failure(
                     &address,
-                    "the master ended the link without an answer",
+                    "the master closed the link without responding",
                 );
                 backoff = (backoff * 2).min(MAX_REJECTED_BACKOFF);
                 (backoff, false)
@@ -587,7 +593,11 @@ async fn run_link_attempt(
     let mut report = |error: String| {
         // Once in a row is enough for the log.
         if !std::mem::replace(reported, true) {
-            tracing::info!(master = address, error, "no link to this master yet");
+            tracing::info!(
+                master = address,
+                error,
+                "cannot connect to the master; retrying"
+            );
         }
         LinkAttemptOutcome::Failed
     };
@@ -631,7 +641,7 @@ async fn run_link_attempt(
         Some(task) => task.control = Some(connection.control.clone()),
         None => return LinkAttemptOutcome::Failed,
     }
-    tracing::debug!(master = address, "linked");
+    tracing::debug!(master = address, "link established");
     tokio::select! {
         outcome = receive_messages(links, &connection, stream) => outcome,
         retry_delay = connection.control.closed() => LinkAttemptOutcome::Closed(Some(retry_delay)),
@@ -663,11 +673,11 @@ async fn receive_messages(
         let message = match message {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => {
-                tracing::info!(master, "the master ended the link");
+                tracing::info!(master, "the master closed the link");
                 return close_outcome(is_registering);
             }
             Ok(Err(error)) => {
-                tracing::info!(master, error, "the link broke");
+                tracing::info!(master, error, "the link to the master failed");
                 return close_outcome(is_registering);
             }
             Err(_) if session.is_none() => {
@@ -679,7 +689,7 @@ async fn receive_messages(
                 tracing::warn!(
                     master,
                     ?ping_timeout,
-                    "no word from the master: link dropped"
+                    "no message from the master within the ping timeout; closing the link"
                 );
                 return LinkAttemptOutcome::Closed(None);
             }

@@ -68,12 +68,12 @@ impl ReverseProxy {
             let response = match (permit.as_ref(), links.reverse_proxy.router.get()) {
                 (Ok(_), Some(router)) => call_router(router.clone(), fetch).await,
                 _ => {
-                    let text = "this agent answers as many readers as it can: try again\n";
+                    let text = "too many concurrent proxied requests on this agent; retry later\n";
                     respond::text(StatusCode::SERVICE_UNAVAILABLE, text)
                 }
             };
             if let Err(error) = send_response(&links, &master, token, response).await {
-                tracing::debug!(master, error, "an answer did not reach its reader");
+                tracing::debug!(master, error, "cannot deliver a proxied response");
             }
             drop(permit);
         });

@@ -28,17 +28,17 @@ type FieldEntry = (&'static str, TaskFieldSupport, TaskFieldSupport);
 
 const USE_DOCKER: TaskFieldSupport = Rejected("use a container of type DOCKER");
 const NO_SECRET_RESOLVER: TaskFieldSupport =
-    Rejected("nothing here looks secrets up: give it as a value");
-const NO_FETCHER_CACHE: TaskFieldSupport = Ignored("every task fetches anew");
-const OTHER_CONTAINER_TYPE: TaskFieldSupport = Ignored("it is for containers of the other type");
+    Rejected("secret references are not supported; pass the secret as a value");
+const NO_FETCHER_CACHE: TaskFieldSupport = Ignored("there is no fetcher cache");
+const OTHER_CONTAINER_TYPE: TaskFieldSupport = Ignored("applies only to the other container type");
 const NO_PARENT: TaskFieldSupport = OnlyValue("SELF", "a task has no parent container");
 const HOST_NETWORK: TaskFieldSupport = Ignored("processes use the host network");
-const NO_GROUPS: TaskFieldSupport = Rejected("there are no groups of networks");
-const NO_CSI: TaskFieldSupport = Rejected("there are no CSI plugins");
-const IGNORED_BY_MESOS: TaskFieldSupport = Ignored("Mesos does not evaluate it either");
-const CHECK_USER: TaskFieldSupport = Ignored("checks run as the task's user, as with Mesos");
+const NO_GROUPS: TaskFieldSupport = Rejected("network groups are not supported");
+const NO_CSI: TaskFieldSupport = Rejected("CSI plugins are not supported");
+const IGNORED_BY_MESOS: TaskFieldSupport = Ignored("Mesos ignores it too");
+const CHECK_USER: TaskFieldSupport = Ignored("checks run as the task's user, as in Mesos");
 const CHECK_URIS: TaskFieldSupport =
-    Ignored("checks find what the task has fetched, as with Mesos");
+    Ignored("checks use the files fetched for the task, as in Mesos");
 
 /// Every field of `TaskInfo`, in the order of the messages.
 const FIELD_TABLE: &[FieldEntry] = &[
@@ -94,8 +94,8 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("container.volumes.host_path", Supported, Supported),
     (
         "container.volumes.image",
-        Rejected("volumes hold no images"),
-        Rejected("volumes hold no images"),
+        Rejected("image volumes are not supported"),
+        Rejected("image volumes are not supported"),
     ),
     ("container.volumes.source", Supported, Supported),
     ("container.volumes.source.type", Supported, Supported),
@@ -226,12 +226,12 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("container.mesos.image", Supported, OTHER_CONTAINER_TYPE),
     (
         "container.mesos.image.type",
-        OnlyValue("DOCKER", "the Docker engine runs it"),
+        OnlyValue("DOCKER", "images are run by the Docker engine"),
         OTHER_CONTAINER_TYPE,
     ),
     (
         "container.mesos.image.appc",
-        Rejected("use an image for Docker"),
+        Rejected("use a Docker image"),
         OTHER_CONTAINER_TYPE,
     ),
     (
@@ -289,10 +289,7 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ),
     (
         "container.network_infos.name",
-        Rejected(
-            "there is no such network: processes are on the machine's own; use a container of \
-             type DOCKER",
-        ),
+        Rejected("processes always use the host network; use a container of type DOCKER"),
         Supported,
     ),
     ("container.network_infos.groups", HOST_NETWORK, NO_GROUPS),
@@ -346,7 +343,7 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ),
     (
         "container.linux_info.seccomp.unconfined",
-        Ignored("processes have no filter of system calls"),
+        Ignored("processes have no seccomp filter"),
         Supported,
     ),
     (
@@ -361,8 +358,8 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ),
     (
         "container.linux_info.share_cgroups",
-        Ignored("it is for tasks of groups"),
-        Ignored("it is for tasks of groups"),
+        Ignored("applies only to task groups"),
+        Ignored("applies only to task groups"),
     ),
     ("container.rlimit_info", Supported, Supported),
     ("container.rlimit_info.rlimits", Supported, Supported),
@@ -420,8 +417,8 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("kill_policy.grace_period.nanoseconds", Supported, Supported),
     (
         "data",
-        Ignored("it is for executors"),
-        Ignored("it is for executors"),
+        Ignored("applies only to custom executors"),
+        Ignored("applies only to custom executors"),
     ),
     ("labels", Supported, Supported),
     ("discovery", Supported, Supported),
@@ -525,7 +522,7 @@ fn validate_value(
             }
             Some(Rejected(advice)) => {
                 return Err(format!(
-                    "{display_path} is not possible for {kind_name}: {advice}"
+                    "{display_path} is not supported for {kind_name}: {advice}"
                 ));
             }
             // Without a row it is below one that holds for all of it.
@@ -567,7 +564,11 @@ mod tests {
     /// everything below it.
     fn collect_field_paths(message: &str, prefix: &str, paths: &mut Vec<String>) {
         let registry = registry();
-        for field in registry.message(message).expect("a message").fields() {
+        for field in registry
+            .message(message)
+            .expect("the message type is registered")
+            .fields()
+        {
             let path = match prefix {
                 "" => field.name().to_owned(),
                 _ => format!("{prefix}.{}", field.name()),
@@ -599,41 +600,50 @@ mod tests {
         );
         let missing: Vec<_> = fields.difference(&known).collect();
         let unknown: Vec<_> = known.difference(&fields).collect();
-        assert!(missing.is_empty(), "fields without a row: {missing:#?}");
-        assert!(unknown.is_empty(), "rows without a field: {unknown:#?}");
-        assert_eq!(rows.len(), known.len(), "a field has two rows");
+        assert!(
+            missing.is_empty(),
+            "fields without a table entry: {missing:#?}"
+        );
+        assert!(
+            unknown.is_empty(),
+            "table entries without a field: {unknown:#?}"
+        );
+        assert_eq!(rows.len(), known.len(), "a field has two table entries");
         for rule in RULES {
-            assert!(known.contains(rule.field), "{} has no row", rule.field);
+            assert!(
+                known.contains(rule.field),
+                "{} has no table entry",
+                rule.field
+            );
         }
     }
 
     fn render_page() -> String {
         let cell = |support: TaskFieldSupport| match support {
-            Supported => "works".to_owned(),
+            Supported => "supported".to_owned(),
             OnlyValue(only, advice) => format!("only `{only}`: {advice}"),
-            Rejected(advice) => format!("**refused**: {advice}"),
+            Rejected(advice) => format!("**rejected**: {advice}"),
             Ignored(reason) => format!("ignored: {reason}"),
         };
         let mut page = String::from(
-            "# Fields of a task\n\n\
-             What becomes of each field of `TaskInfo` that a framework sets, for tasks that run as \
-             processes\n(no `container`, or one of type `MESOS`) and in Docker containers. A task \
-             with a field that is refused\nends with TASK_FAILED, and its message and its `stderr` \
-             name the field and what to do instead.\n\n\
-             A container of type `MESOS` with an image runs in the Docker engine, so the second \
-             column holds for it, but\nfor `container.mesos`. It is what its author expects all the \
-             same: the task is its framework's user, on the\nmachine's own network unless it names \
-             another (`mesos-bridge` is Docker's bridge), and begins in the sandbox\nunless the image \
-             says where.\n\n\
-             What is said here of `command` and `container` holds for those of an `executor`, too. Then \
-             it says itself how its tasks\nare, but for probes: the agent looks when the executor was started \
-             for that task alone.\n\n\
-             With the label `tepui.last_output` the last status of the task has in `data` what \
-             it wrote last, at\nmost so many bytes as the label's value says (4,096).\n\n\
-             This page is generated from the agent's own tables (`agent/src/shell/fields.rs` and \
-             `ignored_fields.rs`).\nFields marked with \\* are [ignored with a \
-             warning](#fields-that-are-ignored-with-a-warning) in some containers.\n\n\
-             | field | as a process | in a Docker container |\n|---|---|---|\n",
+            "# Fields of a task\n\nHow the agent handles each field of `TaskInfo`, for tasks \
+             that run as processes\n(no `container`, or one of type `MESOS`) and in Docker \
+             containers. A task that sets a rejected field\nends with TASK_FAILED, and its \
+             message and its `stderr` name the field and what to do instead.\n\nA container of \
+             type `MESOS` with an image runs in the Docker engine, so the Docker column applies \
+             to it, except\nfor `container.mesos`. It keeps the Mesos defaults: the task runs as \
+             its framework's user, uses the\nhost network unless it names another (`mesos-bridge` \
+             is Docker's bridge), and starts in the sandbox\nunless the image sets a working \
+             directory.\n\nThe rows for `command` and `container` also apply to those of an \
+             `executor`. A custom executor reports the status of its tasks\nitself, except for \
+             probes: the agent runs those if the executor was started for that task \
+             alone.\n\nWith the label `tepui.last_output`, the task's final status update carries \
+             the end of its output in `data`. The label's\nvalue is the number of bytes, at most \
+             4,096.\n\nThis page is generated from the agent's tables \
+             (`agent/src/shell/task_field_support.rs` and `ignored_fields.rs`).\nFields marked \
+             with \\* are [ignored with a warning](#fields-that-are-ignored-with-a-warning) in \
+             some containers.\n\n| field | as a process | in a Docker container \
+             |\n|---|---|---|\n",
         );
         for (path, process, docker) in FIELD_TABLE {
             let mark = match RULES.iter().any(|it| it.field == *path) {
@@ -646,12 +656,11 @@ mod tests {
                 cell(*docker)
             );
         }
-        page += "\n## Fields that are ignored with a warning\n\n\
-                 These cases take precedence over the table above: the task runs, and the agent logs \
-                 one warning per field\nuntil it restarts. Fields that restrict a task (capabilities, a \
-                 seccomp profile, a private IPC namespace,\nresource limits, a named network as its only \
-                 network) are enforced or refused, never ignored.\n\n\
-                 | field | has no effect |\n|---|---|\n";
+        page += "\n## Fields that are ignored with a warning\n\nThese cases take precedence over the \
+             table above: the task runs, and the agent logs one warning per field\nuntil it \
+             restarts. Fields that restrict a task (capabilities, a seccomp profile, a private \
+             IPC namespace,\nresource limits, a named network as its only network) are enforced \
+             or rejected, never ignored.\n\n| field | has no effect |\n|---|---|\n";
         for rule in RULES {
             page += &format!("| `{}` | {} |\n", rule.field, rule.condition);
         }
@@ -676,7 +685,7 @@ mod tests {
         task["name"] = json!("t");
         task["task_id"] = json!({ "value": "t" });
         task["agent_id"] = json!({ "value": "a" });
-        let task: wire::TaskInfo = decode(task.to_string().as_bytes()).expect("a task");
+        let task: wire::TaskInfo = decode(task.to_string().as_bytes()).expect("a valid task");
         validate_task_fields(&task, kind).err()
     }
 

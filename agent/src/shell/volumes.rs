@@ -61,7 +61,7 @@ impl PendingWipes {
     /// Empties a disk, and forgets the mark that says so.
     fn wipe(&self, disk: &Path, marker: &Path) {
         while let Err(error) = remove_contents(disk).and_then(|()| remove_marker(marker)) {
-            tracing::warn!(disk = %disk.display(), %error, "cannot be emptied yet");
+            tracing::warn!(disk = %disk.display(), %error, "cannot wipe the disk; retrying");
             std::thread::sleep(WIPE_RETRY_INTERVAL);
         }
         self.lock_disks().remove(disk);
@@ -127,7 +127,7 @@ impl VolumeManager {
         let waited = changed.wait_timeout_while(disks, WIPE_WAIT_TIMEOUT, |it| it.contains(path));
         match waited.unwrap_or_else(PoisonError::into_inner).1.timed_out() {
             true => Err(format!(
-                "what was on the disk {} before is still being deleted",
+                "the previous contents of the disk {} are still being deleted",
                 path.display()
             )),
             false => Ok(()),
@@ -144,7 +144,7 @@ impl VolumeManager {
         let builder = std::thread::Builder::new().name("volumes".to_owned());
         if let Err(error) = builder.spawn(run) {
             // It stays marked, and nothing is launched there until the next start.
-            tracing::error!(disk = %disk.display(), %error, "no thread to empty a disk");
+            tracing::error!(disk = %disk.display(), %error, "cannot spawn a thread to wipe the disk");
         }
     }
 
@@ -153,13 +153,13 @@ impl VolumeManager {
     /// operator.
     pub(crate) fn execute(&self, command: &VolumeCommand) {
         let (wire, action) = match command {
-            VolumeCommand::Create(it) => (it, "made"),
+            VolumeCommand::Create(it) => (it, "created"),
             VolumeCommand::Destroy(it) => (it, "destroyed"),
         };
         let Some((volume, path)) = self.resolve(wire) else {
             tracing::error!(
                 name = wire.name,
-                "a volume cannot be {action}: it has no place"
+                "persistent volume cannot be {action}: its path cannot be determined"
             );
             return;
         };
@@ -168,9 +168,9 @@ impl VolumeManager {
             VolumeCommand::Destroy(_) => self.destroy(&volume, &path),
         };
         match result {
-            Ok(()) => tracing::info!(volume = %path.display(), "{action}"),
+            Ok(()) => tracing::info!(volume = %path.display(), "persistent volume {action}"),
             Err(error) => {
-                tracing::error!(volume = %path.display(), %error, "cannot be {action}");
+                tracing::error!(volume = %path.display(), %error, "persistent volume cannot be {action}");
             }
         }
     }
@@ -214,7 +214,7 @@ impl VolumeManager {
 fn delete_in_background(path: PathBuf) {
     let delete = move || {
         if let Err(error) = tepui_beneath::remove_all(&path) {
-            tracing::warn!(path = %path.display(), %error, "cannot be deleted");
+            tracing::warn!(path = %path.display(), %error, "cannot delete a destroyed volume");
         }
     };
     if let Err(error) = std::thread::Builder::new()
@@ -222,7 +222,7 @@ fn delete_in_background(path: PathBuf) {
         .spawn(delete)
     {
         // The next start of the agent deletes it.
-        tracing::warn!(%error, "no thread to delete a volume");
+        tracing::warn!(%error, "cannot spawn a thread to delete a volume");
     }
 }
 

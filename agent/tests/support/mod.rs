@@ -71,7 +71,7 @@ impl AgentLink for FakeLinkService {
         &self,
         _: Request<Streaming<link::AnswerPart>>,
     ) -> Result<Response<link::Answered>, Status> {
-        Err(Status::not_found("nobody has asked"))
+        Err(Status::not_found("no such forwarded request"))
     }
 }
 
@@ -136,7 +136,11 @@ impl FakeMaster {
     ) -> T {
         let selected = async {
             loop {
-                let (link, frame) = self.frames.recv().await.expect("the service lives");
+                let (link, frame) = self
+                    .frames
+                    .recv()
+                    .await
+                    .expect("the link service is running");
                 if let Some(selected) = frame.kind.and_then(&mut select) {
                     return (link, selected);
                 }
@@ -144,7 +148,7 @@ impl FakeMaster {
         };
         let (link, selected) = tokio::time::timeout(TIMEOUT, selected)
             .await
-            .unwrap_or_else(|_| panic!("no {description}"));
+            .unwrap_or_else(|_| panic!("timed out waiting for {description}"));
         self.link = link;
         selected
     }
@@ -164,8 +168,8 @@ impl FakeMaster {
             .unwrap()
             .get(&self.link)
             .cloned()
-            .expect("a link");
-        link.send(Ok(message)).await.expect("an open link");
+            .expect("the agent has opened a link");
+        link.send(Ok(message)).await.expect("the link is open");
     }
 
     /// Refuses the agent and ends its link, as a master does.
@@ -368,7 +372,7 @@ impl AgentProcess {
             .split_once("http://")
             .and_then(|(_, rest)| rest.split_whitespace().next())
             .and_then(|it| it.parse().ok())
-            .unwrap_or_else(|| panic!("the agent said {line:?}"));
+            .unwrap_or_else(|| panic!("unexpected first line from the agent: {line:?}"));
         let agent = AgentProcess {
             child,
             address,
@@ -387,8 +391,8 @@ impl AgentProcess {
 
     /// SIGKILL.
     pub fn crash(&mut self) {
-        self.child.kill().expect("it runs");
-        self.child.wait().expect("it is ours");
+        self.child.kill().expect("kill the agent");
+        self.child.wait().expect("wait for the agent");
     }
 
     /// Sends a signal and waits for the end; the exit code.
@@ -398,7 +402,7 @@ impl AgentProcess {
             .arg(self.pid().to_string())
             .status();
         assert!(status.is_ok_and(|it| it.success()));
-        self.child.wait().expect("it is ours").code()
+        self.child.wait().expect("wait for the agent").code()
     }
 
     /// Status and body of a request.
@@ -416,14 +420,16 @@ impl AgentProcess {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         head.push_str(&format!("Content-Length: {}\r\n\r\n{body}", body.len()));
-        socket.write_all(head.as_bytes()).expect("a request");
+        socket.write_all(head.as_bytes()).expect("send the request");
         let mut response = Vec::new();
-        socket.read_to_end(&mut response).expect("an answer");
+        socket
+            .read_to_end(&mut response)
+            .expect("read the response");
         let response = String::from_utf8_lossy(&response).into_owned();
         let status = response.split(' ').nth(1).and_then(|it| it.parse().ok());
         let body = response.split_once("\r\n\r\n").map_or("", |(_, body)| body);
         (
-            status.unwrap_or_else(|| panic!("{response:?} is no answer")),
+            status.unwrap_or_else(|| panic!("invalid HTTP response: {response:?}")),
             body.to_owned(),
         )
     }

@@ -77,7 +77,7 @@ impl RoleTree {
             }
             assert!(
                 node.client_count > 0 || node.child_count > 0,
-                "{:?} is of no use",
+                "{:?} has no clients or children and should have been pruned",
                 node.role
             );
         }
@@ -89,7 +89,7 @@ impl RoleTree {
                     node.active_siblings
                         .iter()
                         .is_sorted_by(|one, other| is_before(one, other)),
-                    "order below {:?}",
+                    "order of the children of {:?}",
                     node.role
                 );
                 let is_before = |one: &u32, other: &u32| self.compare_clients(*one, *other).is_lt();
@@ -97,7 +97,7 @@ impl RoleTree {
                     node.active_clients
                         .iter()
                         .is_sorted_by(|one, other| is_before(one, other)),
-                    "clients of {:?}",
+                    "order of the clients of {:?}",
                     node.role
                 );
             }

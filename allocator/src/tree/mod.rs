@@ -166,22 +166,26 @@ impl RoleTree {
 
     pub(crate) fn client(&self, client: u32) -> &DrfClient {
         let slot = self.clients.get(client as usize);
-        slot.and_then(Option::as_ref).expect("a live client")
+        slot.and_then(Option::as_ref)
+            .expect("client ordinal should be in use")
     }
 
     fn client_mut(&mut self, client: u32) -> &mut DrfClient {
         let slot = self.clients.get_mut(client as usize);
-        slot.and_then(Option::as_mut).expect("a live client")
+        slot.and_then(Option::as_mut)
+            .expect("client ordinal should be in use")
     }
 
     fn node(&self, node: u32) -> &RoleNode {
         let slot = self.nodes.get(node as usize);
-        slot.and_then(Option::as_ref).expect("a live node")
+        slot.and_then(Option::as_ref)
+            .expect("node ordinal should be in use")
     }
 
     fn node_mut(&mut self, node: u32) -> &mut RoleNode {
         let slot = self.nodes.get_mut(node as usize);
-        slot.and_then(Option::as_mut).expect("a live node")
+        slot.and_then(Option::as_mut)
+            .expect("node ordinal should be in use")
     }
 
     /// The node and those above it, without the root.

@@ -55,18 +55,22 @@ impl AllocatorHarness {
             match word.split_once('=').expect(word) {
                 ("min", value) => parsed.min_allocatable = parse_alternatives(value),
                 ("order", value) => {
-                    assert_eq!(value, "id", "the other order is the default");
+                    assert_eq!(
+                        value, "id",
+                        "`order` accepts only `id`; the default is the hashed order"
+                    );
                     parsed.agent_order = AgentOrder::Id;
                 }
                 ("region", value) => parsed.region = Some(value.to_owned()),
                 ("roles_at_once", value) => {
-                    parsed.role_batch_size = value.parse().expect("a number")
+                    parsed.role_batch_size =
+                        value.parse().expect("roles_at_once should be a number")
                 }
                 ("gpu_filter", value) => parsed.filter_gpu_resources = value == "on",
                 ("excluded", value) => {
                     parsed.fair_sharing_excluded = value.split(',').map(str::to_owned).collect();
                 }
-                other => panic!("no such option: {other:?}"),
+                other => panic!("unknown option: {other:?}"),
             }
         }
         AllocatorHarness {
@@ -89,7 +93,7 @@ impl AllocatorHarness {
     /// Performs the command on both, compares them, and says what came of it.
     pub fn run(&mut self, line: &str) -> Vec<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let (command, rest) = words.split_first().expect("a command");
+        let (command, rest) = words.split_first().expect("line should contain a command");
         let output = self.execute(command, rest);
         self.allocator.check_invariants();
         while self.allocator.sync_next_role_batch() {}
@@ -102,7 +106,7 @@ impl AllocatorHarness {
         for (framework, role) in &self.known_clients {
             let actual = self.allocator.allocated(framework, role);
             let expected = self.oracle.allocated(framework, role);
-            assert_eq!(actual, expected, "what {framework} holds in {role}");
+            assert_eq!(actual, expected, "allocation of {framework} in {role}");
         }
         output
     }
@@ -219,7 +223,7 @@ impl AllocatorHarness {
                     .map(|(role, framework)| format!("{role} {framework}"))
                     .collect();
             }
-            other => panic!("no such command: {other}"),
+            other => panic!("unknown command: {other}"),
         }
         Vec::new()
     }
@@ -279,7 +283,7 @@ impl AllocatorHarness {
             assert_eq!(
                 group.map_or(0, |it| it.count),
                 agents.len(),
-                "who gets something"
+                "number of agents with the reason GETS"
             );
             assert!(client.inactive_reason.is_none() || client.allocations.is_empty());
             predicted_allocations.extend(client.allocations);
@@ -308,11 +312,11 @@ impl AllocatorHarness {
             predicted_allocations.sort_by_key(key);
             assert_eq!(
                 predicted_allocations, actual,
-                "what was explained to {framework}"
+                "allocations predicted by explain for {framework}"
             );
         }
         let expected = self.oracle.allocate(self.now, cycle.progress);
-        assert_eq!(cycle.allocations, expected, "allotments");
+        assert_eq!(cycle.allocations, expected, "allocations");
         let mut lines = Vec::new();
         for it in cycle.allocations {
             let resources = it.with_allocation_role();
@@ -383,7 +387,7 @@ impl AllocatorHarness {
         assert_eq!(
             found.is_some(),
             expected,
-            "who could use what {} holds",
+            "whether a starved framework could use the allocation of {}",
             it.framework
         );
     }
@@ -419,7 +423,7 @@ impl AllocatorHarness {
                     spec.capabilities = AgentCapabilities::from_names(value.split(','))
                 }
                 ("inactive", "") => active = false,
-                other => panic!("no such option: {other:?}"),
+                other => panic!("unknown option: {other:?}"),
             }
         }
         self.totals.insert(id.clone(), spec.total.clone());
@@ -451,8 +455,9 @@ impl AllocatorHarness {
                 ("roles", it) => spec.roles = it.split(',').map(Role::from).collect(),
                 ("suppressed", it) => spec.suppressed = it.split(',').map(Role::from).collect(),
                 ("can", it) => {
-                    let parse_capability =
-                        |it| Capability::from_str_name(it).expect("a capability");
+                    let parse_capability = |it| {
+                        Capability::from_str_name(it).expect("capability name should be valid")
+                    };
                     spec.capabilities = it.split(',').map(parse_capability).collect();
                 }
                 ("min", it) => {
@@ -466,7 +471,7 @@ impl AllocatorHarness {
                 }
                 ("constraint", it) => add_constraint(&mut spec.constraints, it),
                 ("inactive", "") => spec.active = false,
-                other => panic!("no such option: {other:?}"),
+                other => panic!("unknown option: {other:?}"),
             }
         }
         for role in &spec.roles {
@@ -596,7 +601,7 @@ fn parse_quota(options: &[&str]) -> Option<Quota> {
             None => return None,
             Some(("guarantees", value)) => quota.guarantees = parse_quantities(value),
             Some(("limits", value)) => quota.limits = parse_quantities(value),
-            Some(other) => panic!("no such option: {other:?}"),
+            Some(other) => panic!("unknown option: {other:?}"),
         }
     }
     Some(quota)
@@ -644,7 +649,7 @@ fn parse_resources(text: &str) -> Resources {
                     ..DiskInfo::default()
                 });
             }
-            other => panic!("no such flag: {other:?}"),
+            other => panic!("unknown flag: {other:?}"),
         }
         all.push(resource);
     }
@@ -672,7 +677,7 @@ fn add_constraint(constraints: &mut OfferConstraints, text: &str) {
             "is-not" => Kind::TextNotEquals(predicate::TextNotEquals { value }),
             "matches" => Kind::TextMatches(predicate::TextMatches { regex: value }),
             "matches-not" => Kind::TextNotMatches(predicate::TextNotMatches { regex: value }),
-            other => panic!("no such predicate: {other}"),
+            other => panic!("unknown predicate: {other}"),
         };
         AttributeConstraint {
             selector: Selector {

@@ -89,7 +89,7 @@ actions! {
     RegisterFrameworks: "register_frameworks", "roles" Roles, Master, Permissive,
         "SUBSCRIBE and UPDATE_FRAMEWORK, for each role of the framework";
     RunTasks: "run_tasks", "users" Users, Both, Permissive,
-        "LAUNCH and LAUNCH_GROUP, for each user that the task names or is run as";
+        "LAUNCH and LAUNCH_GROUP, for each user that the task names or runs as";
     ReserveResources: "reserve_resources", "roles" Roles, Master, Permissive,
         "RESERVE, RESERVE_RESOURCES, `/reserve`";
     UnreserveResources: "unreserve_resources", "reserver_principals" Principals, Master, Permissive,
@@ -101,43 +101,44 @@ actions! {
     ResizeVolumes: "resize_volumes", "roles" Roles, Master, Permissive,
         "GROW_VOLUME, SHRINK_VOLUME";
     CreateBlockDisks: "create_block_disks", "roles" Roles, Master, Permissive,
-        "CREATE_DISK of the type BLOCK";
+        "CREATE_DISK of type BLOCK";
     DestroyBlockDisks: "destroy_block_disks", "roles" Roles, Master, Permissive,
-        "DESTROY_DISK of the type BLOCK";
+        "DESTROY_DISK of type BLOCK";
     CreateMountDisks: "create_mount_disks", "roles" Roles, Master, Permissive,
-        "CREATE_DISK of the type MOUNT";
+        "CREATE_DISK of type MOUNT";
     DestroyMountDisks: "destroy_mount_disks", "roles" Roles, Master, Permissive,
-        "DESTROY_DISK of the type MOUNT";
+        "DESTROY_DISK of type MOUNT";
     DestroyRawDisks: "destroy_raw_disks", "roles" Roles, Master, Permissive,
-        "DESTROY_DISK of the type RAW";
+        "DESTROY_DISK of type RAW";
     TeardownFrameworks: "teardown_frameworks", "framework_principals" Principals, Master, OwnerOrOperator,
-        "TEARDOWN of operators, `/teardown`, and `/tepui/v1/kill` for single tasks";
+        "TEARDOWN in the operator API, `/teardown`, and `/tepui/v1/kill` for single tasks";
     UpdateWeights: "update_weights", "roles" Roles, Master, Permissive,
         "UPDATE_WEIGHTS, PUT `/weights`, for each role";
     GetQuotas: "get_quotas", "roles" Roles, Master, Permissive,
-        "GET_QUOTA, `/quota`: others are left out";
+        "GET_QUOTA, `/quota`: unauthorized entries are omitted";
     UpdateQuotas: "update_quotas", "roles" Roles, Master, Permissive,
         "UPDATE_QUOTA, SET_QUOTA, REMOVE_QUOTA, POST and DELETE `/quota`, for each role";
     ViewFrameworks: "view_frameworks", "users" Users, Both, Permissive,
-        "frameworks, and all that is theirs, in answers and events: others are left out";
+        "frameworks and their objects in responses and events: unauthorized entries are omitted";
     ViewTasks: "view_tasks", "users" Users, Both, Permissive,
-        "tasks in answers and events: others are left out";
+        "tasks in responses and events: unauthorized entries are omitted";
     ViewExecutors: "view_executors", "users" Users, Both, Permissive,
-        "executors in answers: others are left out";
+        "executors in responses: unauthorized entries are omitted";
     ViewRoles: "view_roles", "roles" Roles, Both, Permissive,
-        "roles, their weights and reservations, and operations on them: others are left out";
+        "roles, their weights and reservations, and operations on them: unauthorized entries are \
+         omitted";
     ViewFlags: "view_flags", "flags" AnyOrNone, Both, Permissive,
-        "GET_FLAGS and `/flags`; `/state` leaves them out";
+        "GET_FLAGS and `/flags`; `/state` omits the flags if unauthorized";
     GetEndpoints: "get_endpoints", "paths" Paths, Both, Permissive,
-        "the endpoint";
+        "requests to the named endpoint";
     AccessSandboxes: "access_sandboxes", "users" Users, Both, Permissive,
         "LIST_FILES, READ_FILE, `/files` and `/tepui/v1/output` in sandboxes";
     AccessMesosLogs: "access_mesos_logs", "logs" AnyOrNone, Both, Permissive,
-        "the same for the log of the master or agent";
+        "reading the master or agent log through the file API";
     SetLogLevel: "set_log_level", "level" AnyOrNone, Both, Permissive,
         "SET_LOGGING_LEVEL";
     RegisterAgents: "register_agents", "agents" AnyOrNone, Master, Permissive,
-        "the registration of an agent";
+        "agent registration";
     DrainAgents: "drain_agents", "agents" AnyOrNone, Master, OwnerOrOperator,
         "DRAIN_AGENT";
     DeactivateAgents: "deactivate_agents", "agents" AnyOrNone, Master, Permissive,
@@ -149,23 +150,23 @@ actions! {
     UpdateMaintenanceSchedules: "update_maintenance_schedules", "machines" AnyOrNone, Master, Permissive,
         "UPDATE_MAINTENANCE_SCHEDULE, POST `/maintenance/schedule`";
     GetMaintenanceSchedules: "get_maintenance_schedules", "machines" AnyOrNone, Master, Permissive,
-        "GET_MAINTENANCE_SCHEDULE, `/maintenance/schedule`: empty without";
+        "GET_MAINTENANCE_SCHEDULE, `/maintenance/schedule`: empty if unauthorized";
     StartMaintenances: "start_maintenances", "machines" AnyOrNone, Master, OwnerOrOperator,
         "START_MAINTENANCE, `/machine/down`";
     StopMaintenances: "stop_maintenances", "machines" AnyOrNone, Master, Permissive,
         "STOP_MAINTENANCE, `/machine/up`";
     GetMaintenanceStatuses: "get_maintenance_statuses", "machines" AnyOrNone, Master, Permissive,
-        "GET_MAINTENANCE_STATUS, `/maintenance/status`: empty without";
+        "GET_MAINTENANCE_STATUS, `/maintenance/status`: empty if unauthorized";
     ViewContainers: "view_containers", "users" Users, Agent, Permissive,
-        "GET_CONTAINERS, `/containers`, `/monitor/statistics`: others are left out";
+        "GET_CONTAINERS, `/containers`, `/monitor/statistics`: unauthorized entries are omitted";
     LaunchNestedContainersAsUser: "launch_nested_containers_as_user", "users" Users, Agent, Permissive,
         "LAUNCH_NESTED_CONTAINER, for the user of its command";
     LaunchNestedContainersUnderParentWithUser: "launch_nested_containers_under_parent_with_user", "users" Users, Agent, Permissive,
-        "the same, for the user of the container around it";
+        "LAUNCH_NESTED_CONTAINER, for the user of the parent container";
     LaunchNestedContainerSessionsAsUser: "launch_nested_container_sessions_as_user", "users" Users, Agent, Permissive,
         "LAUNCH_NESTED_CONTAINER_SESSION, for the user of its command";
     LaunchNestedContainerSessionsUnderParentWithUser: "launch_nested_container_sessions_under_parent_with_user", "users" Users, Agent, Permissive,
-        "the same, for the user of the container around it";
+        "LAUNCH_NESTED_CONTAINER_SESSION, for the user of the parent container";
     KillNestedContainers: "kill_nested_containers", "users" Users, Agent, Permissive,
         "KILL_NESTED_CONTAINER";
     WaitNestedContainers: "wait_nested_containers", "users" Users, Agent, Permissive,
@@ -185,7 +186,7 @@ actions! {
     RemoveStandaloneContainers: "remove_standalone_containers", "users" AnyOrNone, Agent, Permissive,
         "REMOVE_CONTAINER";
     ViewStandaloneContainers: "view_standalone_containers", "users" AnyOrNone, Agent, Permissive,
-        "containers that belong to no task: there are none";
+        "viewing standalone containers (Tepui has none)";
     ModifyResourceProviderConfigs: "modify_resource_provider_configs", "resource_providers" AnyOrNone, Agent, Permissive,
         "ADD_, UPDATE_ and REMOVE_RESOURCE_PROVIDER_CONFIG";
     MarkResourceProvidersGone: "mark_resource_providers_gone", "resource_providers" AnyOrNone, Agent, Permissive,
@@ -195,9 +196,9 @@ actions! {
     PruneImages: "prune_images", "images" AnyOrNone, Agent, Permissive,
         "PRUNE_IMAGES";
     UseVariables: "use_variables", "variables" AnyOrNone, Master, Permissive,
-        "the state service (`tepui.state.v1`), where each account has variables of its own";
+        "the state service (`tepui.state.v1`), where each principal has its own variables";
     BackupState: "backup_state", "state" AnyOrNone, Master, OperatorsOnly,
-        "`/tepui/v1/backup`: all that the masters know, secrets of tasks among it";
+        "`/tepui/v1/backup`: the entire master state, including task secrets";
     ManageMasters: "manage_masters", "masters" AnyOrNone, Master, OperatorsOnly,
         "`/tepui/v1/masters/add`, `remove`, `transfer` and `upgrade`; `/tepui/v1/panic`";
 }

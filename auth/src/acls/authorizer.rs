@@ -19,11 +19,13 @@ impl Forbidden {
         let key = action.row().key;
         let subject = match principal {
             Some(it) => format!("principal '{it}'"),
-            None => "those without an account".to_owned(),
+            None => "unauthenticated clients".to_owned(),
         };
         let target = object.map_or_else(String::new, |it| format!(" for '{it}'"));
         let hint = match decision {
-            AuthzDecision::RequiresOperator => ": without a rule --operators names those who may",
+            AuthzDecision::RequiresOperator => {
+                ": no ACL rule matches, so the principal must be listed in --operators"
+            }
             AuthzDecision::Allowed | AuthzDecision::Denied => "",
         };
         Forbidden(format!(

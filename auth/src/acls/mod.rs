@@ -30,7 +30,7 @@ pub const ENDPOINTS: [&str; 6] = [
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AclError {
     /// It is not JSON.
-    #[error("line {line}, column {column}: expected JSON: {reason}")]
+    #[error("line {line}, column {column}: invalid JSON: {reason}")]
     Syntax {
         /// From 1 on.
         line: usize,

@@ -62,7 +62,7 @@ fn parse_rule(value: &Value, path: &str, info: &ActionInfo) -> Result<AclRule, A
             Some(_) => Err(field_error(field, EXPECTED_ENTITY)),
             None => Err(field_error(
                 field,
-                format!("it is missing: {EXPECTED_ENTITY}"),
+                format!("missing field: {EXPECTED_ENTITY}"),
             )),
         }
     };
@@ -118,7 +118,7 @@ fn validate_objects(objects: &AclEntity, info: &ActionInfo, path: &str) -> Resul
     match info.objects {
         ObjectKind::AnyOrNone => Err(field_error(
             path,
-            r#"it is about all of them: expected {"type": "ANY"} or {"type": "NONE"}"#,
+            r#"this action does not support named objects: expected {"type": "ANY"} or {"type": "NONE"}"#,
         )),
         ObjectKind::Paths => {
             let mut endpoints = names.exact.iter();
@@ -126,7 +126,7 @@ fn validate_objects(objects: &AclEntity, info: &ActionInfo, path: &str) -> Resul
                 None => Ok(()),
                 Some(endpoint) => Err(field_error(
                     path,
-                    format!("{endpoint:?} is none of {}", ENDPOINTS.join(", ")),
+                    format!("{endpoint:?} is not one of {}", ENDPOINTS.join(", ")),
                 )),
             }
         }

@@ -353,11 +353,11 @@ fn errors_name_the_location() {
         (r#"{"run_tasks": [5]}"#, "run_tasks[0]: expected an object"),
         (
             r#"{"run_tasks": [{}]}"#,
-            "run_tasks[0].principals: it is missing",
+            "run_tasks[0].principals: missing field",
         ),
         (
             r#"{"run_tasks": [{"principals": {"type": "ANY"}}]}"#,
-            "run_tasks[0].users: it is missing",
+            "run_tasks[0].users: missing field",
         ),
         (
             r#"{"run_tasks": [{"principals": {"type": "ALL"}, "users": {}}]}"#,
@@ -369,7 +369,7 @@ fn errors_name_the_location() {
         ),
         (
             r#"{"get_endpoints": [{"principals": {}, "paths": {"values": ["/state"]}}]}"#,
-            r#"get_endpoints[0].paths: "/state" is none of /containers, "#,
+            r#"get_endpoints[0].paths: "/state" is not one of /containers, "#,
         ),
     ] {
         let error = Acls::parse(text).unwrap_err().to_string();
@@ -398,5 +398,8 @@ fn docs_list_every_action() {
     });
     let rows: String = rows.collect();
     let page = include_str!("../../../docs/authorization.md");
-    assert!(page.contains(&rows), "docs/authorization.md lacks:\n{rows}");
+    assert!(
+        page.contains(&rows),
+        "docs/authorization.md does not contain:\n{rows}"
+    );
 }

@@ -46,18 +46,24 @@ const TIERS: [(&str, u64, u64, u64, f64, f64, f64); 3] = [
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "cell",
-    description: "machines of six kinds, production before batch before free work; tasks end and come \
-            anew while the cell is as full as it is told to be",
+    description: "hosts of six types run production, batch and free tiers, weighted in that order; \
+         finished tasks are replaced to keep the cell at the target utilization",
     parameters: &[
         fixture::agents_parameter(12_500),
         fixture::frameworks_parameter(200),
-        number("full_percent", 80, 1, 95, "cpus that are wanted, of all"),
+        number(
+            "full_percent",
+            80,
+            1,
+            95,
+            "cpu demand, in percent of the cell's capacity",
+        ),
         number(
             "filling",
             20,
             1,
             1_000,
-            "cycles to fill the cell, which are set apart",
+            "initial cycles that fill the cell; reported separately",
         ),
     ],
     size: Some("agents"),
@@ -289,7 +295,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
     let used_cpus: i64 = cell.running.iter().map(|it| it.0.cpus).sum();
     let total_cpus: i64 = (0..agents).map(|it| host_size(it).0 * 1_000).sum();
     measure.add_note(format!(
-        "at the end {} tasks hold {:.1} % of the cpus",
+        "at the end of the run, {} tasks use {:.1} % of the cpus",
         cell.running.len(),
         used_cpus as f64 / total_cpus as f64 * 100.0
     ));

@@ -19,12 +19,12 @@ const CYCLE: &str = "cycle after adding";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "churn",
-    description: "agents come to a cluster that is given away whole, are given away, and go",
+    description: "agents join a fully allocated cluster, are allocated, and are removed",
     parameters: &[
         fixture::agents_parameter(10_000),
         fixture::frameworks_parameter(1_000),
         fixture::roles_parameter(10),
-        number("batch", 100, 1, 100_000, "agents that come together"),
+        number("batch", 100, 1, 100_000, "agents added per batch"),
     ],
     size: Some("agents"),
     sizes: &[1_000, 10_000, 100_000],
@@ -72,7 +72,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
     baseline::measure(measure, batch, frameworks);
     let (mut fixture, _) = incremental::fully_allocated_cluster(measure)?;
     let total = fixture::default_agent_resources();
-    measure.begin_phase("coming and going", measure.repeats);
+    measure.begin_phase("adding and removing agents", measure.repeats);
     let mut next_index = agents;
     for _ in 0..measure.repeats {
         let make_batch = |first: u64| -> Vec<_> {

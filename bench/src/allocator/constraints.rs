@@ -30,8 +30,8 @@ const CONSTRAINED_SECOND_ROUND: &str = "second round with constraints";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "picky",
-    description: "each framework can use one class of agents only, by a constraint on an attribute or on \
-            the host's name; beside the same cluster without constraints",
+    description: "each framework selects one class of agents by a constraint on an attribute or the \
+         hostname; compared with the same cluster without constraints",
     parameters: &[
         fixture::agents_parameter(10_000),
         fixture::frameworks_parameter(1_000),
@@ -41,13 +41,13 @@ pub(super) static WORKLOAD: Workload = Workload {
             100,
             1,
             10_000,
-            "classes of agents; a framework can use one of them",
+            "number of agent classes; each framework can use one",
         ),
         choice(
             "constraint",
             &["equals", "regex", "host", "nobody"],
-            "an attribute's text, an expression on it, an expression on the host's name, or what \
-             no agent has for all frameworks but one",
+            "attribute equality, regex on the attribute, regex on the hostname, or a constraint \
+             that matches no agent (for all frameworks but one)",
         ),
     ],
     size: Some("agents"),
@@ -149,7 +149,7 @@ fn build_fixture(measure: &Measurement, constrained: bool) -> AllocatorFixture {
 fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     baseline::measure(measure, agents, frameworks);
-    measure.begin_phase("rounds in turn", measure.repeats);
+    measure.begin_phase("alternating rounds", measure.repeats);
     for _ in 0..measure.repeats {
         let cycle = build_fixture(measure, false).run_next_cycle();
         fixture::check_allocation_count(UNCONSTRAINED, cycle.allocations.len(), agents)?;

@@ -30,8 +30,8 @@ const FILTER_BYTES: u64 = 32;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "decline",
-    description: "agents of 24 cpus, of which 16 and 16 ranges of ports are in use, are offered round \
-            after round, and declined for ever",
+    description: "agents with 24 cpus, of which 16 cpus and 16 port ranges are in use, are offered \
+         repeatedly and declined permanently",
     parameters: &[
         fixture::agents_parameter(10_000),
         fixture::frameworks_parameter(1_000),
@@ -41,7 +41,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             0,
             0,
             fixture::MAX_FRAMEWORKS,
-            "rounds of declines; 0 for one a framework, after which nothing can be offered",
+            "decline rounds; 0 means one per framework, after which nothing can be offered",
         ),
     ],
     size: Some("agents"),
@@ -99,7 +99,7 @@ fn used_ports(random: &mut WorkloadRng) -> Resource {
         let begin = 31_000 + it * 62 + random.below(30);
         (begin, begin + random.below(30))
     };
-    let ranges = Ranges::new("ports", (0..16).map(range)).expect("ranges in order");
+    let ranges = Ranges::new("ports", (0..16).map(range)).expect("port ranges are ordered");
     Resource::ranges("ports", ranges)
 }
 
@@ -177,7 +177,7 @@ fn accumulate_filters(
             cycle.record(measure, EMPTY_CYCLE);
             break;
         }
-        fixture::check_allocation_count("a round", cycle.allocations.len(), agents)?;
+        fixture::check_allocation_count("decline round", cycle.allocations.len(), agents)?;
         let middle = rounds.div_ceil(2);
         if (middle.saturating_sub(2)..middle.saturating_sub(2) + WINDOW_ROUNDS).contains(&next) {
             cycle.record(measure, MIDDLE_ROUNDS);

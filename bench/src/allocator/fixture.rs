@@ -42,7 +42,7 @@ pub(crate) const fn roles_parameter(default: u64) -> WorkloadParameter {
         default,
         1,
         MAX_FRAMEWORKS,
-        "roles, next to each other, that frameworks are in by turns",
+        "sibling roles, assigned to frameworks round robin",
     )
 }
 
@@ -183,7 +183,7 @@ pub(crate) fn default_agent_resources() -> Resources {
 
 /// Resources from a text of this file's callers.
 pub(crate) fn parse_resources(spec: &str) -> Resources {
-    Resources::parse(spec, "*").expect("well-formed resources")
+    Resources::parse(spec, "*").expect("hard-coded resource string is valid")
 }
 
 /// An agent that understands everything.
@@ -228,7 +228,7 @@ pub(crate) fn index_from_id(id: &str) -> u64 {
 /// The numbers differ.
 pub(crate) fn check_allocation_count(label: &str, actual: usize, expected: u64) -> Result<()> {
     if actual as u64 != expected {
-        bail!("{label}: {actual} allotments, expected {expected}");
+        bail!("{label}: {actual} allocations, expected {expected}");
     }
     Ok(())
 }

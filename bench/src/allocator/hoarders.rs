@@ -26,8 +26,8 @@ const INITIAL_CYCLE: &str = "cycle that gives everything to hoarders";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "hoarders",
-    description: "a thousand frameworks keep every offer and answer none; then one comes that wants \
-            something, and offers that it waits for are taken back",
+    description: "a thousand frameworks hold every offer without responding; a new framework then \
+         subscribes, and the offers it is waiting for are rescinded",
     parameters: &[
         fixture::agents_parameter(1_000),
         fixture::frameworks_parameter(1_000),
@@ -37,7 +37,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             20,
             1,
             10_000,
-            "allocation intervals that the newcomer waits",
+            "maximum number of allocation intervals that the new framework waits",
         ),
     ],
     size: Some("agents"),
@@ -106,7 +106,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
         );
         if !served && repeat == 0 {
             measure.add_note(format!(
-                "the newcomer was offered nothing within {max_intervals} intervals"
+                "the new framework received no offer within {max_intervals} intervals"
             ));
         }
         if !measure.finish_step() {

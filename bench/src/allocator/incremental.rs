@@ -18,7 +18,7 @@ const IDLE: &str = "nothing changed";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "incremental",
-    description: "k agents of a cluster that is given away whole become free, and are given again",
+    description: "k agents of a fully allocated cluster are freed and allocated again",
     parameters: &[
         fixture::agents_parameter(10_000),
         fixture::frameworks_parameter(1_000),
@@ -28,7 +28,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             100,
             1,
             fixture::MAX_AGENTS,
-            "agents that change at a time: k",
+            "agents freed per sample (k)",
         ),
     ],
     size: Some("agents"),
@@ -56,7 +56,7 @@ pub(super) fn fully_allocated_cluster(
     fixture.add_frameworks(frameworks, measure.number("roles"));
     fixture.add_agents(agents, &fixture::default_agent_resources());
     let allocations = fixture.run_next_cycle().allocations;
-    fixture::check_allocation_count("the first round", allocations.len(), agents)?;
+    fixture::check_allocation_count("first round", allocations.len(), agents)?;
     let mut owners = vec![0; agents as usize];
     for it in allocations {
         let agent = fixture::index_from_id(it.agent.as_str()) as usize;

@@ -25,11 +25,11 @@ const REFUSE_DURATION: Duration = Duration::from_secs(5);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "multi-framework",
-    description: "services, builds and analytics take what they need of what they are offered, decline \
-            the rest for 5 s, and suppress when they have all: rounds and time until all tasks \
-            are placed",
+    description: "service, build and analytics frameworks use what they need from each offer, decline the \
+         rest for 5 s, and suppress offers once done; measures the rounds and time until all \
+         tasks are placed",
     parameters: &[
-        number("agents", 80, 1, 100_000, "agents of 64 cpus and 488 GB"),
+        number("agents", 80, 1, 100_000, "agents with 64 cpus and 488 GB"),
         number(
             "services",
             4,
@@ -37,7 +37,13 @@ pub(super) static WORKLOAD: Workload = Workload {
             1_000,
             "frameworks with many small tasks of 0.1 cpus and 200 MB",
         ),
-        number("service_tasks", 4_000, 1, 100_000, "tasks of each"),
+        number(
+            "service_tasks",
+            4_000,
+            1,
+            100_000,
+            "tasks per service framework",
+        ),
         number(
             "builds",
             500,
@@ -45,21 +51,27 @@ pub(super) static WORKLOAD: Workload = Workload {
             10_000,
             "build servers with tasks of 0.5 cpus and 2 GB",
         ),
-        number("build_tasks", 5, 1, 100_000, "tasks of each"),
+        number("build_tasks", 5, 1, 100_000, "tasks per build server"),
         number(
             "analytics",
             50,
             0,
             10_000,
-            "analytics with tasks of 1 cpu and 8 GB",
+            "analytics frameworks with tasks of 1 cpu and 8 GB",
         ),
-        number("analytics_tasks", 20, 1, 100_000, "tasks of each"),
+        number(
+            "analytics_tasks",
+            20,
+            1,
+            100_000,
+            "tasks per analytics framework",
+        ),
         number(
             "tasks_per_offer",
             100,
             1,
             100_000,
-            "most tasks that one offer is used for",
+            "maximum number of tasks launched per offer",
         ),
     ],
     size: Some("agents"),
@@ -108,7 +120,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
     let agents = measure.number("agents");
     let frameworks = framework_demands(measure).len() as u64;
     if frameworks == 0 {
-        bail!("services, builds and analytics are all 0; expected a framework");
+        bail!("services, builds and analytics are all 0; set at least one of them to 1 or more");
     }
     baseline::measure(measure, agents, frameworks);
     measure.begin_phase("placing", measure.repeats);

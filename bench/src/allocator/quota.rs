@@ -20,7 +20,8 @@ const SECOND_WITH_QUOTA: &str = "second round with quota";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "quota",
-    description: "the same cluster with and without quotas, in turn; all of it is given away either way",
+    description: "alternates between the same cluster with and without quotas; it is fully allocated in \
+         both cases",
     parameters: &[
         fixture::agents_parameter(10_000),
         fixture::frameworks_parameter(1_000),
@@ -30,12 +31,13 @@ pub(super) static WORKLOAD: Workload = Workload {
             50,
             0,
             100,
-            "roles that have a quota, of a hundred",
+            "percentage of roles that have a quota",
         ),
         choice(
             "kind",
             &["both", "guarantees", "limits"],
-            "what quotas say: guarantees of half of a fair share, limits of twice that share",
+            "quota type: guarantees of half the fair share, limits of twice the fair share, or \
+             both",
         ),
     ],
     size: Some("agents"),
@@ -105,7 +107,7 @@ fn build_fixture(measure: &Measurement, has_quota: bool) -> AllocatorFixture {
 fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     baseline::measure(measure, agents, frameworks);
-    measure.begin_phase("rounds in turn", measure.repeats);
+    measure.begin_phase("alternating rounds", measure.repeats);
     for repeat in 0..measure.repeats {
         let variants = [
             (false, FIRST_WITHOUT_QUOTA, SECOND_WITHOUT_QUOTA),

@@ -27,7 +27,7 @@ const FIRST_CYCLE: &str = "first cycle";
 pub(super) static WORKLOAD: Workload = Workload {
     name: "reservations",
     description: "one agent with thousands of distinct dynamic reservations for hundreds of frameworks; \
-            one of the reservations changes",
+         each sample changes one reservation",
     parameters: &[
         number(
             "reservations",
@@ -41,7 +41,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             1_600,
             1,
             fixture::MAX_FRAMEWORKS,
-            "frameworks, each in a role of its own",
+            "frameworks, each with its own role",
         ),
     ],
     size: Some("reservations"),

@@ -20,7 +20,7 @@ const CYCLE_AFTER_REVIVE: &str = "cycle after that revive";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "suppress-revive",
-    description: "most frameworks suppress offers and revive them again, everything is free meanwhile",
+    description: "most frameworks suppress and then revive offers while all resources are free",
     parameters: &[
         fixture::agents_parameter(10_000),
         fixture::frameworks_parameter(1_000),
@@ -30,7 +30,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             90,
             1,
             99,
-            "frameworks that suppress, of a hundred",
+            "percentage of frameworks that suppress offers",
         ),
     ],
     size: Some("agents"),
@@ -97,7 +97,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
             fixture.allocator.suppress(it, &[]);
         }
         let cycle = fixture.run_next_cycle();
-        fixture::check_allocation_count("for one framework", cycle.allocations.len(), agents)?;
+        fixture::check_allocation_count("single framework", cycle.allocations.len(), agents)?;
         fixture.recover_all(&cycle.allocations, Some(FOREVER));
         fixture::check_allocation_count("declined", fixture.run_next_cycle().allocations.len(), 0)?;
         let (cost, ()) = time_call(|| fixture.allocator.revive(last, &[]));

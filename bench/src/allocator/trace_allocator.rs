@@ -42,9 +42,8 @@ const MAX_DRAIN_SECONDS: f64 = 30.0 * 24.0 * 3600.0;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "trace-allocator",
-    description: "jobs of a trace (a CSV file, or drawn from the seed) run on machines that the allocator \
-            alone offers, in the trace's time; response times beside those of a scheduler that \
-            sees everything",
+    description: "runs the jobs of a trace (a CSV file, or generated from the seed) on a standalone \
+         allocator in simulated time; compares response times with an omniscient scheduler",
     parameters: &[
         fixture::agents_parameter(500),
         parameters::FILE,
@@ -57,14 +56,14 @@ pub(super) static WORKLOAD: Workload = Workload {
             32,
             1,
             1_024,
-            "cpus of each machine, with 4 GB for each of them",
+            "cpus per host, with 4 GB of memory per cpu",
         ),
         number(
             "interval_ms",
             1_000,
             10,
             60_000,
-            "trace's time between two cycles",
+            "simulated time between allocation cycles",
         ),
     ],
     size: Some("agents"),
@@ -191,7 +190,7 @@ impl<'a> OfferSimulation<'a> {
     /// None when it was interrupted.
     fn run(mut self, measure: &mut Measurement) -> Result<Option<Vec<JobTiming>>> {
         let interval = measure.number("interval_ms") as f64 / 1e3;
-        measure.begin_phase("jobs of the trace", self.jobs.len() as u64);
+        measure.begin_phase("trace jobs", self.jobs.len() as u64);
         let (mut arrived, mut now) = (0, 0.0);
         let last_arrival = self.jobs.last().map_or(0.0, |it| it.submit_secs);
         let mut unplaced: u64 = 0;
@@ -223,7 +222,8 @@ impl<'a> OfferSimulation<'a> {
             }
             if now > last_arrival + MAX_DRAIN_SECONDS {
                 bail!(
-                    "{unplaced} tasks had no place {MAX_DRAIN_SECONDS} s after the last job came"
+                    "{unplaced} tasks were still unplaced {MAX_DRAIN_SECONDS} s after the last \
+                     job arrived"
                 );
             }
             now += interval;

@@ -162,7 +162,11 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Fr
         credentials: masters.credentials.clone(),
     };
     let subscribe = call::subscribe(info, Vec::new());
-    let master = masters.masters().into_iter().next().context("no master")?;
+    let master = masters
+        .masters()
+        .into_iter()
+        .next()
+        .context("no master address given")?;
     let mut url = format!("{scheme}://{master}/api/v1/scheduler");
     // One that follows names the leader; a second redirection would be a change of leader.
     for _ in 0..3 {
@@ -170,12 +174,12 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Fr
         if response.status().is_redirection() {
             url = http
                 .redirect_url(&response)
-                .context("a redirection without a place")?;
+                .context("redirect has no valid Location header")?;
             continue;
         }
         if !response.status().is_success() {
             bail!(
-                "{url} answered {}: {}",
+                "{url} returned {}: {}",
                 response.status(),
                 response.text().await?
             );
@@ -197,7 +201,7 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Fr
             events: EventSource::Json(events),
         });
     }
-    bail!("{master} and the others send each other's clients around")
+    bail!("too many redirects from {master}: the masters disagree on the leader")
 }
 
 impl JsonHttpClient {
@@ -253,7 +257,7 @@ impl JsonFrameworkCalls {
         let response = self.http.post(&self.url, stream_id, &call).await?;
         if !response.status().is_success() {
             bail!(
-                "{} answered {}: {}",
+                "{} returned {}: {}",
                 self.url,
                 response.status(),
                 response.text().await?
@@ -286,7 +290,7 @@ impl JsonEventStream {
         } else if let Some(it) = event.rescind {
             return Ok(FrameworkEvent::Rescind(it.offer_id));
         } else if let Some(it) = event.error {
-            bail!("the master said: {}", it.message);
+            bail!("the master sent an error: {}", it.message);
         } else if let Some(it) = event.update {
             self.pending_update = Some(Box::new(it.status));
             return self.acknowledge().await;

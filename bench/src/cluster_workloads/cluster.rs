@@ -36,10 +36,15 @@ pub(super) const ROUND_TRIP_METRIC: &str = "loopback round trip";
 
 pub(super) const MASTER: WorkloadParameter = text(
     "master",
-    "any Mesos v1 masters, named as for `tepui --master`; none are started, and their agents are used",
+    "existing Mesos v1 masters to measure, with their own agents; same format as `tepui --master`",
 );
-pub(super) const MASTERS: WorkloadParameter =
-    number("masters", 3, 1, 5, "masters to start, with synced logs");
+pub(super) const MASTERS: WorkloadParameter = number(
+    "masters",
+    3,
+    1,
+    5,
+    "number of masters to start (logs are fsynced)",
+);
 
 /// How frameworks speak to masters.
 pub(super) const TRANSPORT: WorkloadParameter = transport(TRANSPORTS);
@@ -49,7 +54,7 @@ pub(super) const fn transport(choices: &'static [&'static str]) -> WorkloadParam
     choice(
         "transport",
         choices,
-        "gRPC, HTTP with protobuf or with JSON",
+        "gRPC, HTTP with protobuf, or HTTP with JSON",
     )
 }
 
@@ -59,7 +64,7 @@ pub(super) const fn tasks_per_accept(help: &'static str) -> WorkloadParameter {
 }
 
 pub(super) const fn agents(default: u64) -> WorkloadParameter {
-    number("agents", default, 1, 100_000, "agents that run nothing")
+    number("agents", default, 1, 100_000, "number of no-op agents")
 }
 
 /// About what a run with so many tasks takes.
@@ -125,7 +130,7 @@ impl BenchCluster {
             .map_or(&[][..], LocalMasters::addresses);
         let connections = Arc::new(ConnectionPool::new(addresses, count as usize)?);
         let counters = self.counters.clone();
-        measure.begin_phase("agents register", count);
+        measure.begin_phase("registering agents", count);
         for index in 0..count {
             let agent = NoopAgent::new(index as usize, kind(index), counters.clone());
             for master in 0..addresses.len() {
@@ -146,7 +151,7 @@ impl BenchCluster {
                 );
             }
             if interrupt::is_requested() {
-                bail!("interrupted while agents registered");
+                bail!("interrupted while registering agents");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

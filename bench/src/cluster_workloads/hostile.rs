@@ -115,14 +115,14 @@ const fn slowdown_goal(metric: &'static str, baseline_metric: &'static str) -> P
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "hostile",
-    description: "one framework launches task after task and is offered what it gave back, alone and \
-            beside one client that sends what is large, many or never finished",
+    description: "launch and re-offer latency of one framework, alone and alongside a client that sends \
+         oversized, numerous or unfinished requests",
     parameters: &[
         cluster::agents(200),
         choice(
             "beside",
             ATTACK_CHOICES,
-            "many of which the other client has",
+            "what the hostile client floods the master with",
         ),
         TRANSPORT,
         MASTERS,
@@ -236,7 +236,7 @@ async fn many_roles(endpoint: MasterEndpoint) -> Result<()> {
         let mut stream = post(&endpoint, "/api/v1/scheduler", &body, body.len()).await?;
         // The first event, or a refusal; then it goes, and everything of it.
         if stream.read(&mut [0; 4096]).await? == 0 {
-            bail!("SUBSCRIBE of {MANY_ROLES} roles was not answered");
+            bail!("no response to a SUBSCRIBE with {MANY_ROLES} roles");
         }
     }
 }
@@ -287,7 +287,7 @@ async fn launch_on_offers(
             continue;
         };
         let mut offers = offers.into_iter();
-        let offer = offers.next().context("an event without offers")?;
+        let offer = offers.next().context("OFFERS event contains no offers")?;
         let tasks = (0..count).map(|_| {
             number += 1;
             let id = format!("hostile-{number}");

@@ -50,17 +50,24 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "jobs",
-    description: "tepui-chronos with many jobs, some of which are due in the same millisecond; then others are due one after \
-            the other, and its leader is killed meanwhile; a bare framework launches the same tasks",
+    description: "tepui-chronos with many jobs: some are due in the same millisecond, then others come \
+         due in sequence while the leader is killed; as a baseline, a minimal framework launches \
+         the same tasks",
     parameters: &[
         number(
             "jobs",
             10_000,
             1,
             1_000_000,
-            "jobs that are there and not due",
+            "number of stored jobs that are not due",
         ),
-        number("due", 1_000, 1, 100_000, "jobs that are due at once"),
+        number(
+            "due",
+            1_000,
+            1,
+            100_000,
+            "number of jobs due at the same time",
+        ),
         cluster::agents(100),
         TRANSPORT,
         MASTERS,
@@ -136,7 +143,9 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         let jobs = (0..due).map(|it| one_shot_job(format!("due-{it}"), due_at));
         leader.post_all(jobs).await?;
         if now_millis()? >= due_at {
-            bail!("posting {due} jobs took too long for them to be due at once");
+            bail!(
+                "posting {due} jobs did not finish before their due time; lower the `due` parameter"
+            );
         }
         let jobs = (0..due).map(|it| (format!("due-{it}"), due_at));
         let delays = leader.start_delays(jobs).await?;
@@ -312,20 +321,20 @@ impl ChronosBenchClient {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        bail!("nobody leads the jobs")
+        bail!("timed out waiting for tepui-chronos to elect a leader")
     }
 
     async fn post(&self, job: Value) -> Result<()> {
         match self.request(Method::POST, "iso8601", Some(job)).await? {
             (StatusCode::NO_CONTENT, _) => Ok(()),
-            (status, text) => bail!("a job was refused: {status} {text}"),
+            (status, text) => bail!("a job was rejected: {status} {text}"),
         }
     }
 
     async fn post_all(&self, jobs: impl Iterator<Item = Value>) -> Result<()> {
         let posts = stream::iter(jobs).map(|job| async {
             match interrupt::is_requested() {
-                true => bail!("interrupted while jobs were posted"),
+                true => bail!("interrupted while posting jobs"),
                 false => self.post(job).await,
             }
         });
@@ -353,7 +362,7 @@ impl ChronosBenchClient {
                 }
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
-            bail!("{name} did not run")
+            bail!("timed out waiting for job {name} to run")
         });
         stream::iter(delays)
             .buffer_unordered(MAX_CONCURRENT_REQUESTS)
@@ -374,7 +383,7 @@ impl ChronosBenchClient {
             let time: jiff::Timestamp = it.as_str()?.parse().ok()?;
             u64::try_from(time.as_millisecond()).ok()
         };
-        let runs = runs.as_array().context("runs are a list")?;
+        let runs = runs.as_array().context("expected a JSON array of runs")?;
         let run = runs
             .iter()
             .find(|it| time(&it["cause"]["schedule"]["last"]) == Some(due_at));

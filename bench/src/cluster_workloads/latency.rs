@@ -35,8 +35,8 @@ const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "latency",
-    description: "one framework launches one task after the other and measures: alone, then beside \
-            another one that launches at half of what it could",
+    description: "latency of sequential launches by one framework: first alone, then alongside another \
+         framework that launches at half its peak rate",
     parameters: &[
         cluster::agents(200),
         number(
@@ -44,9 +44,9 @@ pub(super) static WORKLOAD: Workload = Workload {
             5,
             1,
             600,
-            "seconds in which the peak is found; the first does not count",
+            "seconds spent measuring the peak rate, after one second of warm-up",
         ),
-        cluster::tasks_per_accept("most tasks of one ACCEPT of the other framework"),
+        cluster::tasks_per_accept("maximum tasks per ACCEPT of the load framework"),
         TRANSPORT,
         MASTERS,
         MASTER,
@@ -167,7 +167,7 @@ impl LatencyProbe {
     async fn poll_event(&mut self) -> Result<Option<FrameworkEvent>> {
         const POLL_TIMEOUT: Duration = Duration::from_millis(500);
         if interrupt::is_requested() {
-            bail!("interrupted while something was waited for");
+            bail!("interrupted while waiting for an event");
         }
         match tokio::time::timeout(POLL_TIMEOUT, self.client.next()).await {
             Ok(event) => event.map(Some),
@@ -182,7 +182,7 @@ impl LatencyProbe {
                 return Ok(event);
             }
         }
-        bail!("nothing was heard for {EVENT_TIMEOUT:?}")
+        bail!("no event received within {EVENT_TIMEOUT:?}")
     }
 
     async fn next_usable_offer(&mut self) -> Result<v1::Offer> {
@@ -206,7 +206,7 @@ impl LatencyProbe {
                 }
             }
         }
-        bail!("nothing that a task fits in was offered within {EVENT_TIMEOUT:?}")
+        bail!("no offer large enough for a task arrived within {EVENT_TIMEOUT:?}")
     }
 
     fn track_offers(&mut self, event: FrameworkEvent) {
@@ -240,7 +240,10 @@ impl LatencyProbe {
                         offer = self.next_usable_offer().await?;
                         id = self.send_launch(&offer).await?;
                     }
-                    other => bail!("a task of the probe became {}", other.as_str_name()),
+                    other => bail!(
+                        "a probe task reached the unexpected state {}",
+                        other.as_str_name()
+                    ),
                 },
                 FrameworkEvent::Offers(new_offers) => {
                     if !latency.running.is_zero()

@@ -35,8 +35,8 @@ const WARM_UP_SECS: u64 = 3;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "launch",
-    description: "frameworks fill every offer with tasks that run nothing and end at once; counted are \
-            those whose RUNNING came and was acknowledged, a sample a second",
+    description: "frameworks fill every offer with no-op tasks that finish immediately; counts \
+         acknowledged TASK_RUNNING updates, one sample per second",
     parameters: &[
         cluster::agents(1_000),
         number(
@@ -44,15 +44,15 @@ pub(super) static WORKLOAD: Workload = Workload {
             1,
             1,
             1_000,
-            "frameworks, on a connection each",
+            "number of frameworks, each with its own connection",
         ),
-        cluster::tasks_per_accept("most tasks of one ACCEPT"),
+        cluster::tasks_per_accept("maximum tasks per ACCEPT"),
         number(
             "alive",
             LoadLimits::DEFAULT_MAX_ACTIVE_TASKS,
             1,
             1_000_000,
-            "tasks of each framework that were launched and have not ended, at most",
+            "maximum non-terminal tasks per framework",
         ),
         TRANSPORT,
         MASTERS,
@@ -177,7 +177,7 @@ pub(super) async fn sample_throughput(
             () = tokio::time::sleep(Duration::from_secs(1)) => {}
             Some(result) = frameworks.join_next() => {
                 result??;
-                bail!("a framework ended while it was measured");
+                bail!("a framework exited during the measurement");
             }
         }
         let seconds = started_at.elapsed().as_secs_f64();
@@ -209,9 +209,7 @@ pub(super) async fn sample_throughput(
     }
     let failed = counts.failed.load(Ordering::Relaxed);
     if failed > 0 {
-        measure.add_note(format!(
-            "{failed} tasks ended in another way than they should"
-        ));
+        measure.add_note(format!("{failed} tasks reported an unexpected state"));
     }
     Ok(true)
 }

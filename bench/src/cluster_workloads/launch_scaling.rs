@@ -28,8 +28,8 @@ const RATE_MOSTLY_FULL: &str = "launches at 90 % full";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "flatness",
-    description: "the rate of launches while 10 % and while 90 % of the agents are full of tasks that \
-            stay, each in a cluster of its own",
+    description: "launch throughput with 10 % and with 90 % of the agents full of long-running tasks, \
+         each in a separate cluster",
     parameters: &[
         cluster::agents(500),
         number(
@@ -37,9 +37,9 @@ pub(super) static WORKLOAD: Workload = Workload {
             100,
             1,
             1_000,
-            "tasks that stay on each full agent",
+            "long-running tasks on each full agent",
         ),
-        cluster::tasks_per_accept("most tasks of one ACCEPT of the load"),
+        cluster::tasks_per_accept("maximum tasks per ACCEPT of the load framework"),
         TRANSPORT,
         MASTERS,
         MASTER,
@@ -63,7 +63,7 @@ pub(super) static WORKLOAD: Workload = Workload {
 
 async fn run(measure: &mut Measurement) -> Result<()> {
     if !measure.values.text("master").is_empty() {
-        bail!("flatness fills agents of its own; run it without master");
+        bail!("the flatness workload needs its own agents; remove the `master` parameter");
     }
     for (percent, metric) in [(10, RATE_MOSTLY_EMPTY), (90, RATE_MOSTLY_FULL)] {
         if !measure_at_fill_level(measure, percent, metric).await? {

@@ -231,7 +231,7 @@ pub(super) async fn fill_agents(
             );
         }
         let event = tokio::time::timeout(FILL_TIMEOUT, client.next()).await;
-        match event.context("nothing was heard while agents were filled")?? {
+        match event.context("timed out waiting for an event while filling agents")?? {
             FrameworkEvent::Offers(offers) => {
                 let (to_fill, to_decline): (Vec<_>, Vec<_>) = offers
                     .into_iter()
@@ -249,7 +249,10 @@ pub(super) async fn fill_agents(
                 }
                 // It ends by itself, and has run.
                 v1::TaskState::TaskFinished => {}
-                other => bail!("a task that fills an agent became {}", other.as_str_name()),
+                other => bail!(
+                    "a filler task reached the unexpected state {}",
+                    other.as_str_name()
+                ),
             },
             FrameworkEvent::Rescind(_) | FrameworkEvent::Other => {}
         }

@@ -23,8 +23,8 @@ use tokio::task::JoinSet;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "offers",
-    description: "frameworks decline every offer at once and are offered it again: offers decoded a \
-            second, by each protocol in turn",
+    description: "frameworks decline every offer immediately and receive it again; measures offers \
+         decoded per second for each transport",
     parameters: &[
         cluster::agents(1_000),
         number(
@@ -32,7 +32,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             1,
             1,
             1_000,
-            "frameworks, on a connection each",
+            "number of frameworks, each with its own connection",
         ),
         cluster::transport(&["all", "grpc", "http", "json"]),
         MASTERS,

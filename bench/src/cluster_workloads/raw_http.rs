@@ -26,12 +26,15 @@ impl MasterEndpoint {
                 return Ok(MasterEndpoint { master, context });
             }
         }
-        bail!("none of the masters leads")
+        bail!("none of the masters is the leader")
     }
 
     /// A connection on which nothing was said yet.
     pub(super) async fn connect(&self) -> Result<Box<dyn Io>> {
-        let (host, port) = self.master.rsplit_once(':').context("no port")?;
+        let (host, port) = self
+            .master
+            .rsplit_once(':')
+            .context("master address has no port")?;
         let address = (host, port.parse()?);
         let connection = stream::connect(address, self.context.tls.as_ref(), &["http/1.1"]).await;
         connection.with_context(|| self.master.clone())

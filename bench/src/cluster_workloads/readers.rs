@@ -110,10 +110,9 @@ const fn first_page_goal(index: usize) -> PerformanceGoal {
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "readers",
-    description: "how long a launch takes, and declined resources until they are offered again, beside a \
-            framework that launches as fast as it can: alone, beside people who watch lists, beside pollers \
-            of /state, and beside readers of the event stream that are stuck; the masters keep many tasks \
-            meanwhile",
+    description: "launch and re-offer latency while another framework launches at full speed and the \
+         masters hold many tasks: with no readers, with web UI viewers, with /state pollers, and \
+         with stalled event stream subscribers",
     parameters: &[
         cluster::agents(1_000),
         number(
@@ -121,37 +120,37 @@ pub(super) static WORKLOAD: Workload = Workload {
             250,
             1,
             1_000,
-            "tasks that stay on each full agent",
+            "long-running tasks on each full agent",
         ),
         number(
             "full_percent",
             80,
             1,
             95,
-            "agents that are full of tasks that stay, of a hundred",
+            "percentage of agents that are full of long-running tasks",
         ),
         number(
             "viewers",
             20,
             0,
             1_000,
-            "pages that are open in browsers, each with another filter",
+            "number of open web UI pages, each with a different filter",
         ),
         number(
             "pollers",
             20,
             0,
             1_000,
-            "connections that ask for /state again and again",
+            "number of clients that poll /state continuously",
         ),
         number(
             "stuck",
             20,
             0,
             1_000,
-            "connections that subscribe to events and read nothing",
+            "number of event stream subscribers that never read",
         ),
-        cluster::tasks_per_accept("most tasks of one ACCEPT of the load"),
+        cluster::tasks_per_accept("maximum tasks per ACCEPT of the load framework"),
         TRANSPORT,
         MASTERS,
         MASTER,
@@ -214,7 +213,7 @@ impl ReaderCounters {
 
 async fn run(measure: &mut Measurement) -> Result<()> {
     if !measure.values.text("master").is_empty() {
-        bail!("readers fills agents of its own; run it without master");
+        bail!("the readers workload needs its own agents; remove the `master` parameter");
     }
     let full_agents = (measure.number("agents") * measure.number("full_percent") / 100).max(1);
     let (cluster, filler) = start_filled_cluster(measure, full_agents).await?;
@@ -312,7 +311,7 @@ async fn measure_first_pages(measure: &mut Measurement, leader: SocketAddr) -> R
         let path = format!("/tepui/v1/list/{list}");
         let (status, body) = crate::http_client::send_request(leader, "GET", &path, "").await?;
         if status != 200 {
-            bail!("{path} was answered by {status}: {body}");
+            bail!("{path} returned {status}: {body}");
         }
         measure.record_duration(metric, started_at.elapsed());
     }
@@ -329,7 +328,7 @@ pub(super) async fn prioritize_role(masters: &Context, role: &str) -> Result<()>
 pub(super) async fn update_weights(masters: &Context, weights: Value) -> Result<()> {
     let weights = json!({ "weight_infos": weights });
     let result = masters.api()?.call("UPDATE_WEIGHTS", weights).await;
-    result.map(drop).context("weights of roles")
+    result.map(drop).context("cannot update role weights")
 }
 
 async fn leader_addr(cluster: &BenchCluster) -> Result<SocketAddr> {
@@ -356,7 +355,7 @@ async fn run_viewer(
     loop {
         let count = stream.read(&mut buffer).await?;
         if count == 0 {
-            bail!("a page of tasks ended");
+            bail!("the master closed the task list stream");
         }
         // An event is written at once.
         let event_starts = buffer[..count].windows(7).filter(|it| it == b"event: ");
@@ -387,7 +386,7 @@ async fn run_poller(master: SocketAddr, reader_counters: Arc<ReaderCounters>) ->
                 && !buffer[..count].starts_with(b"HTTP/1.1 200")
             {
                 bail!(
-                    "/state was answered by {}",
+                    "/state returned {}",
                     String::from_utf8_lossy(&buffer[..count.min(200)])
                 );
             }

@@ -27,11 +27,12 @@ const FRAMEWORKS: u64 = 10;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "scale",
-    description: "agents and running tasks are applied to one copy of the state, and a leader's machine \
-            is born over it: time and memory of each, in one process and without sockets",
+    description: "applies agents and running tasks to one copy of the state, then recovers a leader's \
+         state machine from it; measures time and memory of each step, in one process without \
+         sockets",
     parameters: &[
         number("agents", 100_000, 1, 2_000_000, "agents"),
-        number("tasks_per_agent", 1, 0, 100, "running tasks on each"),
+        number("tasks_per_agent", 1, 0, 100, "running tasks per agent"),
     ],
     size: Some("agents"),
     sizes: &[10_000, 100_000],

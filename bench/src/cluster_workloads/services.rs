@@ -42,11 +42,12 @@ const REQUESTS: u64 = 100;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "services",
-    description: "tepui-marathon is sent apps in ten groups, and then read, changed and killed; agents run nothing; \
-            beside it a bare framework launches as many of the same tasks on a cluster of the same kind",
+    description: "creates apps in ten groups in tepui-marathon, lists and updates them, then kills the \
+         leader; agents are no-op; as a baseline, a minimal framework launches the same tasks on \
+         an identical cluster",
     parameters: &[
         number("apps", 1_000, GROUPS, 100_000, "apps"),
-        number("instances", 10, 1, 1_000, "instances of each"),
+        number("instances", 10, 1, 1_000, "instances per app"),
         cluster::agents(100),
         TRANSPORT,
         MASTERS,
@@ -189,7 +190,7 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
     {
         ensure!(
             start.elapsed() < WAIT_TIMEOUT,
-            "nobody leads services any more"
+            "timed out waiting for tepui-marathon to fail over"
         );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -256,7 +257,10 @@ impl MarathonBenchClient {
             .await
             .is_err()
         {
-            ensure!(start.elapsed() < WAIT_TIMEOUT, "nobody leads services");
+            ensure!(
+                start.elapsed() < WAIT_TIMEOUT,
+                "timed out waiting for tepui-marathon to elect a leader"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
@@ -269,7 +273,10 @@ impl MarathonBenchClient {
             .await?
             != "[]"
         {
-            ensure!(start.elapsed() < WAIT_TIMEOUT, "deployments do not end");
+            ensure!(
+                start.elapsed() < WAIT_TIMEOUT,
+                "timed out waiting for deployments to finish"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
@@ -293,8 +300,9 @@ impl MarathonEventStream {
         let (mut count, mut running, mut buffer) = (0, 0, Vec::new());
         while running < tasks {
             let next = tokio::time::timeout(WAIT_TIMEOUT, stream.next()).await;
-            let Some(bytes) = next.context("nothing happens any more")? else {
-                bail!("the events ended when {running} of {tasks} tasks ran");
+            let Some(bytes) = next.context("timed out waiting for an event from tepui-marathon")?
+            else {
+                bail!("the event stream ended with {running} of {tasks} tasks running");
             };
             buffer.extend_from_slice(&bytes?);
             let Some(end) = buffer.iter().rposition(|it| *it == b'\n') else {

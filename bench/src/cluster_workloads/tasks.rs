@@ -54,41 +54,41 @@ const PARAMETERS: &[WorkloadParameter] = &[
         1,
         1,
         16,
-        "agents, each a process with its own disk folder",
+        "number of agents, each a process with its own work directory",
     ),
     choice(
         "kind",
         KINDS,
         "`true` as a process, `sleep 1` as a process, or `true` in a Docker container",
     ),
-    number("tasks", 1_000, 1, 1_000_000, "tasks of a sample"),
-    number(
-        "alive",
-        100,
-        1,
-        10_000,
-        "tasks that have not ended, at most",
-    ),
-    cluster::tasks_per_accept("most tasks of one ACCEPT"),
+    number("tasks", 1_000, 1, 1_000_000, "tasks per sample"),
+    number("alive", 100, 1, 10_000, "maximum non-terminal tasks"),
+    cluster::tasks_per_accept("maximum tasks per ACCEPT"),
     number(
         "launches",
         100,
         0,
         10_000,
-        "launches one after the other whose way to RUNNING is timed",
+        "number of sequential launches timed from ACCEPT to TASK_RUNNING",
     ),
     text(
         "image",
-        "of Docker tasks; one that the engine has already (tepui-test:1)",
+        "image for Docker tasks; must already be present in the engine (default tepui-test:1)",
     ),
     cluster::transport(TRANSPORTS),
-    number("masters", 1, 1, 5, "masters to start, with synced logs"),
+    number(
+        "masters",
+        1,
+        1,
+        5,
+        "number of masters to start (logs are fsynced)",
+    ),
 ];
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "tasks",
-    description: "a framework has real agents run tasks that do nothing; a sample is all of them, from the \
-            first ACCEPT to the last TASK_FINISHED, beside as many spawned without a cluster",
+    description: "a framework runs trivial tasks on real agents; a sample lasts from the first ACCEPT to \
+         the last TASK_FINISHED; the baseline spawns the same number without a cluster",
     parameters: PARAMETERS,
     size: Some("agents"),
     sizes: &[1, 4],
@@ -180,7 +180,9 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         let syscalls = tracer.finish()? as f64 / tasks as f64;
         measure.record_sample(SYSCALLS_PER_TASK, MetricUnit::Count, syscalls);
     } else {
-        measure.add_note("system calls were not counted: there is no `perf` that may".to_owned());
+        measure.add_note(
+            "system calls were not counted: `perf` is missing or lacks permission".to_owned(),
+        );
     }
     Ok(())
 }
@@ -192,7 +194,7 @@ fn measure_isolated_baseline(
     max_active_tasks: u64,
 ) -> Result<()> {
     if let Err(error) = sandboxes.run() {
-        measure.add_note(format!("nothing was spawned in namespaces: {error}"));
+        measure.add_note(format!("skipped the namespace baseline: {error}"));
         return Ok(());
     }
     for _ in 0..measure.repeats {
@@ -287,7 +289,10 @@ impl TaskBatchFramework {
                 continue;
             }
             if interrupt::is_requested() || last_event_at.elapsed() > EVENT_TIMEOUT {
-                bail!("{ended} of {tasks} tasks had ended when nothing more was heard");
+                bail!(
+                    "interrupted or timed out waiting for an event; {ended} of {tasks} tasks had \
+                     finished"
+                );
             }
             const POLL_TIMEOUT: Duration = Duration::from_millis(500);
             let Ok(event) = tokio::time::timeout(POLL_TIMEOUT, self.client.next()).await else {
@@ -301,7 +306,7 @@ impl TaskBatchFramework {
                     v1::TaskState::TaskFinished => ended += 1,
                     state if task::is_terminal(state) => {
                         bail!(
-                            "a task became {}: {}",
+                            "a task ended in {}: {}",
                             state.as_str_name(),
                             status.message()
                         );
@@ -313,7 +318,7 @@ impl TaskBatchFramework {
         }
         first_accept_at
             .map(|it| it.elapsed())
-            .context("there was nothing to run")
+            .context("no task was launched")
     }
 
     /// As many tasks as the offer has room for.

@@ -44,9 +44,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "trace",
-    description: "jobs of a trace (a CSV file, or drawn from the seed) run on a cluster, faster than \
-            they are written down; response times, in the trace's seconds, beside those of a \
-            scheduler that sees everything",
+    description: "replays a job trace (a CSV file, or generated from the seed) on a cluster at \
+         accelerated speed; compares response times, in trace seconds, with those of an \
+         omniscient scheduler",
     parameters: &[
         cluster::agents(50),
         number(
@@ -54,7 +54,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             24,
             1,
             1_024,
-            "cpus of each agent, with 4 GB for each of them",
+            "CPUs per agent, with 4 GB of memory per CPU",
         ),
         parameters::FILE,
         parameters::jobs(500),
@@ -66,7 +66,7 @@ pub(super) static WORKLOAD: Workload = Workload {
             60,
             1,
             10_000,
-            "seconds of the trace that go by in one",
+            "trace seconds per wall-clock second",
         ),
         TRANSPORT,
         MASTERS,
@@ -245,7 +245,7 @@ async fn replay_trace(
             }
             Some(it) = frameworks.join_next() => {
                 it??;
-                bail!("a framework ended before its jobs did");
+                bail!("a framework exited before its jobs finished");
             }
             _ = stall_check.tick() => {
                 if interrupt::is_requested() {
@@ -253,7 +253,7 @@ async fn replay_trace(
                 }
                 let has_unfinished = timings.iter().zip(jobs).take(submitted).any(|it| it.0.ended == 0.0);
                 if has_unfinished && last_event_at.elapsed() > stall_timeout {
-                    bail!("no task began or ended for {stall_timeout:?}; {ended} jobs have ended");
+                    bail!("no task started or ended for {stall_timeout:?}; {ended} jobs have finished");
                 }
                 if !has_unfinished {
                     last_event_at = Instant::now();
@@ -363,10 +363,13 @@ impl TraceFramework {
             v1::TaskState::TaskStaging | v1::TaskState::TaskStarting => return Ok(()),
             v1::TaskState::TaskRunning => JobTaskEventKind::Started,
             v1::TaskState::TaskFinished => JobTaskEventKind::Ended,
-            other => bail!("task {id} became {}", other.as_str_name()),
+            other => bail!(
+                "task {id} reached the unexpected state {}",
+                other.as_str_name()
+            ),
         };
         let job = id.split('-').next().and_then(|it| it.parse().ok());
-        let job = job.with_context(|| format!("an update of {id}, which was not launched"))?;
+        let job = job.with_context(|| format!("status update for unknown task {id}"))?;
         let at = Instant::now();
         // Who listens has ended when this cannot be sent.
         let _ = self.events.send(JobTaskEvent { job, kind, at }).await;

@@ -34,31 +34,31 @@ const MIN_ROUNDS: usize = 8;
 /// Options of `tepui-bench compare`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CompareOptions {
-    /// Two results; or, with --a and --b, the workload to run
+    /// Two result files or, with --a and --b, the workload to run
     #[arg(required = true, num_args = 1..=2, value_name = "A.json B.json | NAME")]
     what: Vec<String>,
-    /// A `tepui-bench` to compare, run in turn with the other
+    /// First `tepui-bench` binary; the two binaries are run alternately
     #[arg(long, requires = "b", value_name = "BINARY")]
     a: Option<PathBuf>,
-    /// The other one
+    /// Second `tepui-bench` binary
     #[arg(long, requires = "a", value_name = "BINARY")]
     b: Option<PathBuf>,
-    /// Runs of each binary
+    /// Number of runs per binary
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rounds: u32,
-    /// Sets a parameter of the workload; may be repeated
+    /// Set a workload parameter; may be repeated
     #[arg(long = "param", short, value_name = "NAME=VALUE", requires = "a")]
     parameters: Vec<String>,
     /// Sizes to measure
     #[arg(long, requires = "a")]
     sizes: Option<String>,
-    /// Samples in each round
+    /// Number of samples per round
     #[arg(long, requires = "a")]
     repeats: Option<u64>,
-    /// Draws the comparison there, as SVG
+    /// Write the comparison to this file as SVG
     #[arg(long, value_name = "FILE.svg")]
     out: Option<PathBuf>,
-    /// Prints the comparison as JSON
+    /// Print the comparison as JSON
     #[arg(long)]
     json: bool,
 }
@@ -122,8 +122,8 @@ pub(crate) fn run(options: &CompareOptions) -> Result<i32> {
             let read = |path: &String| RunResults::read(Path::new(path));
             compare_results(&read(a)?, &read(b)?, a, b)?
         }
-        (None, None, _) => bail!("expected two results, or --a and --b and a workload"),
-        _ => bail!("expected the name of one workload behind --a and --b"),
+        (None, None, _) => bail!("expected two result files, or a workload name with --a and --b"),
+        _ => bail!("expected exactly one workload name with --a and --b"),
     };
     if let Some(path) = &options.out {
         super::result::write_atomically(path, &super::plot::comparison(&report))?;
@@ -150,7 +150,11 @@ pub(crate) fn compare_results(
     b_name: &str,
 ) -> Result<ComparisonReport> {
     if a.workload != b.workload {
-        bail!("{a_name} is of {}, {b_name} of {}", a.workload, b.workload);
+        bail!(
+            "cannot compare different workloads: {a_name} is from {}, {b_name} from {}",
+            a.workload,
+            b.workload
+        );
     }
     let mut warnings = Vec::new();
     let mut warn = |differs: bool, message: String| {
@@ -170,7 +174,7 @@ pub(crate) fn compare_results(
         host_b.memory_bytes,
         &host_b.kernel,
     );
-    warn(!is_same, "they were measured on different machines".into());
+    warn(!is_same, "the runs were measured on different hosts".into());
     let profiles = (&a.versions.profile, &b.versions.profile);
     warn(
         profiles.0 != profiles.1,
@@ -181,7 +185,7 @@ pub(crate) fn compare_results(
     );
     warn(
         a.seed != b.seed,
-        format!("their seeds are {} and {}", a.seed, b.seed),
+        format!("the seeds differ: {} and {}", a.seed, b.seed),
     );
     for (it, name) in [(a, a_name), (b, b_name)] {
         warn(it.interrupted, format!("{name} was interrupted"));
@@ -197,7 +201,7 @@ pub(crate) fn compare_results(
                 |name: &&String| point.parameters.get(*name) != other.parameters.get(*name);
             let mut names: Vec<&str> = names.filter(differs).map(String::as_str).collect();
             names.dedup();
-            warnings.push(format!("their parameters differ: {}", names.join(", ")));
+            warnings.push(format!("the parameters differ: {}", names.join(", ")));
         }
         for metric in &point.metrics {
             let counterpart = other.metric(&metric.name);
@@ -212,8 +216,8 @@ pub(crate) fn compare_results(
     let drift = baseline_drift(&comparisons);
     if drift > MIN_UNPAIRED_DIFFERENCE {
         warnings.push(format!(
-            "the denominators, which both have alike, differ by {:.0} %: the machine was not the \
-             same, and no smaller difference is claimed",
+            "the baselines differ by {:.0} %, so host performance changed between the runs; \
+             smaller differences are not reported",
             drift * 100.0
         ));
         for it in &mut comparisons {
@@ -227,8 +231,8 @@ pub(crate) fn compare_results(
         }
     }
     warnings.push(format!(
-        "two runs at two times: differences under {:.0} % are taken for the machine's; \
-         --a and --b with the binaries see smaller ones",
+        "separate runs: differences under {:.0} % are treated as host noise; pass the binaries \
+         with --a and --b to detect smaller ones",
         MIN_UNPAIRED_DIFFERENCE * 100.0
     ));
     Ok(ComparisonReport::new(
@@ -367,7 +371,7 @@ fn compare_binaries(
 ) -> Result<ComparisonReport> {
     interrupt::install_handler();
     let progress = ProgressBar::new(u64::from(options.rounds));
-    let style = "{msg:30} {bar:30} {pos}/{len} {per_sec:12} {eta} to go";
+    let style = "{msg:30} {bar:30} {pos}/{len} {per_sec:12} {eta} remaining";
     progress.set_style(ProgressStyle::with_template(style)?);
     progress.set_message(format!("rounds of {name}"));
     let mut medians: [Vec<(Option<u64>, MetricSamples)>; 2] = Default::default();
@@ -398,7 +402,7 @@ fn compare_binaries(
         }
     }
     if comparisons.is_empty() {
-        bail!("no round was finished, or the binaries share no metric");
+        bail!("no round completed, or the binaries share no metric");
     }
     let name_of = |it: &Path| it.display().to_string();
     Ok(ComparisonReport::new(
@@ -447,10 +451,14 @@ fn run_binary(binary: &Path, name: &str, options: &CompareOptions) -> Result<Run
         .stdin(Stdio::null())
         .stderr(Stdio::piped())
         .output()
-        .with_context(|| format!("starting {}", binary.display()))?;
+        .with_context(|| format!("failed to start {}", binary.display()))?;
     serde_json::from_slice(&output.stdout).with_context(|| {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        format!("{} run {name}: {}", binary.display(), stderr.trim())
+        format!(
+            "{} run {name} produced no valid results: {}",
+            binary.display(),
+            stderr.trim()
+        )
     })
 }
 
@@ -492,8 +500,8 @@ pub(crate) fn describe_outcome(comparison: &MetricComparison) -> String {
     match comparison.finding {
         ComparisonOutcome::Better => format!("b is {percent:.1} % {direction} (better)"),
         ComparisonOutcome::Worse => format!("b is {percent:.1} % {direction} (worse)"),
-        ComparisonOutcome::NoneSeen => "no difference seen".to_owned(),
-        ComparisonOutcome::TooFew => "too few samples to say".to_owned(),
+        ComparisonOutcome::NoneSeen => "no significant difference".to_owned(),
+        ComparisonOutcome::TooFew => "too few samples".to_owned(),
     }
 }
 

@@ -24,7 +24,10 @@ pub(crate) fn install_handler() {
                     return;
                 }
                 REQUESTED.store(true, Ordering::Relaxed);
-                eprintln!("interrupted: ending with what was measured; once more to end at once");
+                eprintln!(
+                    "interrupted: stopping with the results so far; press Ctrl-C again to exit \
+                     immediately"
+                );
                 if tokio::signal::ctrl_c().await.is_ok() {
                     std::process::exit(EXIT_INTERRUPTED);
                 }

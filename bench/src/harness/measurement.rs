@@ -156,8 +156,9 @@ impl Measurement {
 
     /// Begins a part of the run of so many steps.
     pub(crate) fn begin_phase(&self, name: &str, steps: u64) {
-        let style =
-            ProgressStyle::with_template("{msg:30} {bar:30} {pos}/{len} {per_sec:12} {eta} to go");
+        let style = ProgressStyle::with_template(
+            "{msg:30} {bar:30} {pos}/{len} {per_sec:12} {eta} remaining",
+        );
         if let Ok(style) = style {
             self.progress.set_style(style);
         }

@@ -66,20 +66,20 @@ pub(crate) const fn text(name: &'static str, help: &'static str) -> WorkloadPara
 /// Why parameters are refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ParameterError {
-    #[error("cannot read {0:?}: expected name=value")]
+    #[error("invalid parameter {0:?}: expected name=value")]
     Malformed(String),
-    #[error("no parameter {name:?}; this workload has {known}")]
+    #[error("unknown parameter {name:?}; this workload has {known}")]
     Unknown { name: String, known: String },
     #[error("parameter {0} is given twice")]
     Duplicate(&'static str),
-    #[error("{name} is {given:?}; expected a whole number from {min} to {max}")]
+    #[error("invalid value {given:?} for {name}: expected an integer from {min} to {max}")]
     InvalidNumber {
         name: &'static str,
         given: String,
         min: u64,
         max: u64,
     },
-    #[error("{name} is {given:?}; expected one of {of}")]
+    #[error("invalid value {given:?} for {name}: expected one of {of}")]
     InvalidChoice {
         name: &'static str,
         given: String,
@@ -154,7 +154,7 @@ impl ParameterValues {
     pub(crate) fn number(&self, name: &str) -> u64 {
         match self.0.get(name) {
             Some(ParameterValue::Number(it)) => *it,
-            _ => panic!("no number {name} among the parameters"),
+            _ => panic!("the workload has no integer parameter {name}"),
         }
     }
 
@@ -165,7 +165,7 @@ impl ParameterValues {
     pub(crate) fn text(&self, name: &str) -> &str {
         match self.0.get(name) {
             Some(ParameterValue::Text(it)) => it,
-            _ => panic!("no text {name} among the parameters"),
+            _ => panic!("the workload has no string parameter {name}"),
         }
     }
 

@@ -16,10 +16,10 @@ use std::{
 /// Options of `tepui-bench report`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReportOptions {
-    /// Results of `tepui-bench run --out`
+    /// Result files written by `tepui-bench run --out`
     #[arg(required = true, value_name = "FILE.json")]
     files: Vec<PathBuf>,
-    /// Where the page goes
+    /// Output file
     #[arg(long, value_name = "FILE.html")]
     out: PathBuf,
 }
@@ -61,10 +61,9 @@ pub(crate) fn write(path: &Path, runs: &[RunResults], failures: &[(String, Strin
 
 fn render_page(runs: &[RunResults], failures: &[(String, String)]) -> String {
     let mut out = format!(
-        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width\">\n\
-         <title>Tepui: measured</title><style>{STYLE}</style></head><body>\n\
-         <h1>Tepui: measured</h1>\n"
+        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<meta \
+         name=\"viewport\" content=\"width=device-width\">\n<title>Tepui benchmark \
+         results</title><style>{STYLE}</style></head><body>\n<h1>Tepui benchmark results</h1>\n"
     );
     if let Some(first) = runs.first() {
         out += &render_environment(first);
@@ -73,7 +72,7 @@ fn render_page(runs: &[RunResults], failures: &[(String, String)]) -> String {
     for (name, error) in failures {
         let _ = writeln!(
             out,
-            "<p class=\"missed\">{} was not measured: {}</p>",
+            "<p class=\"missed\">{} failed: {}</p>",
             escape(name),
             escape(error)
         );
@@ -95,7 +94,7 @@ fn render_environment(results: &RunResults) -> String {
     let (host, versions) = (&results.machine, &results.versions);
     let mut html = format!(
         "<p class=\"quiet\">Version {} {} ({} build) on {} cores of {}, {} of memory, Linux {}; \
-         load {:.1} when it began.</p>\n",
+         load {:.1} at the start.</p>\n",
         escape(&versions.tepui),
         escape(&versions.commit),
         escape(&versions.profile),
@@ -106,11 +105,11 @@ fn render_environment(results: &RunResults) -> String {
         host.load,
     );
     if versions.profile == "debug" {
-        html += "<p class=\"missed\">A debug build: its times say nothing.</p>\n";
+        html += "<p class=\"missed\">Debug build: timings are not representative.</p>\n";
     }
-    html += "<p class=\"quiet\">Names in brackets are denominators: what the machine can do at \
-             least, measured in the same run. Ratios to them say something, absolute times depend \
-             on the machine and on who else used it.</p>\n";
+    html += "<p class=\"quiet\">Metrics in parentheses are host baselines, measured in the same run. \
+         Ratios to them are meaningful, whereas absolute times depend on the host and its \
+         background load.</p>\n";
     html
 }
 
@@ -170,10 +169,7 @@ fn render_summary(runs: &[RunResults]) -> String {
         })
     });
     let columns = ["workload", "number", "size", "measured", "must", "aim", ""];
-    format!(
-        "<h2>What is demanded</h2>\n{}",
-        render_table(&columns, rows)
-    )
+    format!("<h2>Goals</h2>\n{}", render_table(&columns, rows))
 }
 
 fn render_workload(it: &RunResults) -> String {
@@ -196,7 +192,7 @@ fn render_workload(it: &RunResults) -> String {
             it.seed,
             it.seconds,
             if it.interrupted {
-                "; interrupted: not everything was measured"
+                "; interrupted: results are incomplete"
             } else {
                 ""
             },

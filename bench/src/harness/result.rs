@@ -169,19 +169,19 @@ impl RunResults {
     /// It is no result, or one of another format.
     pub(crate) fn read(path: &Path) -> Result<RunResults> {
         let name = path.display();
-        let metadata = fs::metadata(path).with_context(|| format!("reading {name}"))?;
+        let metadata = fs::metadata(path).with_context(|| format!("cannot read {name}"))?;
         if metadata.len() > MAX_FILE_BYTES {
             bail!(
-                "{name} has {} bytes; results have at most {MAX_FILE_BYTES}",
+                "{name} is too large: {} bytes; the limit for result files is {MAX_FILE_BYTES}",
                 metadata.len()
             );
         }
-        let contents = fs::read_to_string(path).with_context(|| format!("reading {name}"))?;
+        let contents = fs::read_to_string(path).with_context(|| format!("cannot read {name}"))?;
         let results: RunResults = serde_json::from_str(&contents)
-            .with_context(|| format!("{name} is no result of `tepui-bench run`"))?;
+            .with_context(|| format!("{name} is not a result file from `tepui-bench run`"))?;
         if results.format != FORMAT_VERSION {
             bail!(
-                "{name} has format {}; this harness reads {FORMAT_VERSION}",
+                "{name} has format version {}; this tepui-bench supports version {FORMAT_VERSION}",
                 results.format
             );
         }
@@ -245,5 +245,5 @@ pub(crate) fn write_atomically(path: &Path, contents: &str) -> Result<()> {
         file.persist(path)?;
         Ok(())
     })();
-    result.with_context(|| format!("writing {}", path.display()))
+    result.with_context(|| format!("cannot write {}", path.display()))
 }

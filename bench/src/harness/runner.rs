@@ -26,32 +26,32 @@ const MAX_REPEATS: u64 = 1_000_000;
 /// Options of `tepui-bench run`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct WorkloadRunOptions {
-    /// Which workload; `tepui-bench list` says which there are
+    /// Workload to run; see `tepui-bench list`
     name: String,
-    /// Sets a parameter; may be repeated
+    /// Set a workload parameter; may be repeated
     #[arg(long = "param", short, value_name = "NAME=VALUE")]
     parameters: Vec<String>,
-    /// Sizes to measure, of the parameter that `list` marks, such as 1000,10k,1M
+    /// Values of the size parameter (marked in `list`) to measure, such as 1000,10k,1M
     #[arg(long, value_delimiter = ',')]
     sizes: Vec<String>,
-    /// Samples of each metric that does not have its own number
+    /// Number of samples per metric, except for metrics with a fixed number
     #[arg(long)]
     repeats: Option<u64>,
-    /// What is drawn is drawn from it
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Writes the results there, also those of a run that is interrupted
+    /// Write the results to this file, even if the run is interrupted
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Prints the results as JSON instead of tables
+    /// Print the results as JSON instead of tables
     #[arg(long)]
     json: bool,
-    /// Ends with status 1 when something is not as good as it must be
+    /// Exit with status 1 if a required goal is missed
     #[arg(long)]
     check: bool,
     #[command(
         flatten,
-        next_help_heading = "For masters that are there already (-p master=)"
+        next_help_heading = "Connection to an existing cluster (-p master=)"
     )]
     access: ConnectionOptions,
 }
@@ -84,7 +84,9 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &WorkloadRunOptions)
         false => print!("{}", table::format_results(&results)),
     }
     if let Some(error) = failure {
-        return Err(error.context("what was measured before this is whole"));
+        return Err(
+            error.context("the workload failed; the results measured before the failure are valid")
+        );
     }
     let missed = results
         .verdicts
@@ -153,10 +155,10 @@ fn check_writable(path: &std::path::Path) -> Result<()> {
         _ => std::path::Path::new("."),
     };
     tempfile::NamedTempFile::new_in(dir)
-        .with_context(|| format!("{} cannot be written", path.display()))?;
+        .with_context(|| format!("cannot write {}", path.display()))?;
     if path.is_dir() {
         bail!(
-            "{} is a folder; expected the name of a file",
+            "{} is a directory; --out requires a file name",
             path.display()
         );
     }
@@ -171,14 +173,14 @@ fn build_plan(
     let Some(workload) = workloads.iter().find(|it| it.name == options.name) else {
         let names: Vec<&str> = workloads.iter().map(|it| it.name).collect();
         bail!(
-            "no workload {:?}; there are {}",
+            "unknown workload {:?}; available workloads: {}",
             options.name,
             names.join(", ")
         );
     };
     let repeats = options.repeats.unwrap_or(workload.repeats);
     if !(1..=MAX_REPEATS).contains(&repeats) {
-        bail!("--repeats is {repeats}; expected 1 to {MAX_REPEATS}");
+        bail!("invalid value {repeats} for --repeats: expected 1 to {MAX_REPEATS}");
     }
     let values = ParameterValues::parse(workload.parameters, &options.parameters)?;
     let points = resolve_sizes(workload, options, &values)?;
@@ -202,7 +204,10 @@ fn resolve_sizes(
 ) -> Result<Vec<(Option<u64>, ParameterValues)>> {
     let Some(parameter) = workload.size_parameter() else {
         if !options.sizes.is_empty() {
-            bail!("{} has no size to vary; use --param", workload.name);
+            bail!(
+                "{} has no size parameter; use --param instead of --sizes",
+                workload.name
+            );
         }
         return Ok(vec![(None, values.clone())]);
     };
@@ -219,8 +224,9 @@ fn resolve_sizes(
         (true, false) => workload.default_sizes(),
         (false, _) => {
             let read = |text: &String| {
-                parameters::parse_integer(text.trim())
-                    .with_context(|| format!("--sizes has {text:?}; expected whole numbers"))
+                parameters::parse_integer(text.trim()).with_context(|| {
+                    format!("invalid value {text:?} for --sizes: expected integers")
+                })
             };
             options
                 .sizes
@@ -248,7 +254,7 @@ fn check_memory(
         return Ok(());
     }
     let mut message = format!(
-        "{}{} needs about {} of memory; {} are at hand, of which a run may take {}",
+        "{}{} needs about {} of memory; {} is available, of which a run may use {}",
         workload.name,
         size.map_or(String::new(), |it| format!(" at size {it}")),
         format::bytes(required as f64),
@@ -451,7 +457,7 @@ mod tests {
     #[test]
     fn invalid_options_are_rejected_before_running() {
         for (options, expected) in [
-            (options(&[], &["x"]), "expected whole numbers"),
+            (options(&[], &["x"]), "expected integers"),
             (options(&[], &["0"]), "from 1 to 1000"),
             (options(&[], &["1M"]), "from 1 to 1000"),
             (options(&["edge=3"], &["4"]), "given twice"),
@@ -472,7 +478,7 @@ mod tests {
                     name: "circles".into(),
                     ..options(&[], &[])
                 },
-                "there are squares",
+                "available workloads: squares",
             ),
         ] {
             let message = rejection_message(&options);

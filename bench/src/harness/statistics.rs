@@ -289,7 +289,7 @@ mod tests {
         }
         assert!(
             false_positives <= 12,
-            "{false_positives} of 400 at the level 0.01"
+            "{false_positives} false positives in 400 trials at significance level 0.01"
         );
     }
 

@@ -106,10 +106,10 @@ pub(crate) fn format_results(results: &RunResults) -> String {
         results.seconds,
     );
     if versions.profile == "debug" {
-        output += "a debug build: its times say nothing\n";
+        output += "debug build: timings are not representative\n";
     }
     if results.interrupted {
-        output += "interrupted: not everything was measured\n";
+        output += "interrupted: results are incomplete\n";
     }
     output
 }

@@ -23,22 +23,22 @@ const MAX_LINE_BYTES: u64 = 4 << 20;
 /// Options of `tepui-bench replay`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReplayOptions {
-    /// Operations, one JSON object a line; `-` for standard input
+    /// File of operations, one JSON object per line; `-` for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// In which order a cycle looks at agents
+    /// Order in which an allocation cycle visits agents
     #[arg(long, value_enum, default_value_t = AgentOrderArg::Hashed)]
     agent_order: AgentOrderArg,
-    /// The hashed order is drawn from it
+    /// Seed for the hashed agent order
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum AgentOrderArg {
-    /// Drawn anew for each cycle
+    /// Shuffled for each cycle
     Hashed,
-    /// By rising id, compared as text
+    /// Ascending by ID, compared as strings
     Id,
 }
 
@@ -64,14 +64,14 @@ pub(crate) fn run(options: &ReplayOptions) -> Result<()> {
     let result = match options.file.as_os_str() == "-" {
         true => replay(io::stdin().lock(), out, session),
         false => {
-            let file = File::open(&options.file).with_context(|| format!("opening {name}"))?;
+            let file = File::open(&options.file).with_context(|| format!("cannot open {name}"))?;
             replay(BufReader::new(file), out, session)
         }
     };
     match result {
         // Who reads it has enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        result => result.with_context(|| format!("replaying {name}")),
+        result => result.with_context(|| format!("cannot replay {name}")),
     }
 }
 
@@ -96,7 +96,7 @@ fn replay(
             true => process_line(&mut session, &line),
             false => {
                 input.skip_until(b'\n')?;
-                Err(format!("the line has more than {MAX_LINE_BYTES} bytes"))
+                Err(format!("the line is longer than {MAX_LINE_BYTES} bytes"))
             }
         };
         match response {
@@ -123,7 +123,7 @@ fn process_line(
     if line.trim_ascii().is_empty() {
         return Ok(None);
     }
-    let text = std::str::from_utf8(line).map_err(|_| "the line is not UTF-8".to_owned())?;
+    let text = std::str::from_utf8(line).map_err(|_| "the line is not valid UTF-8".to_owned())?;
     session.apply(operation::parse_operation(text)?)
 }
 
@@ -151,7 +151,7 @@ mod tests {
         let ranges: Vec<String> = (0..20_000).map(|it| format!("{0}-{0}", it * 2)).collect();
         let ranges = ranges.join(",");
         for (line, expected) in [
-            ("{", "no JSON: EOF while parsing an object at column 1"),
+            ("{", "invalid JSON: EOF while parsing an object at column 1"),
             ("[]", "expected an object"),
             ("{}", "op is missing"),
             (r#"{"op":"dance"}"#, "agent, remove_agent"),
@@ -191,7 +191,7 @@ mod tests {
             ),
             (
                 r#"{"op":"agent","id":"a","resources":{"ports":"[1-"}}"#,
-                "no ']'",
+                "missing ']'",
             ),
             (
                 r#"{"op":"agent","id":"a","resources":{},"size":1}"#,
@@ -302,7 +302,7 @@ mod tests {
     fn overlong_line_is_rejected_and_skipped() {
         let long = "x".repeat(MAX_LINE_BYTES as usize + 10);
         let responses = replay_lines(&[&long, r#"{"op":"cycle"}"#]);
-        assert!(responses[0].contains("more than"), "{}", responses[0]);
+        assert!(responses[0].contains("longer than"), "{}", responses[0]);
         assert_eq!(responses[1], r#"{"cycle":1,"allotments":[]}"#);
     }
 

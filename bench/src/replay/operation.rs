@@ -161,7 +161,7 @@ fn json_error_message(error: &serde_json::Error) -> String {
     let cause = text
         .rsplit_once(" at line")
         .map_or(text.as_str(), |it| it.0);
-    format!("no JSON: {cause} at column {}", error.column())
+    format!("invalid JSON: {cause} at column {}", error.column())
 }
 
 fn parse_quota(fields: &mut LineFieldReader) -> Result<ReplayOperation, String> {
@@ -173,7 +173,7 @@ fn parse_quota(fields: &mut LineFieldReader) -> Result<ReplayOperation, String> 
         if guarantee > limit {
             let (guarantee, limit) = (guarantee.as_f64(), limit.as_f64());
             return Err(format!(
-                "guarantees.{name} is {guarantee}, above its limit {limit}; expected at most that"
+                "guarantees.{name} is {guarantee}, which exceeds its limit {limit}"
             ));
         }
     }
@@ -211,7 +211,7 @@ impl LineFieldReader {
     fn string(&mut self, name: &str) -> Result<String, String> {
         match self.take(name)? {
             Value::String(it) => Ok(it),
-            other => Err(format!("{name} is {}; expected a text", excerpt(&other))),
+            other => Err(format!("{name} is {}; expected a string", excerpt(&other))),
         }
     }
 
@@ -264,7 +264,7 @@ impl LineFieldReader {
         }
         let value = self.take(name)?;
         let type_error =
-            |it: &Value| format!("{name} is {}; expected a list of texts", excerpt(it));
+            |it: &Value| format!("{name} is {}; expected a list of strings", excerpt(it));
         let Value::Array(items) = value else {
             return Err(type_error(&value));
         };
@@ -291,13 +291,15 @@ impl LineFieldReader {
             return Ok(vec![Role::star()]);
         };
         if names.is_empty() {
-            return Err("roles is empty; expected a role, or no such field for *".to_owned());
+            return Err(
+                "roles is empty; list at least one role, or omit the field to use *".to_owned(),
+            );
         }
         let mut roles: Vec<Role> = Vec::new();
         for name in names {
             let role = parse_role(&name)?;
             if roles.contains(&role) {
-                return Err(format!("roles has {name:?} twice"));
+                return Err(format!("roles contains {name:?} twice"));
             }
             roles.push(role);
         }
@@ -309,8 +311,9 @@ impl LineFieldReader {
             .string_list("capabilities", MAX_ENTRIES)?
             .unwrap_or_default();
         let parse = |it: &String| {
-            Capability::from_str_name(it)
-                .ok_or_else(|| format!("capabilities has {it:?}, which is none of Mesos'"))
+            Capability::from_str_name(it).ok_or_else(|| {
+                format!("capabilities contains {it:?}, which is not a Mesos framework capability")
+            })
         };
         names.iter().map(parse).collect()
     }
@@ -319,7 +322,9 @@ impl LineFieldReader {
         let weight = self.number("weight")?;
         if !WEIGHT_RANGE.contains(&weight) {
             let (min, max) = (WEIGHT_RANGE.start(), WEIGHT_RANGE.end());
-            return Err(format!("weight is {weight}; expected from {min} to {max}"));
+            return Err(format!(
+                "weight is {weight}; expected a number from {min} to {max}"
+            ));
         }
         // In bounds, so a whole number of 64 bits.
         Ok((weight * 1e6).round() as u64)
@@ -332,7 +337,7 @@ impl LineFieldReader {
         let seconds = self.number(name)?;
         if !(0.0..=MAX_SECONDS).contains(&seconds) {
             return Err(format!(
-                "{name} is {seconds}; expected from 0 to {MAX_SECONDS}"
+                "{name} is {seconds}; expected a number from 0 to {MAX_SECONDS}"
             ));
         }
         Ok(Some(Duration::from_secs_f64(seconds)))
@@ -391,7 +396,7 @@ impl LineFieldReader {
                 other => {
                     let value_excerpt = excerpt(other);
                     return Err(format!(
-                        "attributes.{name} is {value_excerpt}; expected a text or a number"
+                        "attributes.{name} is {value_excerpt}; expected a string or a number"
                     ));
                 }
             };
@@ -430,8 +435,8 @@ fn is_valid_name(name: &str) -> bool {
 
 fn invalid_name_message(field: &str, name: &str) -> String {
     format!(
-        "{field} has the name {name:?}; expected letters, digits, '_', '-' and '.', with a role \
-         in brackets behind it for what is reserved"
+        "{field} contains the invalid name {name:?}; expected letters, digits, '_', '-' and '.', \
+         followed by a role in parentheses for a reserved resource"
     )
 }
 
@@ -454,7 +459,8 @@ fn parse_resource(field: &str, key: &str, value: &Value) -> Result<Resource, Str
         other => {
             let value_excerpt = excerpt(other);
             return Err(format!(
-                "{field}.{key} is {value_excerpt}; expected a number, or a text such as \"[1-5]\""
+                "{field}.{key} is {value_excerpt}; expected a number, or a string such as \
+                 \"[1-5]\""
             ));
         }
     };

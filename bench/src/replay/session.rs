@@ -91,7 +91,7 @@ fn validate_quota_hierarchy(quotas: &BTreeMap<Role, Quota>) -> Result<(), String
                 .is_some_and(|it| *it < limit)
             {
                 return Err(format!(
-                    "limits.{name} of role {:?} is above that of role {:?} around it",
+                    "limits.{name} of role {:?} exceeds that of its ancestor {:?}",
                     role.as_str(),
                     parent.as_str()
                 ));
@@ -102,7 +102,7 @@ fn validate_quota_hierarchy(quotas: &BTreeMap<Role, Quota>) -> Result<(), String
         let guaranteed = quotas.get(&role).map(|it| &it.guarantees);
         if !guaranteed.is_some_and(|it| it.contains(&sum)) {
             return Err(format!(
-                "guarantees of roles below {:?} are {sum} together, more than its own",
+                "guarantees of the roles below {:?} sum to {sum}, which exceeds its own guarantees",
                 role.as_str()
             ));
         }
@@ -116,9 +116,9 @@ fn insufficient_resources_message(
     state: &str,
 ) -> String {
     match available.is_empty() {
-        true => format!("resources are {requested}, of which nothing {state}"),
+        true => format!("requested {requested}, but nothing {state}"),
         false => format!(
-            "resources are {requested}; only {} {state}",
+            "requested {requested}, but only {} {state}",
             available.unallocate()
         ),
     }
@@ -252,7 +252,9 @@ impl ReplaySession {
     ) -> Result<(), String> {
         let is_new = !self.agents.contains_key(&id);
         if is_new && self.agents.len() == MAX_AGENTS {
-            return Err(format!("there are {MAX_AGENTS} agents; expected no more"));
+            return Err(format!(
+                "cannot add an agent: the limit of {MAX_AGENTS} agents is reached"
+            ));
         }
         if !is_new {
             let mut held = Resources::new();
@@ -262,7 +264,7 @@ impl ReplaySession {
             }
             if !total.contains(&held) {
                 return Err(format!(
-                    "resources are {total}, but {held} of it are given away"
+                    "the new resources {total} do not cover the {held} that is offered or in use"
                 ));
             }
         }
@@ -290,7 +292,7 @@ impl ReplaySession {
         let is_new = !self.frameworks.contains_key(&id);
         if is_new && self.frameworks.len() == MAX_FRAMEWORKS {
             return Err(format!(
-                "there are {MAX_FRAMEWORKS} frameworks; expected no more"
+                "cannot add a framework: the limit of {MAX_FRAMEWORKS} frameworks is reached"
             ));
         }
         let roles: BTreeSet<Role> = roles.into_iter().collect();
@@ -338,7 +340,7 @@ impl ReplaySession {
         self.check_framework_exists(&key.framework, None)?;
         self.offered.get(key).ok_or_else(|| {
             format!(
-                "nothing of agent {:?} is given to framework {:?} in role {:?} without an answer",
+                "agent {:?} has no outstanding offer to framework {:?} in role {:?}",
                 key.agent.as_str(),
                 key.framework.as_str(),
                 key.role.as_str()
@@ -358,7 +360,7 @@ impl ReplaySession {
             return Err(insufficient_resources_message(
                 resources,
                 &remaining,
-                "was given",
+                "is offered",
             ));
         }
         self.offered.remove(&key);
@@ -386,7 +388,7 @@ impl ReplaySession {
             return Err(insufficient_resources_message(
                 resources,
                 offered,
-                "was given",
+                "is offered",
             ));
         }
         let offered = self.offered.remove(key).unwrap_or_default();

@@ -84,22 +84,22 @@ pub(crate) const TIERS: [Tier; 4] = [
 /// Options of `tepui-bench generate-trace`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct GenerateTraceOptions {
-    /// What is drawn is drawn from it
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Jobs
+    /// Number of jobs
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     jobs: u64,
-    /// Users
+    /// Number of users
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=2_000))]
     users: u64,
-    /// Cpus that all jobs want together on average; they come so far apart that they do
+    /// Average total CPU demand; the arrival rate is chosen to match it
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     cpus: u64,
-    /// Seconds of the longest task
+    /// Maximum task duration in seconds
     #[arg(long, default_value_t = 86_400, value_parser = clap::value_parser!(u64).range(5..=10_000_000))]
     longest_s: u64,
-    /// Where the trace goes
+    /// Output file
     #[arg(long, value_name = "FILE.csv")]
     out: PathBuf,
 }
@@ -160,7 +160,7 @@ pub(crate) fn load_jobs(
         .find(|it| !host_size.contains(ResourceSize::of_task(it)))
     {
         bail!(
-            "tasks of job {:?} take {} cpus and {} MB; machines have {} and {}",
+            "tasks of job {:?} need {} cpus and {} MB, but hosts have only {} cpus and {} MB",
             it.name,
             it.cpus_millis as f64 / 1e3,
             it.mem_mb,
@@ -268,13 +268,13 @@ fn to_csv(jobs: &[TraceJob]) -> String {
 pub(crate) fn read(path: &Path) -> Result<Vec<TraceJob>> {
     let name = path.display();
     let size = std::fs::metadata(path)
-        .with_context(|| format!("reading {name}"))?
+        .with_context(|| format!("cannot read {name}"))?
         .len();
     if size > MAX_FILE_BYTES {
-        bail!("{name} has {size} bytes; traces have at most {MAX_FILE_BYTES}");
+        bail!("{name} is {size} bytes; the limit for a trace is {MAX_FILE_BYTES}");
     }
-    let text = std::fs::read_to_string(path).with_context(|| format!("reading {name}"))?;
-    parse(&text).with_context(|| format!("{name} is no trace"))
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {name}"))?;
+    parse(&text).with_context(|| format!("{name} is not a valid trace"))
 }
 
 fn parse(text: &str) -> Result<Vec<TraceJob>> {
@@ -292,7 +292,7 @@ fn parse(text: &str) -> Result<Vec<TraceJob>> {
         jobs.push(job);
     }
     if jobs.is_empty() {
-        bail!("no job in it");
+        bail!("the file contains no jobs");
     }
     jobs.sort_by(|a: &TraceJob, b: &TraceJob| a.submit_secs.total_cmp(&b.submit_secs));
     Ok(jobs)

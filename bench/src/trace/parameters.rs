@@ -4,7 +4,8 @@ use crate::harness::parameters::{WorkloadParameter, number, text};
 
 pub(crate) const FILE: WorkloadParameter = text(
     "file",
-    "a CSV file with the columns of docs/bench.md; drawn when empty",
+    "CSV trace with the columns described in docs/bench.md; a synthetic trace is generated if \
+     empty",
 );
 
 pub(crate) const FULL_PERCENT: WorkloadParameter = number(
@@ -12,15 +13,27 @@ pub(crate) const FULL_PERCENT: WorkloadParameter = number(
     70,
     1,
     300,
-    "cpus that jobs want on average, of all, when they are drawn",
+    "average CPU demand of a synthetic trace, as a percentage of the cluster",
 );
 
 pub(crate) const fn jobs(default: u64) -> WorkloadParameter {
-    number("jobs", default, 1, 1_000_000, "jobs, when they are drawn")
+    number(
+        "jobs",
+        default,
+        1,
+        1_000_000,
+        "number of jobs in a synthetic trace",
+    )
 }
 
 pub(crate) const fn users(default: u64) -> WorkloadParameter {
-    number("users", default, 1, 2_000, "users, when jobs are drawn")
+    number(
+        "users",
+        default,
+        1,
+        2_000,
+        "number of users in a synthetic trace",
+    )
 }
 
 pub(crate) const fn max_duration(default: u64) -> WorkloadParameter {
@@ -29,6 +42,6 @@ pub(crate) const fn max_duration(default: u64) -> WorkloadParameter {
         default,
         5,
         10_000_000,
-        "seconds of the longest task, when jobs are drawn",
+        "maximum task duration in a synthetic trace, in seconds",
     )
 }

@@ -32,38 +32,38 @@ enum AgentCommand {
     /// List agents
     #[command(visible_alias = "ls")]
     List(AgentListOptions),
-    /// Print all about an agent, and what runs there
+    /// Show the details of an agent and its tasks
     #[command(visible_aliases = ["inspect", "status"])]
     Show(AgentArg),
-    /// End the tasks of an agent, so that its machine can be switched off; it gets no others
+    /// Stop all tasks on an agent and schedule no new ones, so that its host can be shut down
     Drain {
         #[command(flatten)]
         agent: AgentArg,
-        /// Time that tasks have to end at most, whatever they asked for
-        #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration)]
+        /// Maximum kill grace period; overrides longer grace periods of tasks
+        #[arg(long, value_name = "DURATION", value_parser = time_format::parse_duration)]
         grace: Option<Duration>,
-        /// Mark it gone afterwards: it does not come back
+        /// Mark the agent gone after draining; it cannot rejoin the cluster
         #[arg(long)]
         gone: bool,
-        /// Do not wait until all tasks have ended
+        /// Return immediately instead of waiting for the drain to finish
         #[arg(long)]
         no_wait: bool,
-        /// Wait no longer than this
-        #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration, conflicts_with = "no_wait")]
+        /// Maximum time to wait for the drain to finish
+        #[arg(long, value_name = "DURATION", value_parser = time_format::parse_duration, conflicts_with = "no_wait")]
         timeout: Option<Duration>,
     },
-    /// Give an agent no more tasks; what runs there goes on
+    /// Stop scheduling new tasks on an agent; running tasks continue
     Deactivate(AgentArg),
-    /// Give an agent tasks again that was drained or deactivated
+    /// Resume scheduling on a drained or deactivated agent
     Reactivate(AgentArg),
-    /// Mark an agent gone for good: its tasks are over, and it is not let in again
+    /// Mark an agent permanently gone: its tasks become terminal and it cannot rejoin
     Gone(AgentArg),
 }
 
 /// Options of `tepui agents` and `tepui agent list`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct AgentListOptions {
-    /// Also list agents that are gone
+    /// Include agents that are gone
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(crate) struct AgentListOptions {
 
 #[derive(Debug, clap::Args)]
 struct AgentArg {
-    /// The agent's id, a part of it that no other has, or its host
+    /// Agent ID, unique partial ID, or hostname
     agent: String,
 }
 
@@ -138,7 +138,7 @@ pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Resu
             confirm::prompt(
                 context,
                 Impact::Irreversible,
-                &confirmation_question("Mark gone for good:", &agent),
+                &confirmation_question("Permanently remove", &agent),
             )?;
             send_agent_call(&api, "MARK_AGENT_GONE", &agent).await?;
             print_state(context, &agent, "gone")?;
@@ -164,9 +164,9 @@ pub(crate) async fn run_agents(context: &Context, options: AgentListOptions) -> 
 fn confirmation_question(action: &str, agent: &Value) -> String {
     let (host, id) = (text(agent, "host"), text(agent, "id"));
     let tasks = match format_field(agent, "tasks").as_str() {
-        "" | "0" => "nothing runs there".to_owned(),
-        "1" => "one task runs there".to_owned(),
-        count => format!("{count} tasks run there"),
+        "" | "0" => "It has no running tasks".to_owned(),
+        "1" => "It has 1 running task".to_owned(),
+        count => format!("It has {count} running tasks"),
     };
     format!("{action} {host} ({id})? {tasks}.")
 }
@@ -216,12 +216,8 @@ async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>)
             }
             let remaining = format_field(&current, "tasks");
             if remaining != last_count {
-                let subject = if remaining == "1" {
-                    "task is"
-                } else {
-                    "tasks are"
-                };
-                eprintln!("tepui: {remaining} {subject} left on {id}");
+                let subject = if remaining == "1" { "task" } else { "tasks" };
+                eprintln!("tepui: {remaining} {subject} remaining on {id}");
                 last_count = remaining;
             } else if is_heartbeat && remaining == "0" && !reported_unacknowledged {
                 let unacknowledged = describe_unacknowledged_tasks(api, id).await?;
@@ -237,7 +233,9 @@ async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>)
         Some(timeout) => match tokio::time::timeout(timeout, wait).await {
             Ok(state) => state,
             Err(_) => {
-                let message = format!("{id} is still draining; it goes on with that");
+                let message = format!(
+                    "timed out waiting for {id} to drain; the drain continues in the background"
+                );
                 Err(FailureKind::TimedOut.error(message))
             }
         },
@@ -266,11 +264,11 @@ async fn describe_unacknowledged_tasks(api: &Api, id: &str) -> Result<Vec<String
     }
     let lines = frameworks.into_iter().map(|(name, count)| {
         let tasks = if count == 1 { "task has" } else { "tasks have" };
-        format!("{count} {tasks} ended, but the framework {name} has not acknowledged it")
+        format!("{count} {tasks} terminated; waiting for framework {name} to acknowledge")
     });
     let mut lines: Vec<String> = lines.collect();
     if !lines.is_empty() {
-        lines.push("nothing runs there any more: the machine can be switched off".to_owned());
+        lines.push("no tasks are running on the agent; the host can be shut down".to_owned());
     }
     Ok(lines)
 }

@@ -57,6 +57,6 @@ pub(crate) async fn print_candidates(words: &[String]) -> Result<ExitCode> {
 pub(crate) fn write_man_pages(dir: &Path) -> Result<ExitCode> {
     let result =
         std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir));
-    result.with_context(|| format!("{} cannot be written", dir.display()))?;
+    result.with_context(|| format!("cannot write man pages to {}", dir.display()))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -24,25 +24,24 @@ enum ContextCommand {
     /// List contexts
     #[command(visible_alias = "ls")]
     List,
-    /// Talk to this cluster from now on
+    /// Set the current context
     Use {
-        /// The context's name
+        /// Context name
         #[arg(id = "saved", value_name = "NAME")]
         name: String,
     },
-    /// Add a context, or replace the one of that name: with --master, and --principal and
-    /// --tls_ca_file where they are needed
+    /// Add or replace a context, using --master and, if needed, --principal and --tls_ca_file
     Add {
-        /// Its name
+        /// Context name
         name: String,
-        /// A command that prints the account's secret
+        /// Command that prints the principal's secret
         #[arg(
             long = "secret_command",
             alias = "secret-command",
             value_name = "COMMAND"
         )]
         secret_command: Option<String>,
-        /// Ask before anything is changed there
+        /// Require confirmation for every change to this cluster
         #[arg(long)]
         confirm: bool,
     },
@@ -64,7 +63,7 @@ const COLUMNS: &[TableColumn] = &[
 fn warn_about_env_overrides() {
     for name in ["TEPUI_MASTER", "TEPUI_CONTEXT"] {
         if let Some(value) = std::env::var(name).ok().filter(|it| !it.is_empty()) {
-            eprintln!("tepui: {name}={value} is set, and counts before the current context");
+            eprintln!("tepui: {name}={value} is set and overrides the current context");
         }
     }
 }
@@ -81,7 +80,7 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
                 .map(|(name, it)| context_row(name, it, current));
             let rows: Vec<Value> = rows.collect();
             let empty_message =
-                "no context is saved; `tepui context add NAME --master HOST:PORT` saves one";
+                "no contexts found; add one with `tepui context add NAME --master HOST:PORT`";
             output::print_table_or(&global.without_cluster()?, &rows, COLUMNS, empty_message)?;
             warn_about_env_overrides();
         }
@@ -89,7 +88,7 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
             contexts::set_current(&name)?;
             warn_about_env_overrides();
             let result = json!({ "current": name });
-            let message = format!("{name} is the current context");
+            let message = format!("switched to context {name}");
             output::print_result(&global.without_cluster()?, &result, &message)?;
         }
         ContextCommand::Add {
@@ -100,7 +99,7 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
             let masters = global.master.clone().unwrap_or_default();
             ensure!(
                 !masters.is_empty(),
-                FailureKind::Usage.error("expected --master, the cluster's masters")
+                FailureKind::Usage.error("--master is required to add a context")
             );
             let saved = SavedContext {
                 masters,
@@ -114,7 +113,7 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
             let file = contexts::save(&name, &saved)?;
             let current = contexts::load()?.current;
             let result = context_row(&name, &saved, current.as_deref());
-            let message = format!("{name} is in {}", file.display());
+            let message = format!("context {name} saved to {}", file.display());
             match global.json {
                 true => output::print_line(format_args!("{result:#}"))?,
                 false => output::print_line(format_args!("{message}"))?,

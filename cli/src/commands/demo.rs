@@ -70,9 +70,9 @@ fn create_shards() -> BTreeMap<String, Shard> {
 /// task is a Docker container.
 pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCode> {
     try_println!(
-        "==> counting the primes below {PRIME_LIMIT} in {SHARD_COUNT} tasks{}",
+        "==> counting primes below {PRIME_LIMIT} in {SHARD_COUNT} tasks{}",
         match image {
-            Some(image) => format!(", every other one in a container of {image}"),
+            Some(image) => format!(", half of them in containers (image {image})"),
             None => String::new(),
         }
     );
@@ -92,8 +92,8 @@ pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCo
         let remaining = WORKLOAD_TIMEOUT.saturating_sub(started.elapsed());
         let event = tokio::time::timeout(remaining, events.next())
             .await
-            .context("the workload takes too long")?
-            .context("the session ended")??;
+            .context("the demo workload timed out")?
+            .context("the scheduler session ended unexpectedly")??;
         match event {
             Event::Subscribed {
                 framework_id: id, ..
@@ -149,11 +149,9 @@ pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCo
     let sum: u32 = shards.values().filter_map(|shard| shard.count).sum();
     let seconds = started.elapsed().as_secs_f64();
     if sum != EXPECTED_PRIMES {
-        bail!(
-            "the tasks counted {sum} primes below {PRIME_LIMIT}, but there are {EXPECTED_PRIMES}"
-        );
+        bail!("the tasks counted {sum} primes below {PRIME_LIMIT}, expected {EXPECTED_PRIMES}");
     }
-    try_println!("==> {sum} primes, as there should be, in {seconds:.1} s");
+    try_println!("==> found {sum} primes, as expected, in {seconds:.1} s");
     Ok(ExitCode::SUCCESS)
 }
 

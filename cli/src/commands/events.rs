@@ -30,7 +30,7 @@ pub(crate) struct EventOptions {
 /// What can be done with events.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum EventCommand {
-    /// Say what happened, as far as seven days back
+    /// List cluster events of the last seven days
     #[command(visible_alias = "ls")]
     List(EventListOptions),
 }
@@ -38,13 +38,13 @@ pub(crate) enum EventCommand {
 /// Options of `tepui events` and `tepui event list`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct EventListOptions {
-    /// Only from then on: 03:10, "2026-12-22 03:10", or 2h for the last two hours
+    /// Show events since this time: 03:10, "2026-12-22 03:10", or 2h for the last two hours
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
-    /// Only until then
+    /// Show events up to this time
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
-    /// Go on with what happens from now on
+    /// Stream new events as they occur
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]

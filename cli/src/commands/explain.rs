@@ -31,10 +31,11 @@ const MAX_NAME_LOOKUPS: usize = 50;
 /// Options of `tepui explain`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExplainOptions {
-    /// The framework's id, or an unambiguous beginning or end of it, or its name; all that wait for offers
-    /// when neither it nor a role is given
+    /// Framework ID, unique ID prefix or suffix, or name. If neither a framework nor --role is
+    /// given, explains all frameworks that are waiting for offers
     framework: Option<String>,
-    /// A role: the framework in it, or all frameworks in it and below it
+    /// Explain the framework in this role only or, without a framework, all frameworks in this role
+    /// and its subroles
     #[arg(long)]
     role: Option<String>,
 }
@@ -63,8 +64,8 @@ pub(crate) async fn run(context: &Context, options: ExplainOptions) -> Result<Ex
     }
     let response: Explanation = json::from_value(&response).context(INCOMPATIBLE_RESPONSE)?;
     if query.is_empty() && response.clients.is_empty() {
-        let message =
-            "no framework waits for offers; `tepui explain FRAMEWORK` says why one does not";
+        let message = "no frameworks are waiting for offers; run `tepui explain FRAMEWORK` to inspect a \
+             specific one";
         output::print_line(format_args!("{message}"))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -74,7 +75,8 @@ pub(crate) async fn run(context: &Context, options: ExplainOptions) -> Result<Ex
 }
 
 /// Where an answer cannot be read.
-const INCOMPATIBLE_RESPONSE: &str = "/allocator/explain is of another release";
+const INCOMPATIBLE_RESPONSE: &str =
+    "cannot parse the response of /allocator/explain; the master may run a different release";
 
 /// Explains all frameworks that want offers, role by role.
 async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
@@ -104,7 +106,7 @@ async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
     }
     if roles.len() > MAX_ROLES {
         let more = roles.len() - MAX_ROLES;
-        eprintln!("tepui: frameworks wait in {more} more roles: --role explains one");
+        eprintln!("tepui: {more} more roles have waiting frameworks; use --role to explain one");
     }
     Ok(merged)
 }
@@ -166,42 +168,43 @@ pub(crate) fn format_explanation(
 ) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     if explanation.clients.is_empty() {
-        lines.push("nobody is subscribed there".to_owned());
+        lines.push("no matching frameworks are subscribed".to_owned());
     }
     for client in &explanation.clients {
         format_client(client, names, &mut lines)?;
     }
     if explanation.more_clients > 0 {
-        lines.push(format!("{} more are not shown", explanation.more_clients));
+        lines.push(format!("{} more not shown", explanation.more_clients));
     }
     let (agents, examined) = (explanation.agents, explanation.agents_looked_at);
     if examined < agents {
-        lines.push(format!("{examined} of {agents} agents were looked at"));
+        lines.push(format!("{examined} of {agents} agents were examined"));
     }
     if !explanation.complete {
-        lines.push("a cycle is under way: some of this may be about to change".to_owned());
+        lines.push("an allocation cycle is in progress; these results may change".to_owned());
     }
     Ok(lines)
 }
 
 fn format_client(client: &Client, names: &DisplayNames, lines: &mut Vec<String>) -> Result<()> {
     let position = match client.place {
-        Some(position) => format!("served as number {position}"),
-        None => "not served".to_owned(),
+        Some(position) => format!("position {position} in the allocation order"),
+        None => "not waiting for offers".to_owned(),
     };
     let (name, role) = (names.display(&client.framework_id.value), &client.role);
     lines.push(format!("{name} in role {role}: {position}"));
     if client.dormant {
-        let dormant = "  it let offers lie that others could use, and is served after all others";
+        let dormant = "  deprioritized: it held unused offers that other frameworks needed, so it is \
+             offered last";
         lines.push(dormant.to_owned());
     }
     if let Some(silent) = &client.silent {
-        lines.push(format!("  gets nothing: {silent}"));
+        lines.push(format!("  receives no offers: {silent}"));
     }
     for entry in &client.gets {
         let agent = names.display(&entry.agent_id.value);
         let resources = Resources::from_wire(&entry.resources)?;
-        lines.push(format!("  gets of {agent} now: {resources}"));
+        lines.push(format!("  can be offered now on {agent}: {resources}"));
     }
     lines.extend(
         client
@@ -217,8 +220,8 @@ pub(crate) fn format_reason(group: &Reason, names: &DisplayNames) -> String {
     let remaining = group.last_ends_in_seconds.map_or(String::new(), |last| {
         let first = group.first_ends_in_seconds.unwrap_or(last);
         match (format!("{first:.1}"), format!("{last:.1}")) {
-            (first, last) if first == last => format!(", for {last} s more"),
-            (first, last) => format!(", for {first} to {last} s more"),
+            (first, last) if first == last => format!(", {last} s remaining"),
+            (first, last) => format!(", {first} to {last} s remaining"),
         }
     });
     let (count, example) = (group.agents, names.display(&group.example.value));
@@ -251,13 +254,13 @@ mod tests {
         let line = format_reason(&group, &names);
         assert!(line.contains(" 1 agent  "), "{line}");
         assert!(
-            line.ends_with("declined, for 3.5 s more: a7 (c8d2-S1)"),
+            line.ends_with("declined, 3.5 s remaining: a7 (c8d2-S1)"),
             "{line}"
         );
         (group.agents, group.last_ends_in_seconds) = (2, Some(5.0));
         let line = format_reason(&group, &DisplayNames::default());
         assert!(line.contains(" 2 agents "), "{line}");
-        let suffix = format!("for 3.5 to 5.0 s more: such as {id}");
+        let suffix = format!("3.5 to 5.0 s remaining: such as {id}");
         assert!(line.ends_with(&suffix), "{line}");
     }
 }

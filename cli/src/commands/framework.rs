@@ -30,19 +30,19 @@ enum FrameworkCommand {
     /// List frameworks
     #[command(visible_alias = "ls")]
     List(FrameworkListOptions),
-    /// Print all about a framework, and its tasks
+    /// Show the details of a framework and its tasks
     #[command(visible_aliases = ["inspect", "status"])]
     Show(FrameworkArg),
-    /// Say why a framework is offered what it is offered
+    /// Explain why a framework does or does not receive offers
     Explain(explain::ExplainOptions),
-    /// End a framework and all its tasks
+    /// Remove a framework and kill all its tasks
     Teardown(FrameworkArg),
 }
 
 /// Options of `tepui frameworks` and `tepui framework list`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct FrameworkListOptions {
-    /// Also list frameworks that have ended
+    /// Include completed frameworks
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
@@ -51,7 +51,7 @@ pub(crate) struct FrameworkListOptions {
 
 #[derive(Debug, clap::Args)]
 struct FrameworkArg {
-    /// The framework's id, a part of it that no other has, or its name
+    /// Framework ID, unique partial ID, or name
     framework: String,
 }
 
@@ -71,12 +71,16 @@ pub(crate) async fn run(context: &Context, options: FrameworkOptions) -> Result<
             let framework = ids::resolve(&api, &FRAMEWORKS, &args.framework).await?;
             let (id, name) = (text(&framework, "id"), text(&framework, "name"));
             let tasks = active_task_count(&framework);
-            let question = format!("Tear down {name} ({id})? {tasks} of its tasks end.");
+            let question = format!("Tear down {name} ({id})? This kills {tasks} of its tasks.");
             confirm::prompt(context, Impact::Irreversible, &question)?;
             let request = json!({ "framework_id": { "value": id } });
             api.call("TEARDOWN", request).await?;
             let result = json!({ "id": id, "name": name, "state": "completed" });
-            output::print_result(context, &result, &format!("{name} ({id}) is torn down"))?;
+            output::print_result(
+                context,
+                &result,
+                &format!("framework {name} ({id}) torn down"),
+            )?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -145,10 +149,10 @@ pub(crate) async fn show(context: &Context, api: &Api, mut framework: Value) -> 
             "state",
             format!("{}, for {}", field("state"), field("since")),
         ),
-        ("tasks end at", field("ends_at")),
+        ("failover deadline", field("ends_at")),
         ("tasks", counts.join(", ")),
         (
-            "uses",
+            "allocated",
             format!("{} cpus, {} MB", field("cpus_used"), field("mem_used")),
         ),
         (
@@ -163,12 +167,14 @@ pub(crate) async fn show(context: &Context, api: &Api, mut framework: Value) -> 
         ("roles", field("roles")),
         ("user", field("user")),
         ("principal", field("principal")),
-        ("runs on", field("host")),
-        ("its own page", field("url")),
+        ("host", field("host")),
+        ("web UI", field("url")),
     ])?;
     lists::print_related(&TASKS, &tasks)?;
     if tasks.is_empty() && field("state") == "active" {
-        eprintln!("tepui: `tepui explain {id}` says what stands in the way of its tasks");
+        eprintln!(
+            "tepui: the framework has no tasks; run `tepui explain {id}` to see what blocks its offers"
+        );
     }
     Ok(())
 }

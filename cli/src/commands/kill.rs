@@ -15,7 +15,7 @@ use tepui_operator_api::text;
 /// Options of `tepui kill`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct KillOptions {
-    /// Task ids, or parts of them that no other has
+    /// Task IDs or unique partial IDs
     #[arg(required = true)]
     tasks: Vec<String>,
 }
@@ -30,7 +30,10 @@ pub(crate) async fn run(context: &Context, options: KillOptions) -> Result<ExitC
         if is_terminated(&task) {
             bail!("task {id} has already ended ({})", text(&task, "state"));
         }
-        let question = format!("Kill {id} of {}?", text(&task, "framework_name"));
+        let question = format!(
+            "Kill task {id} of framework {}?",
+            text(&task, "framework_name")
+        );
         confirm::prompt(context, Impact::Normal, &question)?;
         let body = json!({ "framework_id": framework, "task_id": id });
         api.post("/tepui/v1/kill", &body).await?;

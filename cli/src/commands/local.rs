@@ -45,27 +45,27 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Options of `tepui local`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct LocalOptions {
-    /// Masters to start; the second and later ones take two ports each behind the agents'
+    /// Number of masters; each additional master uses two ports after those of the agents
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     masters: u16,
-    /// Agents to start
+    /// Number of agents
     #[arg(long, default_value_t = 2)]
     agents: u16,
-    /// Port of the master, 5050 or the next free one when not given; everything else takes the
-    /// free ones behind it
+    /// Port of the first master (default: 5050 or the next free port); other components use the
+    /// free ports after it
     #[arg(long)]
     port: Option<u16>,
-    /// Where to keep state; the default is a temporary folder that is removed at the end
+    /// Directory for cluster state (default: a temporary directory that is removed on exit)
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
-    /// How tasks run, in order of preference; the default is what works here
+    /// Containerizers to use, in order of preference (default: those available on this host)
     #[arg(long, value_name = "docker,process")]
     containerizers: Option<String>,
-    /// Run a small workload and print what became of it; without a terminal the cluster
-    /// ends after it
+    /// Run a small demo workload and print its results; if standard input is not a terminal, stop
+    /// the cluster afterwards
     #[arg(long)]
     demo: bool,
-    /// Docker image that the engine has already, for the containers of --demo
+    /// Docker image for the containers of --demo; it must already be present locally
     #[arg(long, value_name = "IMAGE", requires = "demo")]
     demo_image: Option<String>,
 }
@@ -94,14 +94,14 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
     try_println!(
         "==> starting {} and {} agents on 127.0.0.1; tasks run {}",
         match options.masters {
-            1 => "one master".to_owned(),
+            1 => "1 master".to_owned(),
             count => format!("{count} masters"),
         },
         options.agents,
         match (options.containerizers.as_deref(), has_docker) {
-            (None, false) => "as processes (no Docker engine answers)",
+            (None, false) => "as processes (Docker is not available)",
             (Some("process"), _) => "as processes",
-            (Some(_), false) => "as asked, but no Docker engine answers",
+            (Some(_), false) => "with the requested containerizers, but Docker is not available",
             (Some("docker"), true) => "as Docker containers",
             (_, true) => "as Docker containers and as processes",
         }
@@ -123,15 +123,15 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
     let work = async {
         wait_for_agents(&context, options.agents).await?;
         for address in &addresses {
-            try_println!("    master   http://{address}  (open it in a browser)");
+            try_println!("    master   http://{address}  (web UI)");
         }
         for agent in &cluster.agents {
             try_println!("    agent    http://{}", agent.address());
         }
         let services = cluster.services.address();
-        try_println!("    services http://{services}  (open it in a browser; Marathon's API)");
+        try_println!("    services http://{services}  (web UI and Marathon API)");
         let jobs = cluster.jobs.address();
-        try_println!("    jobs     http://{jobs}  (open it in a browser; Chronos' API)");
+        try_println!("    jobs     http://{jobs}  (web UI and Chronos API)");
         if options.demo {
             code = demo::run(&context, options.demo_image.as_deref()).await?;
             if containerizers.split(',').any(|it| it == "process") {
@@ -140,17 +140,17 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
             }
         }
         if !options.demo || std::io::stdin().is_terminal() {
-            try_println!("==> the cluster is up; try, in another terminal:");
+            try_println!("==> the cluster is up; try these commands in another terminal:");
             try_println!("    tepui --master={master} run -- echo hello");
             try_println!("    tepui --master={master} agents");
             try_println!("    tepui --master={master} service list");
             try_println!("    tepui --master={master} job list");
             if let Some(program) = program_outside_path() {
                 try_println!(
-                    "    where `tepui` is {program}: `make install` puts it into your PATH"
+                    "    `tepui` is not in your PATH: use {program}, or run `make install`"
                 );
             }
-            try_println!("    Ctrl-C ends it");
+            try_println!("    press Ctrl-C to stop the cluster");
             std::future::pending::<()>().await;
         }
         Ok(())
@@ -159,7 +159,7 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
         outcome = work => outcome,
         _ = shutdown.wait_for(|it| *it) => Ok(()),
     };
-    try_println!("==> stopping the cluster and what runs on it");
+    try_println!("==> stopping the cluster and its tasks");
     // First, or it would replace what ends.
     cluster.services.shutdown().await;
     cluster.jobs.shutdown().await;
@@ -245,7 +245,7 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
     for port in chosen.in_use {
         let holder = tepui_master::port_holder(loopback(port));
         try_println!(
-            "    port {port} is taken by {}; taking the next free one",
+            "    port {port} is in use by {}; using the next free port",
             holder.as_deref().unwrap_or("another program")
         );
     }
@@ -271,7 +271,7 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
         ];
         let agent = tepui_agent::start(&flags)
             .await
-            .with_context(|| format!("agent {index} does not start"))?;
+            .with_context(|| format!("failed to start agent {index}"))?;
         agents.push(agent);
     }
     let flags = |port: u16| {
@@ -287,8 +287,8 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
     Ok(LocalCluster {
         masters,
         agents,
-        services: services.context("services do not start")?,
-        jobs: jobs.context("jobs do not start")?,
+        services: services.context("failed to start the service scheduler (tepui-marathon)")?,
+        jobs: jobs.context("failed to start the job scheduler (tepui-chronos)")?,
         _temp_dir: temp_dir,
     })
 }
@@ -341,7 +341,7 @@ async fn start_masters(
     }
     let mut masters = Vec::new();
     for master in starting {
-        masters.push(master.await?.context("a master does not start")?);
+        masters.push(master.await?.context("failed to start a master")?);
     }
     Ok(masters)
 }
@@ -398,7 +398,8 @@ impl PortAssignment {
         if port.is_some() && !is_free(first) {
             let holder = tepui_master::port_holder(loopback(first));
             bail!(
-                "--port={first} is taken by {}; choose another, or none for the next free one",
+                "--port={first} is in use by {}; choose another port, or omit --port to use the \
+                 next free one",
                 holder.as_deref().unwrap_or("another program")
             );
         }
@@ -417,7 +418,8 @@ impl PortAssignment {
         }
         ensure!(
             free.len() == needed,
-            "behind port {first} is no room for {masters} masters and {agents} agents; --port chooses another"
+            "not enough free ports from {first} for {masters} masters and {agents} agents; \
+             choose a lower --port"
         );
         let mut next_port = free.last().map_or(first, |it| it.saturating_add(1));
         let mut choose_scheduler_port = |default_port: u16, binary: &str| {
@@ -427,7 +429,7 @@ impl PortAssignment {
                 default_port
             };
             let found = (near..=u16::MAX).find(|it| !free.contains(it) && is_free(*it));
-            let found = found.with_context(|| format!("there is no free port for {binary}"))?;
+            let found = found.with_context(|| format!("no free port for {binary}"))?;
             in_use.extend((near..found).filter(|it| !free.contains(it)));
             next_port = found.saturating_add(1);
             anyhow::Ok(found)
@@ -545,8 +547,8 @@ mod tests {
     #[test]
     fn explicit_port_has_no_fallback() {
         let error = choose(Some(7000), 1, 1, &[7000]).unwrap_err();
-        assert!(error.starts_with("--port=7000 is taken by"), "{error}");
+        assert!(error.starts_with("--port=7000 is in use by"), "{error}");
         let error = choose(Some(65534), 1, 2, &[]).unwrap_err();
-        assert!(error.contains("no room"), "{error}");
+        assert!(error.contains("not enough free ports"), "{error}");
     }
 }

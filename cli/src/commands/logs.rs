@@ -14,28 +14,27 @@ use std::process::ExitCode;
 
 /// Options of `tepui logs`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Both streams come in the order in which the task wrote them, where standard output and standard error \
-lead to the same place, such as a terminal, a file or a pipe of `2>&1`.
+#[command(
+    after_help = "If standard output and standard error have the same destination, such as a terminal, or a file or pipe with `2>&1`, the two streams are interleaved in the order in which the task wrote them.
 
-Exit status: 0 when everything was printed; 3 when there is no such task; 123 when a part of the \
-output was lost, because it had been rotated away (standard error says how much).")]
+Exit status: 0 if all output was printed; 3 if the task was not found; 123 if some output was lost to log rotation (the amount is reported on standard error)."
+)]
 pub(crate) struct LogsOptions {
-    /// Task id, or a part of it that no other has
+    /// Task ID or unique partial ID
     task: String,
-    /// Go on until the task has ended
+    /// Stream the logs until the task ends
     #[arg(short, long)]
     follow: bool,
-    /// Only what the task wrote to standard output
+    /// Print only the task's standard output
     #[arg(long)]
     stdout: bool,
-    /// Only what it wrote to standard error; it comes on standard output then
+    /// Print only the task's standard error (to standard output)
     #[arg(long)]
     stderr: bool,
-    /// Start at the last so many lines
+    /// Start with this many lines from the end of the logs
     #[arg(short = 'n', long, visible_alias = "tail", value_name = "LINES")]
     lines: Option<usize>,
-    /// Start at the last so many bytes
+    /// Start with this many bytes from the end of the logs
     #[arg(long, value_name = "BYTES", conflicts_with = "lines")]
     bytes: Option<u64>,
 }

@@ -29,33 +29,33 @@ pub(crate) struct MaintenanceOptions {
 
 #[derive(Debug, Subcommand)]
 enum MaintenanceCommand {
-    /// List windows, and what became of their machines
+    /// List maintenance windows and the state of their hosts
     #[command(visible_aliases = ["ls", "show"])]
     List,
-    /// Plan a window in which machines are away
+    /// Schedule a maintenance window for hosts
     Schedule {
         #[command(flatten)]
         machines: HostArgs,
-        /// When it begins: 22:00, "2026-12-24 22:00", 2026-12-24T22:00:00Z; now unless said
+        /// Start of the window: 22:00, "2026-12-24 22:00" or 2026-12-24T22:00:00Z (default: now)
         #[arg(long, visible_alias = "at", value_name = "TIME")]
         start: Option<String>,
-        /// How long it lasts: 2h, 1h30m; open when not given
-        #[arg(long, visible_alias = "for", value_name = "TIME", value_parser = time_format::parse_duration)]
+        /// Length of the window, such as 2h or 1h30m (default: open-ended)
+        #[arg(long, visible_alias = "for", value_name = "DURATION", value_parser = time_format::parse_duration)]
         duration: Option<Duration>,
     },
-    /// Take machines out of their windows
+    /// Remove hosts from the maintenance schedule
     Cancel(HostArgs),
-    /// Begin: the machines' agents are shut down, and are not let in again before `up`
+    /// Start maintenance: shut down the hosts' agents and reject them until `up`
     #[command(visible_alias = "start")]
     Down(HostArgs),
-    /// End: the machines' agents may come back
+    /// End maintenance: allow the hosts' agents to register again
     #[command(visible_alias = "stop")]
     Up(HostArgs),
 }
 
 #[derive(Debug, clap::Args)]
 struct HostArgs {
-    /// Agents on the machines: their hosts, or ids; a machine that has none: HOST/IP
+    /// Hostnames or agent IDs; use HOST/IP for a host that has no agent
     #[arg(required = true)]
     agents: Vec<String>,
 }
@@ -82,7 +82,7 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
     match options.command {
         MaintenanceCommand::List => {
             let empty_message =
-                "no maintenance is planned; `tepui maintenance schedule HOST` plans some";
+                "no maintenance is scheduled; add a window with `tepui maintenance schedule HOST`";
             output::print_table_or(context, &schedule_rows(&api).await?, COLUMNS, empty_message)?;
         }
         MaintenanceCommand::Schedule {
@@ -99,7 +99,7 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
                 window["duration"] = to_time_info(length.as_secs_f64());
             }
             let question = format!(
-                "Plan {} away from {}?",
+                "Schedule maintenance for {} starting at {}?",
                 hostnames(&machines),
                 time_format::format_local(at)
             );
@@ -107,18 +107,18 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
             let mut schedule = remove_machines(get_schedule(&api).await?, &machines);
             schedule.push(json!({ "machine_ids": machines, "unavailability": window }));
             update_schedule(&api, schedule).await?;
-            print_result(context, &machines, "is planned away")?;
+            print_result(context, &machines, "is scheduled for maintenance")?;
         }
         MaintenanceCommand::Cancel(machines) => {
             let machines = machines.resolve(&api).await?;
-            let question = format!("Take {} out of maintenance?", hostnames(&machines));
+            let question = format!("Cancel the maintenance of {}?", hostnames(&machines));
             confirm::prompt(context, Impact::Normal, &question)?;
             update_schedule(&api, remove_machines(get_schedule(&api).await?, &machines)).await?;
-            print_result(context, &machines, "is not planned away any more")?;
+            print_result(context, &machines, "is no longer scheduled for maintenance")?;
         }
         MaintenanceCommand::Down(machines) => {
             let machines = machines.resolve(&api).await?;
-            let question = format!("Shut down the agents of {}?", hostnames(&machines));
+            let question = format!("Shut down the agents on {}?", hostnames(&machines));
             confirm::prompt(context, Impact::Irreversible, &question)?;
             let request = json!({ "machines": machines });
             api.call("START_MAINTENANCE", request).await?;
@@ -126,7 +126,7 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
         }
         MaintenanceCommand::Up(machines) => {
             let machines = machines.resolve(&api).await?;
-            let question = format!("Let {} come back?", hostnames(&machines));
+            let question = format!("End the maintenance of {}?", hostnames(&machines));
             confirm::prompt(context, Impact::Normal, &question)?;
             let request = json!({ "machines": machines });
             api.call("STOP_MAINTENANCE", request).await?;

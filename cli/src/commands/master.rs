@@ -38,63 +38,64 @@ impl MasterCommandOptions {
 
 #[derive(Debug, Subcommand)]
 enum MasterCommand {
-    /// List the masters: who leads, who votes, who lags behind
+    /// List masters with their Raft role and replication lag
     List,
-    /// Add a master that was started with an empty work folder and --join=wait (or any --join):
-    /// it learns first, then votes
+    /// Add a master that was started with an empty work directory and --join=wait (or any --join).
+    /// It joins as a learner and becomes a voter once it has caught up
     Add {
-        /// Where masters reach the new one
+        /// Raft address of the new master
         #[arg(value_name = "HOST:RAFT_PORT")]
         address: String,
-        /// Do not wait until it votes
+        /// Return immediately instead of waiting for it to become a voter
         #[arg(long)]
         no_wait: bool,
     },
-    /// Remove a master for good, dead or alive
+    /// Permanently remove a master, whether or not it is running
     Remove {
-        /// Its id or one of its addresses, as `tepui master list` shows them
+        /// Master ID or address, as shown by `tepui master list`
         #[arg(value_name = "ID|ADDRESS")]
         member: String,
-        /// Even if the rest has no quorum at the moment
+        /// Remove it even if the remaining masters currently have no quorum
         #[arg(long)]
         force: bool,
     },
-    /// Hand leadership to another master
+    /// Transfer leadership to another master
     Transfer {
-        /// Id or address of the next leader; the one that lags least when not given
+        /// ID or address of the new leader (default: the master with the least lag)
         #[arg(long, value_name = "ID|ADDRESS")]
         to: Option<String>,
     },
-    /// Let the cluster use what the newest release brings, once every voter is of it; masters of
-    /// older releases cannot follow any more
+    /// Raise the cluster version to enable the features of a new release. All voters must run that
+    /// release; masters of older releases can no longer follow the leader
     Upgrade {
-        /// The version of log and rows; the newest that the leader knows when not given
+        /// Cluster version, which sets the format of the log and its records (default: the newest
+        /// that the leader supports)
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
     },
-    /// Write everything that the masters know into a file, secrets of tasks among it
+    /// Save a backup of the cluster state to a file; it includes task secrets
     Backup {
-        /// The file, which must not exist
+        /// Output file; must not exist
         #[arg(long, value_name = "FILE")]
         output: PathBuf,
     },
-    /// Make the first master of a new incarnation of the cluster from a backup; no master may
-    /// run on the folder
+    /// Restore a backup as the first master of a new cluster incarnation. No master may be running
+    /// in the work directory
     Restore {
-        /// What `tepui master backup` wrote
+        /// Backup file written by `tepui master backup`
         #[arg(long, value_name = "FILE")]
         input: PathBuf,
-        /// The --work_dir that the master will be started with; without state
+        /// Work directory (--work_dir) that the master will be started with; must contain no state
         #[arg(long, alias = "work_dir", value_name = "DIR")]
         work_dir: PathBuf,
     },
-    /// Make one surviving master the whole cluster when most voters are gone for good; no
-    /// master may run on the folder
+    /// Recover from permanent loss of quorum by making one surviving master the only member. No
+    /// master may be running in the work directory
     Recover {
-        /// The --work_dir of the surviving master
+        /// Work directory (--work_dir) of the surviving master
         #[arg(long, alias = "work_dir", value_name = "DIR")]
         work_dir: PathBuf,
-        /// That the other masters' processes will never run again with their present folders
+        /// Confirm that the other masters will never run again with their current work directories
         #[arg(long)]
         others_are_gone: bool,
     },
@@ -145,17 +146,22 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
             remove(context, &member, force).await?;
         }
         MasterCommand::Transfer { to } => {
-            confirm::prompt(context, Impact::Normal, "Have another master lead?")?;
+            confirm::prompt(
+                context,
+                Impact::Normal,
+                "Transfer leadership to another master?",
+            )?;
             let response =
                 post_membership_request(context, "transfer", &json!({ "to": to })).await?;
             output::print_result(
                 context,
                 &response,
-                &format!("master {} leads", response["leader"]),
+                &format!("master {} is now the leader", response["leader"]),
             )?;
         }
         MasterCommand::Upgrade { to } => {
-            let question = "Raise the cluster's version? Older releases cannot follow any more.";
+            let question = "Raise the cluster's version? Masters of older releases will no longer be able \
+                 to follow the leader.";
             confirm::prompt(context, Impact::Irreversible, question)?;
             let response =
                 post_membership_request(context, "upgrade", &json!({ "version": to })).await?;
@@ -170,8 +176,8 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
         MasterCommand::Restore { input, work_dir } => {
             let outcome =
                 run_offline(move || tepui_master::offline::restore(&input, &work_dir)).await?;
-            let next_steps = "start it with --work_dir as given; others join it with an empty --work_dir \
-                        and --join";
+            let next_steps = "start the master with this --work_dir, then start the others with an empty \
+                 --work_dir and --join";
             print_offline_result(context, &outcome, next_steps)?;
         }
         MasterCommand::Recover {
@@ -180,13 +186,13 @@ pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Res
         } => {
             if !others_are_gone {
                 bail!(
-                    "what only the other masters have is lost by this, and they may never run \
-                     again with their present folders: say --others-are-gone if that is so"
+                    "recovery discards any changes that only the other masters have, and they \
+                     must never run again with their current work directories; pass \
+                     --others-are-gone to confirm"
                 );
             }
             let outcome = run_offline(move || tepui_master::offline::recover(&work_dir)).await?;
-            let next_steps =
-                "start it as before; others join it with an empty --work_dir and --join";
+            let next_steps = "start the master as before, then start the others with an empty --work_dir and --join";
             print_offline_result(context, &outcome, next_steps)?;
         }
     }
@@ -211,7 +217,7 @@ fn print_offline_result(
         "rows": outcome.record_count,
     });
     let message = format!(
-        "master {} is the whole of cluster {} now, incarnation {}, with {} rows on its disk; {next_steps}",
+        "master {} is now the only member of cluster {} (incarnation {}, {} records); {next_steps}",
         outcome.node_id, outcome.cluster_id, outcome.incarnation, outcome.record_count
     );
     output::print_result(context, &result, &message)
@@ -224,7 +230,7 @@ async fn post_membership_request(
 ) -> Result<Value> {
     let path = format!("/tepui/v1/masters/{operation}");
     let response = context.api()?.post(&path, body).await?;
-    serde_json::from_str(&response).context("the master did not answer JSON")
+    serde_json::from_str(&response).context("the master's response is not valid JSON")
 }
 
 async fn get_members(context: &Context) -> Result<Value> {
@@ -239,7 +245,7 @@ async fn list(context: &Context) -> Result<()> {
     let leaderless = response["leader"].is_null();
     output::print_table(context, &api::list(response, "masters")?, COLUMNS)?;
     if leaderless {
-        bail!("no master leads: a majority of those that vote must be connected");
+        bail!("the cluster has no leader: a majority of the voters must be connected");
     }
     Ok(())
 }
@@ -252,7 +258,8 @@ async fn add(context: &Context, address: &str, no_wait: bool) -> Result<()> {
     while !no_wait && response["role"] == "learner" {
         if started.elapsed() > CATCH_UP_TIMEOUT {
             bail!(
-                "master {id} is a learner and has not caught up yet; `tepui master list` shows it"
+                "timed out waiting for master {id} to catch up; it is still a learner (see \
+                 `tepui master list`)"
             );
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -264,7 +271,7 @@ async fn add(context: &Context, address: &str, no_wait: bool) -> Result<()> {
             .into_iter()
             .find(|it| it["id"] == id);
         let member =
-            member.with_context(|| format!("master {id} is none of the masters any more"))?;
+            member.with_context(|| format!("master {id} is no longer a member of the cluster"))?;
         if member["votes"] == true {
             response["role"] = json!("voter");
         }
@@ -289,7 +296,7 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
         let only_voter = only_voter.map(member_identifiers).unwrap_or_default();
         ensure!(
             only_voter.iter().all(|it| it != member),
-            "it is the only master that votes: without it there is no cluster; add others first"
+            "cannot remove the only voter; add another master first"
         );
     }
     let body = json!({ "master": member, "force": force });
@@ -306,7 +313,7 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
             response => break response?,
         }
     };
-    let message = format!("master {} is removed", response["removed"]);
+    let message = format!("master {} removed", response["removed"]);
     output::print_result(context, &response, &message)
 }
 
@@ -326,7 +333,7 @@ async fn backup(context: &Context, path: &Path) -> Result<()> {
         .mode(0o600)
         .open(path)
         .await
-        .with_context(|| format!("{} cannot be made", path.display()))?;
+        .with_context(|| format!("cannot create {}", path.display()))?;
     let written = async {
         let mut bytes = 0;
         while let Some(chunk) = response.chunk().await? {
@@ -340,7 +347,8 @@ async fn backup(context: &Context, path: &Path) -> Result<()> {
         Ok(bytes) => {
             let response = json!({ "file": path.display().to_string(), "bytes": bytes });
             let message = format!(
-                "{bytes} bytes are in {}: all that frameworks and tasks were told, secrets among it",
+                "saved {bytes} bytes to {}; the backup contains all framework and task data, \
+                 including secrets",
                 path.display()
             );
             output::print_result(context, &response, &message)
@@ -348,7 +356,7 @@ async fn backup(context: &Context, path: &Path) -> Result<()> {
         Err(error) => {
             // Half of a backup is none.
             let _ = tokio::fs::remove_file(path).await;
-            Err(error.context("the backup was cut off"))
+            Err(error.context("the backup did not complete"))
         }
     }
 }

@@ -29,7 +29,8 @@ pub(crate) async fn print(
     ensure!(
         listing.columns.is_none(),
         FailureKind::Usage.error(format!(
-            "--columns: here JSON has whole objects of Mesos; `tepui {} list` has columns",
+            "--columns cannot be combined with --json here, because this command prints whole \
+             Mesos objects; use `tepui {} list` instead",
             list.singular
         ))
     );

@@ -26,32 +26,32 @@ pub(crate) struct QuotaOptions {
 
 #[derive(Debug, Subcommand)]
 enum QuotaCommand {
-    /// List what roles have, may have and are guaranteed
+    /// List the usage, limits and guarantees of roles
     #[command(visible_alias = "ls")]
     List(ListOptions),
-    /// Print what a role has, may have and is guaranteed
+    /// Show the usage, limits and guarantees of a role
     Show {
-        /// The role
+        /// Role name
         role: String,
     },
-    /// Change a role's quota; what is not named stays as it is
+    /// Update the quota of a role; resources that are not specified are unchanged
     Set {
-        /// The role
+        /// Role name
         role: String,
-        /// It may have so much at most: "cpus=10,mem=64G"; "cpus=none" takes a limit away
+        /// Resource limits, such as "cpus=10,mem=64G"; "cpus=none" removes a limit
         #[arg(long, value_name = "NAME=AMOUNT,...", value_delimiter = ',', value_parser = parse_amount)]
         limit: Vec<ResourceAmount>,
-        /// So much is kept for it
+        /// Guaranteed resources, in the same format as --limit
         #[arg(long, value_name = "NAME=AMOUNT,...", value_delimiter = ',', value_parser = parse_amount)]
         guarantee: Vec<ResourceAmount>,
-        /// Also where more is guaranteed then than the cluster has
+        /// Apply the quota even if total guarantees would exceed the cluster's capacity
         #[arg(long)]
         force: bool,
     },
-    /// Take a role's quota away
+    /// Remove the quota of a role
     #[command(visible_alias = "rm")]
     Remove {
-        /// The role
+        /// Role name
         role: String,
     },
 }
@@ -94,12 +94,12 @@ pub(crate) async fn run(context: &Context, options: QuotaOptions) -> Result<Exit
             let has_changes = !limit.is_empty() || !guarantee.is_empty();
             ensure!(
                 has_changes,
-                FailureKind::Usage.error("expected --limit or --guarantee")
+                FailureKind::Usage.error("at least one of --limit and --guarantee is required")
             );
             confirm::prompt(
                 context,
                 Impact::Normal,
-                &format!("Change the quota of role {role}?"),
+                &format!("Update the quota of role {role}?"),
             )?;
             let api = context.api()?;
             let mut quota = current_quota(&api, &role).await?;
@@ -107,18 +107,18 @@ pub(crate) async fn run(context: &Context, options: QuotaOptions) -> Result<Exit
             apply_amounts(&mut quota["guarantees"], guarantee);
             let request = json!({ "force": force, "quota_configs": [quota] });
             api.call("UPDATE_QUOTA", request).await?;
-            output::print_result(context, &quota, &format!("the quota of {role} is changed"))?;
+            output::print_result(context, &quota, &format!("quota of role {role} updated"))?;
         }
         QuotaCommand::Remove { role } => {
             confirm::prompt(
                 context,
                 Impact::Normal,
-                &format!("Take the quota of role {role} away?"),
+                &format!("Remove the quota of role {role}?"),
             )?;
             let quota = json!({ "role": role, "limits": {}, "guarantees": {} });
             let request = json!({ "quota_configs": [quota] });
             context.api()?.call("UPDATE_QUOTA", request).await?;
-            output::print_result(context, &quota, &format!("{role} has no quota any more"))?;
+            output::print_result(context, &quota, &format!("quota of role {role} removed"))?;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -29,17 +29,17 @@ enum RoleCommand {
     /// List roles
     #[command(visible_alias = "ls")]
     List(ListOptions),
-    /// Print all about a role, and its frameworks
+    /// Show the details of a role and its frameworks
     #[command(visible_aliases = ["inspect", "status"])]
     Show {
-        /// Its name
+        /// Role name
         role: String,
     },
-    /// Give a role a greater or a smaller share than others
+    /// Set the fair-share weight of a role
     Weight {
-        /// Its name
+        /// Role name
         role: String,
-        /// Its share beside those of others, which are 1 unless said
+        /// Weight relative to other roles, whose default weight is 1
         weight: f64,
     },
 }
@@ -54,12 +54,16 @@ pub(crate) async fn run(context: &Context, options: RoleOptions) -> Result<ExitC
             show(context, &api, role).await?;
         }
         RoleCommand::Weight { role, weight } => {
-            let question = format!("Give role {role} the weight {weight}?");
+            let question = format!("Set the weight of role {role} to {weight}?");
             confirm::prompt(context, Impact::Normal, &question)?;
             let request = json!({ "weight_infos": [{ "role": role, "weight": weight }] });
             context.api()?.call("UPDATE_WEIGHTS", request).await?;
             let result = json!({ "name": role, "weight": weight });
-            output::print_result(context, &result, &format!("{role} has the weight {weight}"))?;
+            output::print_result(
+                context,
+                &result,
+                &format!("weight of role {role} set to {weight}"),
+            )?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -91,7 +95,7 @@ pub(crate) async fn show(context: &Context, api: &Api, mut role: Value) -> Resul
         (
             "frameworks",
             format!(
-                "{}, {} wait for offers",
+                "{}, {} waiting for offers",
                 field("frameworks"),
                 field("waiting")
             ),

@@ -20,7 +20,8 @@ use tepui_scheduler_api::state::{self, Expect, State, Variable, Written};
 /// Options of `tepui state`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct StateOptions {
-    /// The account's secret. Others on this machine see it there: --secret_file hides it
+    /// Secret of the principal. Visible to other users of this host in the process list; prefer
+    /// --secret_file
     #[arg(long, global = true, value_name = "SECRET")]
     secret: Option<String>,
     #[command(subcommand)]
@@ -31,7 +32,10 @@ impl StateOptions {
     /// What stands on the command line, with a warning.
     pub(crate) fn secret(&self) -> Option<String> {
         if self.secret.is_some() {
-            eprintln!("tepui: `ps` shows --secret to everybody here; --secret_file does not");
+            eprintln!(
+                "tepui: warning: other users of this host can see --secret in `ps`; use \
+                 --secret_file instead"
+            );
         }
         self.secret.clone()
     }
@@ -39,37 +43,37 @@ impl StateOptions {
 
 #[derive(Debug, Subcommand)]
 enum StateCommand {
-    /// Print the value of a variable, byte for byte
+    /// Print the raw value of a variable
     Get {
-        /// Its name
+        /// Variable name
         name: String,
     },
     /// Set a variable and print its new version
     Set {
-        /// Its name
+        /// Variable name
         name: String,
-        /// Its value; `-` reads it from standard input
+        /// New value, or `-` to read it from standard input
         value: String,
         #[command(flatten)]
         condition: WriteCondition,
     },
     /// List variables
     List {
-        /// Only those whose names begin with this
+        /// List only variables whose names start with this prefix
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Print what is there and then every change, a line each
+    /// Print the current variables, then stream changes, one per line
     Watch {
-        /// Only of variables whose names begin with this
+        /// Watch only variables whose names start with this prefix
         #[arg(default_value = "")]
         prefix: String,
     },
     /// Delete a variable
     Delete {
-        /// Its name
+        /// Variable name
         name: String,
-        /// Only if it is in this version
+        /// Delete only if the variable is at this version
         #[arg(long, value_name = "VERSION")]
         if_version: Option<u64>,
     },
@@ -78,10 +82,10 @@ enum StateCommand {
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
 struct WriteCondition {
-    /// Only if it is in this version
+    /// Set only if the variable is at this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// Only if there is none of that name
+    /// Set only if the variable does not exist
     #[arg(long)]
     if_absent: bool,
 }
@@ -125,7 +129,7 @@ async fn try_run(context: &Context, options: StateOptions) -> Result<ExitCode> {
                 (None, true) => Expect::Absent,
                 (None, false) => Expect::Any,
             };
-            confirm::prompt(context, Impact::Normal, &format!("Set {name}?"))?;
+            confirm::prompt(context, Impact::Normal, &format!("Set variable {name}?"))?;
             let written = state.set(&name, value, expect).await?;
             let version = written_version(&name, written)?;
             let result = json!({ "name": name, "version": version });
@@ -139,12 +143,13 @@ async fn try_run(context: &Context, options: StateOptions) -> Result<ExitCode> {
         }
         StateCommand::Watch { prefix } => watch(context, &state, prefix).await?,
         StateCommand::Delete { name, if_version } => {
-            let question = format!("Delete {name}? What a framework keeps there is gone then.");
+            let question =
+                format!("Delete variable {name}? The framework data stored in it will be lost.");
             confirm::prompt(context, Impact::Irreversible, &question)?;
             let expect = if_version.map_or(Expect::Any, Expect::Version);
             let version = written_version(&name, state.expunge(&name, expect).await?)?;
             let result = json!({ "name": name, "deleted_at": version });
-            output::print_result(context, &result, &format!("{name} is deleted"))?;
+            output::print_result(context, &result, &format!("{name} deleted"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -156,12 +161,12 @@ async fn read_stdin() -> Result<Vec<u8>> {
         std::io::stdin().lock().read_to_end(&mut value)?;
         Ok::<_, std::io::Error>(value)
     });
-    read.await?.context("standard input")
+    read.await?.context("cannot read standard input")
 }
 
 async fn get(context: &Context, state: &State, name: &str) -> Result<()> {
     let variable = state.get(name).await?;
-    let not_found = || FailureKind::NotFound.with_message(format!("there is no variable {name:?}"));
+    let not_found = || FailureKind::NotFound.with_message(format!("variable {name:?} not found"));
     let variable = variable.with_context(not_found)?;
     if context.json {
         return Ok(output::print_line(format_args!(
@@ -180,13 +185,12 @@ fn written_version(name: &str, written: Written) -> Result<u64> {
         Written::Done(version) => Ok(version),
         Written::Conflict(Some(current)) => {
             bail!(
-                "nothing was changed: {name} is there in version {}",
+                "precondition failed: {name} exists at version {}; no changes were made",
                 current.version
             )
         }
-        Written::Conflict(None) => Err(FailureKind::NotFound.error(format!(
-            "nothing was changed: there is no variable {name:?}"
-        ))),
+        Written::Conflict(None) => Err(FailureKind::NotFound
+            .error(format!("variable {name:?} not found; no changes were made"))),
     }
 }
 

@@ -18,7 +18,7 @@ use tepui_operator_api::{Api, list, text};
 /// Options of `tepui status`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatusOptions {
-    /// A task, an agent, a framework or a role: a part of its id, name or host
+    /// Task, agent, framework or role to show, matched by a part of its ID, name or hostname
     #[arg(id = "anything", value_name = "NAME")]
     name: Option<String>,
 }
@@ -58,7 +58,11 @@ pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<Exi
     let exact = |it: &&Value| text(it, "id") == name || text(it, "name") == name;
     let exact: Vec<&Value> = results.iter().filter(exact).collect();
     match (exact.as_slice(), results.as_slice()) {
-        (_, []) => return Err(FailureKind::NotFound.error(format!("nothing is called {name:?}"))),
+        (_, []) => {
+            return Err(FailureKind::NotFound.error(format!(
+                "no task, agent, framework or role matches {name:?}"
+            )));
+        }
         ([only], _) => show_result(context, &api, only).await?,
         (_, [only]) => show_result(context, &api, only).await?,
         _ => output::print_table(context, &results, SEARCH_RESULT_COLUMNS)?,
@@ -162,7 +166,7 @@ fn print_overview(overview: &Value) -> Result<()> {
     let alert_rows = alerts(overview);
     output::print_line(format_args!(""))?;
     if alert_rows.is_empty() {
-        return Ok(output::print_line(format_args!("nothing needs attention"))?);
+        return Ok(output::print_line(format_args!("no alerts"))?);
     }
     for (level, message, command) in alert_rows {
         output::print_line(format_args!("{level:<8} {}", output::sanitize(&message)))?;

@@ -32,10 +32,10 @@ enum TaskCommand {
     /// List tasks
     #[command(visible_alias = "ls")]
     List(TaskListOptions),
-    /// Print all about a task: what happened to it, and what it wrote last
+    /// Show the details of a task, its status history and recent logs
     #[command(visible_aliases = ["inspect", "status"])]
     Show(TaskShowOptions),
-    /// Print what a task wrote
+    /// Print the logs of a task
     Logs(logs::LogsOptions),
     /// Kill tasks of any framework
     #[command(visible_alias = "stop")]
@@ -45,7 +45,7 @@ enum TaskCommand {
 /// Options of `tepui ps` and `tepui task list`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct TaskListOptions {
-    /// Also list tasks that have ended
+    /// Include terminated tasks
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
@@ -54,9 +54,9 @@ pub(crate) struct TaskListOptions {
 
 #[derive(Debug, clap::Args)]
 struct TaskShowOptions {
-    /// Task id, or a part of it that no other has
+    /// Task ID or unique partial ID
     task: String,
-    /// Last lines of each of its streams that are shown, too
+    /// Number of log lines to show from each of stdout and stderr
     #[arg(short = 'n', long, default_value_t = 10)]
     lines: usize,
 }
@@ -157,11 +157,7 @@ pub(crate) async fn show(
         detail => format!("{} ({detail})", field(name)),
     };
     let mut resources = vec![format!("{} cpus, {} MB", field("cpus"), field("mem"))];
-    for (name, unit) in [
-        ("disk", "MB of disk"),
-        ("gpus", "gpus"),
-        ("ports", "as ports"),
-    ] {
+    for (name, unit) in [("disk", "MB disk"), ("gpus", "gpus"), ("ports", "(ports)")] {
         if !field(name).is_empty() {
             resources.push(format!("{} {unit}", field(name)));
         }
@@ -170,7 +166,7 @@ pub(crate) async fn show(
         ("task", field_with_detail("id", "name")),
         (
             "state",
-            format!("{}, for {}", field("state"), field("since")),
+            format!("{} for {}", field("state"), field("since")),
         ),
         ("message", field("message")),
         ("reason", field("reason")),
@@ -180,7 +176,7 @@ pub(crate) async fn show(
             field_with_detail("framework", "framework_name"),
         ),
         ("agent", field_with_detail("agent", "host")),
-        ("has", resources.join(", ")),
+        ("resources", resources.join(", ")),
         ("role", field("role")),
         ("user", field("user")),
         ("labels", field("labels")),
@@ -199,7 +195,9 @@ pub(crate) async fn show(
         let result =
             tokio::time::timeout(LOG_TAIL_TIMEOUT, print_log_tail(api, &task, lines)).await;
         if !matches!(result, Ok(Ok(()))) {
-            eprintln!("tepui: its agent does not say what it wrote: `tepui logs {id}` tells why");
+            eprintln!(
+                "tepui: cannot fetch the task's logs from its agent; run `tepui logs {id}` for details"
+            );
         }
     }
     Ok(())
@@ -223,7 +221,7 @@ async fn print_log_tail(api: &Api, task: &Value, lines: usize) -> Result<()> {
         let title = if is_terminated(task) {
             "last lines"
         } else {
-            "newest lines"
+            "latest lines"
         };
         output::print_line(format_args!("\n{title} of {}:", stream.name()))?;
         for line in String::from_utf8_lossy(&data).lines() {

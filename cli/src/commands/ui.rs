@@ -12,7 +12,7 @@ use tepui_operator_api::text;
 /// Options of `tepui ui`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct UiOptions {
-    /// Only print the address
+    /// Print the URL without opening a browser
     #[arg(long)]
     print: bool,
 }

@@ -19,8 +19,10 @@ use tepui_operator_api::text;
 
 /// Options of `tepui wait`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Exit status: 0 when it came true; 1 when it cannot any more; 3 when there is no such thing; 124 after --timeout.")]
+#[command(
+    after_help = "Exit status: 0 if the condition is met, 1 if it can no longer be met, 3 if the object is not \
+ found, 124 if --timeout expires."
+)]
 pub(crate) struct WaitOptions {
     #[command(subcommand)]
     what: WaitTarget,
@@ -28,34 +30,34 @@ pub(crate) struct WaitOptions {
 
 #[derive(Debug, Subcommand)]
 enum WaitTarget {
-    /// For a task
+    /// Wait for a task
     Task {
-        /// Task id, or a part of it that no other has
+        /// Task ID or unique partial ID
         #[arg(id = "task")]
         id: String,
-        /// What it should be
+        /// Condition to wait for
         #[arg(long = "for", value_enum, default_value_t = TaskCondition::Ended)]
         wanted: TaskCondition,
         #[command(flatten)]
         patience: WaitTimeout,
     },
-    /// For an agent
+    /// Wait for an agent
     Agent {
-        /// The agent's id, a part of it that no other has, or its host
+        /// Agent ID, unique partial ID, or hostname
         #[arg(id = "agent")]
         id: String,
-        /// What it should be
+        /// Condition to wait for
         #[arg(long = "for", value_enum, default_value_t = AgentCondition::Active)]
         wanted: AgentCondition,
         #[command(flatten)]
         patience: WaitTimeout,
     },
-    /// For a framework
+    /// Wait for a framework
     Framework {
-        /// The framework's id, a part of it that no other has, or its name
+        /// Framework ID, unique partial ID, or name
         #[arg(id = "framework")]
         id: String,
-        /// What it should be
+        /// Condition to wait for
         #[arg(long = "for", value_enum, default_value_t = FrameworkCondition::Ended)]
         wanted: FrameworkCondition,
         #[command(flatten)]
@@ -65,37 +67,37 @@ enum WaitTarget {
 
 #[derive(Debug, clap::Args)]
 struct WaitTimeout {
-    /// Give up after so long: 90s, 5m; for ever when not given
-    #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration)]
+    /// Maximum time to wait, such as 90s or 5m (default: no limit)
+    #[arg(long, value_name = "DURATION", value_parser = time_format::parse_duration)]
     timeout: Option<Duration>,
 }
 
 /// What a task can be waited for to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum TaskCondition {
-    /// It runs
+    /// The task is running
     Running,
-    /// It runs, and its health check says that it is well
+    /// The task is running and passes its health check
     Healthy,
-    /// It is over, however it ended
+    /// The task is in a terminal state, successful or not
     Ended,
 }
 
 /// What an agent can be waited for to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum AgentCondition {
-    /// It takes tasks
+    /// The agent accepts tasks
     Active,
-    /// It has been drained: nothing runs there
+    /// The agent is drained and runs no tasks
     Drained,
 }
 
 /// What a framework can be waited for to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum FrameworkCondition {
-    /// It is connected and takes offers
+    /// The framework is connected and accepts offers
     Active,
-    /// It is torn down or gone, and its tasks with it
+    /// The framework was torn down or removed, along with its tasks
     Ended,
 }
 
@@ -140,7 +142,7 @@ pub(crate) async fn run(context: &Context, options: WaitOptions) -> Result<ExitC
             let state = match condition {
                 TaskCondition::Running => "running",
                 TaskCondition::Healthy => "healthy",
-                TaskCondition::Ended => "over",
+                TaskCondition::Ended => "terminated",
             };
             let check = |row: &Value| condition.check(row);
             wait(context, &TASKS, &id, state, &timeout, check).await
@@ -206,7 +208,7 @@ async fn wait(
             match check(&last) {
                 WaitStatus::Met => return Ok(()),
                 WaitStatus::Impossible => bail!(
-                    "{} {id} is {} for good",
+                    "{} {id} is in terminal state {} and can no longer meet the condition",
                     list.singular,
                     text(&last, "state")
                 ),
@@ -214,8 +216,9 @@ async fn wait(
             }
             rows.apply(events.next().await?);
             let updated = rows.to_vec().into_iter().find(|it| text(it, "key") == key);
-            last = updated
-                .with_context(|| format!("{} {id} is not remembered any more", list.singular))?;
+            last = updated.with_context(|| {
+                format!("{} {id} is no longer known to the master", list.singular)
+            })?;
         }
     };
     match options.timeout {
@@ -231,7 +234,8 @@ async fn wait(
                 };
                 let current_state = text(&last, "state").replace('_', " ");
                 let message = format!(
-                    "{} {name} is still {current_state} after {timeout:?}: it was not {state} in time",
+                    "timed out after {timeout:?} waiting for {} {name} to be {state}; it is \
+                     still {current_state}",
                     list.singular
                 );
                 Err(FailureKind::TimedOut.error(message))

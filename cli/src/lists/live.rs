@@ -130,10 +130,13 @@ impl ListSubscription {
                 None => None,
             };
             let Some(chunk) = chunk else {
-                bail!("the master ended the stream");
+                bail!("the master closed the event stream");
             };
             self.buffer.extend_from_slice(&chunk);
-            ensure!(self.buffer.len() < MAX_EVENT_BYTES, "an event is too long");
+            ensure!(
+                self.buffer.len() < MAX_EVENT_BYTES,
+                "an event from the master exceeds the size limit"
+            );
         }
     }
 }

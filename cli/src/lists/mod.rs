@@ -27,24 +27,26 @@ const DEFAULT_TERMINAL_LIMIT: usize = 1000;
 
 /// Options of every command that lists something.
 #[derive(Debug, Clone, Default, clap::Args)]
-#[command(next_help_heading = "Which rows, and what of them")]
+#[command(next_help_heading = "List options")]
 pub(crate) struct ListOptions {
-    /// Only rows that meet all conditions, such as "state=failed since<10m name~web"
+    /// Show only rows that match all conditions, such as "state=failed since<10m name~web"
     #[arg(long = "where", value_name = "CONDITIONS")]
     pub(crate) filter: Option<String>,
-    /// Sort by these fields, "-" before those that fall
+    /// Fields to sort by; prefix a field with "-" for descending order
     #[arg(long, value_name = "FIELD,...", allow_hyphen_values = true)]
     pub(crate) sort: Option<String>,
-    /// Show these fields; those that there are stand in docs/web-api.md, and in the error for one that is not
+    /// Fields to show; valid fields are listed in docs/web-api.md and in the error for an unknown
+    /// field
     #[arg(long, value_name = "FIELD,...")]
     pub(crate) columns: Option<String>,
-    /// At most so many rows
+    /// Maximum number of rows to print
     #[arg(long, value_name = "ROWS")]
     pub(crate) limit: Option<usize>,
-    /// Print ids alone, one a line
+    /// Print only IDs, one per line
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Stay and show changes: a terminal is drawn anew, everything else gets one JSON object a change
+    /// Watch for changes: redraw the table on a terminal, otherwise print one JSON object per
+    /// change
     #[arg(short, long)]
     pub(crate) watch: bool,
 }
@@ -81,11 +83,11 @@ impl ListOptions {
     /// That there is nothing to list, and what else to ask for.
     pub(crate) fn empty_message(&self, list: &ListSpec, all: bool) -> String {
         match (&self.filter, all || list.live_filter.is_empty()) {
-            (Some(_), _) => format!("no {} matches", list.singular),
-            (None, true) => format!("there is no {}", list.singular),
+            (Some(_), _) => format!("no {}s match the filter", list.singular),
+            (None, true) => format!("no {}s found", list.singular),
             (None, false) => {
                 format!(
-                    "there is no {}; --all lists those that are over",
+                    "no {}s found; use --all to include terminated ones",
                     list.singular
                 )
             }
@@ -200,7 +202,8 @@ pub(crate) async fn print_list(
     if options.limit.is_none() && pages.matched > seen {
         let remaining = pages.matched - seen;
         eprintln!(
-            "tepui: {remaining} more; --where leaves out, --limit={} shows all",
+            "tepui: {remaining} more rows not shown; filter with --where, or use --limit={} to \
+             show all",
             pages.matched
         );
     }

@@ -110,7 +110,7 @@ pub(crate) async fn get_json(api: &Api, path: &str, query: &[(&str, &str)]) -> R
         .read(&path, query, "application/json", REQUEST_TIMEOUT)
         .await?;
     let response = check_response(response, &path).await?.text().await?;
-    serde_json::from_str(&response).with_context(|| format!("{path} did not answer JSON"))
+    serde_json::from_str(&response).with_context(|| format!("{path} did not return valid JSON"))
 }
 
 /// Says once that an answer is of the past.
@@ -120,7 +120,9 @@ pub(crate) async fn get_json(api: &Api, path: &str, query: &[(&str, &str)]) -> R
 pub(crate) async fn check_response(response: Response, path: &str) -> Result<Response> {
     static STALE_WARNING_PRINTED: AtomicBool = AtomicBool::new(false);
     if is_stale(&response) && !STALE_WARNING_PRINTED.swap(true, Relaxed) {
-        eprintln!("tepui: no master leads: this is what one of them knew before");
+        eprintln!(
+            "tepui: warning: no leader elected; showing the last known state, which may be stale"
+        );
     }
     error_for_status(response)
         .await
@@ -130,7 +132,7 @@ pub(crate) async fn check_response(response: Response, path: &str) -> Result<Res
             }
             Error::Refused { status, said: body } if status == StatusCode::NOT_FOUND => {
                 match body.contains("nothing at this path") {
-                    true => anyhow!("this master has no {path}: it is of an older release"),
+                    true => anyhow!("the master does not support {path}; it runs an older release"),
                     false => FailureKind::NotFound.error(body),
                 }
             }

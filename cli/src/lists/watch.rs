@@ -35,7 +35,7 @@ pub(super) async fn watch(
         let changes = rows.apply(event);
         if is_full_page && rows.matched > MAX_PAGE_SIZE {
             eprintln!(
-                "tepui: only the first {MAX_PAGE_SIZE} of {} are watched",
+                "tepui: watching only the first {MAX_PAGE_SIZE} of {} rows",
                 rows.matched
             );
         }

@@ -48,7 +48,7 @@ fn parse_frames(mut data: Bytes) -> Result<Vec<LogFrame>> {
     let mut frames = Vec::new();
     while !data.is_empty() {
         let header = data.first_chunk::<FRAME_HEADER_LEN>();
-        let header = *header.context("the agent's answer ends within a frame")?;
+        let header = *header.context("the agent's response contains a truncated frame")?;
         let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
         let stream = if header[0] == 2 {
             LogStream::Stderr
@@ -56,7 +56,10 @@ fn parse_frames(mut data: Bytes) -> Result<Vec<LogFrame>> {
             LogStream::Stdout
         };
         let end = FRAME_HEADER_LEN.saturating_add(length);
-        anyhow::ensure!(end <= data.len(), "the agent's answer ends within a frame");
+        anyhow::ensure!(
+            end <= data.len(),
+            "the agent's response contains a truncated frame"
+        );
         frames.push((stream, data.slice(FRAME_HEADER_LEN..end)));
         data = data.slice(end..);
     }

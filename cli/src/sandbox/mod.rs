@@ -180,7 +180,7 @@ struct LogChunk {
 impl LogChunk {
     fn position(&self, name: &str) -> Result<u64> {
         let position = self.positions.get(name).copied();
-        position.with_context(|| format!("the agent's answer has no tepui-{name}"))
+        position.with_context(|| format!("the agent's response has no tepui-{name} header"))
     }
 }
 
@@ -227,7 +227,9 @@ impl TaskLogReader {
         let address = rows.iter().find(|it| text(it, "id") == agent);
         let address = address.map(|it| text(it, "address").to_owned());
         let location = AgentLocation {
-            address: address.with_context(|| format!("agent {agent} is gone, and its files"))?,
+            address: address.with_context(|| {
+                format!("agent {agent} is no longer registered, so the task's logs are unavailable")
+            })?,
             agent,
         };
         Ok(TaskLogReader::for_task_at(api, location, task))
@@ -340,7 +342,10 @@ impl TaskLogReader {
         match (response, connect_error) {
             (Some(response), _) => Ok(response),
             (None, Some(connect_error)) => Err(Error::Connection(connect_error).into()),
-            (None, None) => bail!("no master can ask agent {}", inner.location.agent),
+            (None, None) => bail!(
+                "agent {} is unreachable through the masters",
+                inner.location.agent
+            ),
         }
     }
 
@@ -465,7 +470,9 @@ impl TaskLogReader {
                     Ok(chunk) => return Ok(Some(chunk)),
                     Err(error) => Some(error),
                 },
-                Err(error) if is_unauthorized(&error) => return Err(error.context("not admitted")),
+                Err(error) if is_unauthorized(&error) => {
+                    return Err(error.context("authentication with the agent failed"));
+                }
                 Err(error) => Some(error),
             };
             if let Some(failure) = failure {
@@ -474,15 +481,15 @@ impl TaskLogReader {
                 if timed_out && !warned {
                     warned = true;
                     let address = &self.inner.location.address;
-                    eprintln!("tepui: agent {address} does not answer");
+                    eprintln!("tepui: agent {address} is not responding");
                 }
                 if timed_out && (terminated || !follow || self.is_task_terminated().await) {
                     let missing = match params.first() {
                         Some((_, stream @ ("stdout" | "stderr"))) => stream,
-                        _ => "its output",
+                        _ => "the task's output",
                     };
                     let message = format!(
-                        "agent {} does not answer: the end of {missing} is missing",
+                        "agent {} is not responding: the end of {missing} is missing",
                         self.inner.location.address,
                     );
                     return Err(failure.context(FailureKind::OutputLost.with_message(message)));
@@ -581,7 +588,7 @@ pub(crate) fn report_lost(stream: LogStream, bytes: u64) {
     if bytes > 0 {
         let name = stream.name();
         eprintln!(
-            "tepui: {bytes} bytes of {name} are lost: they were rotated away before they were read"
+            "tepui: {bytes} bytes of {name} were lost: the log was rotated before they were read"
         );
     }
 }

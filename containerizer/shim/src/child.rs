@@ -34,7 +34,12 @@ pub struct StdioFds {
 pub fn open_cgroups(spec: &ShimSpec<'_>) -> Result<Vec<OwnedFd>, (String, io::Error)> {
     let open = |file: &&CStr| {
         let result = sys::openat(libc::AT_FDCWD, file, libc::O_WRONLY, 0);
-        result.map_err(|error| (format!("join cgroup {}", file.to_string_lossy()), error))
+        result.map_err(|error| {
+            (
+                format!("cannot join cgroup {}", file.to_string_lossy()),
+                error,
+            )
+        })
     };
     spec.cgroups.iter().map(open).collect()
 }
@@ -46,7 +51,7 @@ pub fn join_cgroups(cgroups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
         let result = sys::write(file.as_raw_fd(), b"0");
         result
             .map(drop)
-            .map_err(|error| ("join a cgroup".into(), error))
+            .map_err(|error| ("cannot join cgroup".into(), error))
     })
 }
 
@@ -99,7 +104,7 @@ impl WorkingDir<'_> {
     pub fn enter(&self) -> Result<(), (String, io::Error)> {
         let (dir, id) = open_dir(self.path)?;
         if id != self.id {
-            let error = io::Error::other("another folder is mounted over it");
+            let error = io::Error::other("another directory is mounted over it");
             return Err(chdir_error(self.path, error));
         }
         // SAFETY: an open descriptor.
@@ -118,7 +123,10 @@ fn open_dir(path: &CStr) -> Result<(OwnedFd, FileId), (String, io::Error)> {
 }
 
 fn chdir_error(path: &CStr, error: io::Error) -> (String, io::Error) {
-    (format!("enter {}", path.to_string_lossy()), error)
+    (
+        format!("cannot change directory to {}", path.to_string_lossy()),
+        error,
+    )
 }
 
 fn setup_and_exec(
@@ -149,12 +157,12 @@ fn setup_and_exec(
         // SAFETY: both are open descriptors. The sources are above 2 (see `above_standard`),
         // so none is overwritten before it was used.
         sys::check_errno(unsafe { libc::dup2(source, target as RawFd) })
-            .map_err(failed_step("set streams"))?;
+            .map_err(failed_step("cannot redirect stdio"))?;
     }
     if spec.tty.is_some() {
         // SAFETY: a plain system call. The session is new and has no other terminal.
         sys::check_errno(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) })
-            .map_err(failed_step("take the terminal"))?;
+            .map_err(failed_step("cannot set the controlling terminal"))?;
     }
     match (working_dir, spec.cwd) {
         (Some(working_dir), _) => working_dir.enter()?,
@@ -169,7 +177,7 @@ fn setup_and_exec(
         };
         // SAFETY: `value` is a valid rlimit; the kernel refuses unknown resources.
         sys::check_errno(unsafe { libc::setrlimit(limit.resource as _, &value) })
-            .map_err(|error| (format!("set rlimit {}", limit.resource), error))?;
+            .map_err(|error| (format!("cannot set rlimit {}", limit.resource), error))?;
     }
     if let Some((uid, gid)) = spec.user {
         // SAFETY: the slice is valid for its length. Groups go first, while we still may.
@@ -177,7 +185,7 @@ fn setup_and_exec(
             sys::check_errno(libc::setgroups(spec.groups.len(), spec.groups.as_ptr()))
                 .and_then(|_| sys::check_errno(libc::setgid(gid)))
                 .and_then(|_| sys::check_errno(libc::setuid(uid)))
-                .map_err(|error| (format!("become user {uid}:{gid}"), error))?;
+                .map_err(|error| (format!("cannot switch to user {uid}:{gid}"), error))?;
         }
     }
     // SAFETY: plain system calls. The death signal is set after the change of user, which
@@ -185,7 +193,7 @@ fn setup_and_exec(
     unsafe {
         libc::umask(0o022);
         sys::check_errno(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))
-            .map_err(failed_step("bind the task's life to the shim's"))?;
+            .map_err(failed_step("cannot set the parent-death signal"))?;
     }
     // Who covers files of the machine for himself alone must not run programs of root's that read them. And without mounts
     // of its own a task sees what others, who are root in their containers, have made programs of root's.
@@ -194,11 +202,14 @@ fn setup_and_exec(
         .iter()
         .any(|it| !is_in_task_writable_dir(it.to, spec));
     if !runs_as_root(spec) && (mounts_over_host_path || !spec.mount_namespace) {
-        set_no_new_privs().map_err(failed_step("give up further privileges"))?;
+        set_no_new_privs().map_err(failed_step("cannot set no_new_privs"))?;
     }
     // SAFETY: a plain system call. Of who died before the death signal was set nobody tells us.
     if parent.is_some_and(|it| it != unsafe { libc::getppid() }) {
-        return Err(("find the shim".into(), io::ErrorKind::NotFound.into()));
+        return Err((
+            "the shim exited before the task started".into(),
+            io::ErrorKind::NotFound.into(),
+        ));
     }
     sys::unblock_signals();
     Err(exec_program(spec))
@@ -241,7 +252,7 @@ fn is_preserved_by_shell(variable: &CStr) -> bool {
 
 fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
     let Some(program) = spec.program else {
-        return ("execute".into(), io::ErrorKind::InvalidInput.into());
+        return ("cannot execute".into(), io::ErrorKind::InvalidInput.into());
     };
     let to_pointers = |strings: &[&CStr]| -> Vec<*const c_char> {
         strings
@@ -282,7 +293,7 @@ fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
     } else {
         ""
     };
-    (format!("execute {qualifier}{program}"), error)
+    (format!("cannot execute {qualifier}{program}"), error)
 }
 
 /// Enters a new mount namespace. Below a `chroot` this fails: `/` is no mount point there.
@@ -308,7 +319,8 @@ pub fn mount_proc() -> io::Result<()> {
 }
 
 fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
-    unshare_mount_namespace().map_err(|error| ("make a mount namespace".to_owned(), error))?;
+    unshare_mount_namespace()
+        .map_err(|error| ("cannot create a mount namespace".to_owned(), error))?;
     for dir in spec.nosuid_dirs.iter().filter(|_| !runs_as_root(spec)) {
         match remount_nosuid_nodev(dir) {
             // A disk that was taken out.
@@ -316,7 +328,7 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
             // One that does not work keeps no task from running, and gives no rights either.
             Err(_) => set_no_new_privs().map_err(|error| {
                 let dir = dir.to_string_lossy();
-                (format!("keep {dir} from giving rights"), error)
+                (format!("cannot disable setuid programs in {dir}"), error)
             })?,
             Ok(()) => {}
         }
@@ -329,7 +341,7 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
         mount_volume(bind, spec).map_err(|error| {
             (
                 format!(
-                    "mount {} at {}",
+                    "cannot mount {} at {}",
                     bind.from.to_string_lossy(),
                     bind.to.to_string_lossy()
                 ),
@@ -338,7 +350,7 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
         })?;
     }
     if spec.pid_namespace {
-        mount_proc().map_err(|error| ("mount /proc".to_owned(), error))?;
+        mount_proc().map_err(|error| ("cannot mount /proc".to_owned(), error))?;
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ pub fn run() -> i32 {
 }
 
 fn run_command() -> Result<i32, String> {
-    let bytes = read_spec().map_err(|error| format!("spec: {error}"))?;
+    let bytes = read_spec().map_err(|error| format!("cannot read the spec: {error}"))?;
     let mut spec = protocol::parse(&bytes)?;
     sys::block_signals();
     let signals = sys::signal_fd().map_err(|error| format!("signalfd: {error}"))?;
@@ -43,7 +43,8 @@ fn run_command() -> Result<i32, String> {
         let working_dir = working_dir.map_err(format_error)?;
         let entered =
             TaskNamespaces::open(pid, spec.join_start_time).and_then(TaskNamespaces::enter);
-        entered.map_err(|error| format!("enter the namespaces of process {pid}: {error}"))?;
+        entered
+            .map_err(|error| format!("cannot enter the namespaces of process {pid}: {error}"))?;
         working_dir
             .map_or(Ok(()), |it| it.enter())
             .map_err(format_error)?;
@@ -71,7 +72,7 @@ fn run_command() -> Result<i32, String> {
     // The task may keep it from ever running: by a program on a file system that does not answer, or a signal.
     if !wait_readable(&error_reader) {
         sys::kill(child, libc::SIGKILL);
-        return Err("the agent gave up".into());
+        return Err("canceled by the agent".into());
     }
     let mut message = [0; 512];
     let length = sys::read(error_reader.as_raw_fd(), &mut message).unwrap_or(0);
@@ -86,7 +87,7 @@ fn run_command() -> Result<i32, String> {
     let status = sys::wait(child).map_err(|error| format!("wait: {error}"))?;
     exited
         .then_some(status)
-        .ok_or_else(|| "the agent gave up".into())
+        .ok_or_else(|| "canceled by the agent".into())
 }
 
 /// Waits until there is something to read, or the end of it; `false` when standard input ends before.

@@ -192,7 +192,7 @@ impl RotatingLog {
             .record_write(self.sandbox_fd, now, self.position());
         if self.lost_bytes > 0 {
             let notice = format!(
-                "\n[{} bytes of output were lost: no room]\n",
+                "\n[{} bytes of output were lost: disk full]\n",
                 self.lost_bytes
             );
             if self.append(notice.as_bytes()) == notice.len() {
@@ -374,13 +374,13 @@ mod tests {
         };
         assert!(
             log.can_write_given_disk(true, 1, runtime_dir_fd),
-            "nobody reads"
+            "must not block without readers"
         );
         set_reader_position(MIN_FREE_BYTES + 1);
         assert!(log.can_write_given_disk(false, 1, runtime_dir_fd));
         assert_eq!(full_files(), 3);
         assert!(!log.can_write_given_disk(true, 1, runtime_dir_fd));
-        assert_eq!(full_files(), 2, "the first was read");
+        assert_eq!(full_files(), 2, "the consumed file must be deleted");
         set_reader_position(3 * MIN_FREE_BYTES);
         while full_files() > 0 {
             assert!(!log.can_write_given_disk(true, 1, runtime_dir_fd));

@@ -61,7 +61,9 @@ fn main() {
             0
         }
         _ => {
-            eprintln!("usage: tepui-shim ready ROOM | relay DIR | exec < SPEC | probe | --version");
+            eprintln!(
+                "usage: tepui-shim ready PADDING | relay DIR | exec < SPEC | probe | --version"
+            );
             2
         }
     };

@@ -117,7 +117,7 @@ pub struct ShimSpec<'a> {
 /// Reads a spec; the error names the record.
 pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
     let mut records = bytes.split_inclusive(|it| *it == 0).map(|record| {
-        CStr::from_bytes_with_nul(record).map_err(|_| "spec: cut off before `end`".to_owned())
+        CStr::from_bytes_with_nul(record).map_err(|_| "spec: truncated before `end`".to_owned())
     });
     match records.next() {
         Some(Ok(it)) if it.to_bytes() == HEADER => {}
@@ -200,7 +200,7 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
         }
     }
     if !has_end {
-        return Err("spec: cut off before `end`".into());
+        return Err("spec: truncated before `end`".into());
     }
     if spec.program.is_none() {
         return Err("spec: program is missing".into());
@@ -228,7 +228,7 @@ fn split_record(record: &CStr) -> Result<(&[u8], &CStr), String> {
         )
     })?;
     let value = CStr::from_bytes_with_nul(&bytes[separator + 1..])
-        .map_err(|_| "spec: cut off before `end`".to_owned())?;
+        .map_err(|_| "spec: truncated before `end`".to_owned())?;
     Ok((&bytes[..separator], value))
 }
 

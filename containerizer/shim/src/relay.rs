@@ -51,25 +51,26 @@ pub fn run(dir: OsString) -> i32 {
 fn attach_and_copy(dir: OsString) -> Result<(), String> {
     // SAFETY: plain system call. The agent's terminal does not reach us from here on.
     unsafe { libc::setsid() };
-    let path = CString::new(dir.into_vec()).map_err(|_| "folder: NUL in its name")?;
+    let path = CString::new(dir.into_vec()).map_err(|_| "directory name contains a NUL byte")?;
     let flags = libc::O_RDONLY | libc::O_DIRECTORY;
     let dir = sys::openat(libc::AT_FDCWD, &path, flags, 0)
-        .map_err(|error| format!("open {}: {error}", path.to_string_lossy()))?
+        .map_err(|error| format!("cannot open {}: {error}", path.to_string_lossy()))?
         .into_raw_fd();
-    let bytes = read_file(dir, c"relay").map_err(|error| format!("relay: {error}"))?;
+    let bytes =
+        read_file(dir, c"relay").map_err(|error| format!("cannot read the relay spec: {error}"))?;
     let spec = protocol::parse(&bytes)?;
     let output = open_output(&spec)?;
     let socket = spec.program.unwrap_or_default();
     let name = spec.args.first().copied().unwrap_or_default();
     let query = spec.args.get(1).copied().unwrap_or_default();
     let stream = attach(socket, name, query)
-        .map_err(|error| format!("attach to {}: {error}", name.to_string_lossy()))?;
+        .map_err(|error| format!("cannot attach to {}: {error}", name.to_string_lossy()))?;
     let pid = std::process::id() as libc::pid_t;
-    let start_time = sys::start_time(pid).ok_or("it is not in /proc")?;
+    let start_time = sys::start_time(pid).ok_or("cannot find the relay process in /proc")?;
     let mut content = String::with_capacity(32);
     let _ = writeln!(content, "{pid} {start_time}");
     sys::write_file(dir, c"relay.state", content.as_bytes())
-        .map_err(|error| format!("write relay.state: {error}"))?;
+        .map_err(|error| format!("cannot write relay.state: {error}"))?;
     reply_and_detach("started\n");
     let framed = spec.args.get(2).is_none_or(|it| it.to_bytes() != b"tty");
     if copy_output(stream, output, dir, framed).is_ok() {
@@ -98,7 +99,7 @@ fn attach(socket: &CStr, name: &CStr, query: &CStr) -> io::Result<UnixStream> {
         stream.read_exact(&mut byte)?;
         headers.push(byte[0]);
         if headers.len() == MAX_RESPONSE_HEADER_LEN {
-            return Err(io::Error::other("the engine's answer does not end"));
+            return Err(io::Error::other("Docker response headers are too long"));
         }
     }
     let response = String::from_utf8_lossy(&headers);
@@ -106,7 +107,7 @@ fn attach(socket: &CStr, name: &CStr, query: &CStr) -> io::Result<UnixStream> {
     match status_line.split(' ').nth(1) {
         Some("101" | "200") => Ok(stream),
         _ => Err(io::Error::other(format!(
-            "the engine answered {status_line}"
+            "Docker responded with {status_line}"
         ))),
     }
 }

@@ -74,13 +74,13 @@ fn launch_and_supervise(
     let spec = protocol::parse(spec)?;
     // An older agent leaves the namespace to its shim. Outside of one of its own this would kill the whole machine.
     if spec.pid_namespace && std::process::id() != 1 {
-        return Err("the agent is older than its shim and has to be restarted".into());
+        return Err("the agent is older than its shim; restart the agent".into());
     }
     if !spec.pid_namespace {
         // Orphans of the task become our children, as they do an init's.
         // SAFETY: a plain system call.
         sys::check_errno(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1) })
-            .map_err(|error| format!("become subreaper: {error}"))?;
+            .map_err(|error| format!("cannot become a subreaper: {error}"))?;
     }
     let tree = ProcessTree {
         is_init: spec.pid_namespace,
@@ -122,13 +122,16 @@ pub fn open_output(spec: &ShimSpec<'_>) -> Result<TaskOutput, String> {
     let log_dir = spec.log_dir.ok_or("spec: log_dir is missing")?;
     let flags = libc::O_RDONLY | libc::O_DIRECTORY | libc::O_NOFOLLOW;
     let sandbox_fd = sys::openat(libc::AT_FDCWD, log_dir, flags, 0)
-        .map_err(|error| format!("open {}: {error}", log_dir.to_string_lossy()))?;
+        .map_err(|error| format!("cannot open {}: {error}", log_dir.to_string_lossy()))?;
     // Held open until the shim ends; the logs are opened relative to it.
     let sandbox_fd = std::os::fd::IntoRawFd::into_raw_fd(sandbox_fd);
     let open = |name| {
         RotatingLog::open(sandbox_fd, name, spec.log_bytes, spec.log_rotated).map_err(|error| {
             let name: &CStr = name;
-            format!("open {} of the sandbox: {error}", name.to_string_lossy())
+            format!(
+                "cannot open {} in the sandbox: {error}",
+                name.to_string_lossy()
+            )
         })
     };
     Ok(TaskOutput::new(
@@ -144,13 +147,12 @@ fn launch(
     tree: &ProcessTree<'_>,
 ) -> Result<LaunchedTask, String> {
     let signals = sys::signal_fd().map_err(|error| format!("signalfd: {error}"))?;
-    let pipe_error = |error: io::Error| format!("make pipes: {error}");
+    let pipe_error = |error: io::Error| format!("cannot create pipes: {error}");
     let output = open_output(spec)?;
     let null = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDONLY, 0).map_err(pipe_error)?;
     let (out_read, out_write) = match spec.tty {
-        Some(size) => {
-            terminal::open(spec, size).map_err(|error| format!("make a terminal: {error}"))?
-        }
+        Some(size) => terminal::open(spec, size)
+            .map_err(|error| format!("cannot allocate a terminal: {error}"))?,
         None => sys::pipe().map_err(pipe_error)?,
     };
     let (err_read, err_write) = sys::pipe().map_err(pipe_error)?;
@@ -174,7 +176,7 @@ fn launch(
     if child::bypasses_shell(spec) {
         sys::start_session();
     }
-    let shim_pid = sys::own_pid_in_proc().ok_or("the shim is not in /proc")?;
+    let shim_pid = sys::own_pid_in_proc().ok_or("cannot find the shim process in /proc")?;
     let parent = std::process::id() as pid_t;
     // What the task's first process does, while `hear` listens.
     let child_main = |in_cgroups: bool| {
@@ -184,7 +186,7 @@ fn launch(
         };
         let recorded = joined.and_then(|()| {
             write_state_file(container_dir, shim_pid)
-                .map_err(|error| ("write state".to_owned(), error))
+                .map_err(|error| ("cannot write the state file".to_owned(), error))
         });
         let (step, error) = match recorded {
             Ok(state) => {
@@ -203,7 +205,8 @@ fn launch(
     };
     // The end has to be told on a full disk, too: no task starts that could not tell it.
     let reserved = sys::reserve_file(container_dir.fd.as_raw_fd(), c"exit", EXIT_FILE_SIZE);
-    let forked = reserved.map_err(|error| format!("write state: {error}"));
+    let forked =
+        reserved.map_err(|error| format!("cannot reserve space for the exit file: {error}"));
     let forked = forked.and_then(|()| {
         // Where that cannot be, the task moves to its cgroups by itself.
         let cloned = spec
@@ -258,11 +261,11 @@ fn launch(
 /// perhaps why it goes no further.
 fn read_launch_report(report_reader: &OwnedFd) -> Result<String, String> {
     let report = sys::read_to_end(report_reader.as_raw_fd())
-        .map_err(|error| format!("hear of the task: {error}"))?;
+        .map_err(|error| format!("cannot read the task's launch status: {error}"))?;
     let report = String::from_utf8_lossy(&report);
     match report.split_once('\0') {
         Some((_, failure)) => Err(failure.to_owned()),
-        None if report.is_empty() => Err("the task's first process died".to_owned()),
+        None if report.is_empty() => Err("the task's main process died during launch".to_owned()),
         None => Ok(report.into_owned()),
     }
 }

@@ -115,7 +115,7 @@ impl DeviceRule {
         let node = fs::metadata(path)?;
         let kind = node.file_type();
         if !kind.is_block_device() && !kind.is_char_device() {
-            return Err(io::Error::other("it is no device"));
+            return Err(io::Error::other("not a device node"));
         }
         Ok(DeviceRule {
             is_block: kind.is_block_device(),
@@ -142,7 +142,8 @@ fn default_allowlist(dev: &Path) -> Vec<DeviceRule> {
         minor,
         access,
     };
-    let standard = STANDARD_DEVICES.map(|(major, minor)| character(major, minor, DeviceAccess::READ_WRITE));
+    let standard =
+        STANDARD_DEVICES.map(|(major, minor)| character(major, minor, DeviceAccess::READ_WRITE));
     let mut allowed = Vec::from(standard);
     let drivers = fs::read_to_string("/proc/devices").unwrap_or_default();
     let on_demand_majors = drivers.lines().filter_map(|line| {
@@ -199,21 +200,28 @@ impl DeviceFilter {
     ///
     /// # Errors
     /// In words for the log: the kernel does not offer it, or not to us.
-    pub fn build(hierarchy: &Path, root: &str, extra: &[DeviceRule]) -> Result<DeviceFilter, String> {
+    pub fn build(
+        hierarchy: &Path,
+        root: &str,
+        extra: &[DeviceRule],
+    ) -> Result<DeviceFilter, String> {
         let mut allowed = default_allowlist(Path::new("/dev"));
         allowed.extend(extra);
         if hierarchy.join("cgroup.controllers").exists() {
             let program = load_program(&compile_program(&allowed));
             return program
                 .map(DeviceFilter::V2)
-                .map_err(|error| format!("load a program for devices: {error}"));
+                .map_err(|error| format!("cannot load the eBPF device filter: {error}"));
         }
         let dir = hierarchy.join("devices").join(root);
         if !hierarchy.join("devices/cgroup.procs").exists() {
-            return Err(format!("no devices below {}", hierarchy.display()));
+            return Err(format!(
+                "no devices cgroup controller is mounted under {}",
+                hierarchy.display()
+            ));
         }
         tepui_beneath::create_shared_dir(&dir)
-            .map_err(|error| format!("create {}: {error}", dir.display()))?;
+            .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
         sync_v1_allowlist(&dir, &allowed)?;
         Ok(DeviceFilter::V1(dir.join("tasks")))
     }
@@ -271,7 +279,7 @@ fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), String> {
         match fs::write(dir.join("devices.allow"), &rule) {
             // Not even the agent may open it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            other => other.map_err(|error| format!("allow device {rule}: {error}"))?,
+            other => other.map_err(|error| format!("cannot allow device {rule}: {error}"))?,
         }
     }
     for (name, access) in current.iter().filter(|(name, _)| **name != "a *:*") {
@@ -329,8 +337,16 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
     ];
     for device in allowed {
         let DeviceAccess { read, write, mknod } = device.access;
-        let access_mask = [(read, ACCESS_READ), (write, ACCESS_WRITE), (mknod, ACCESS_MKNOD)];
-        let access_mask: i32 = access_mask.iter().filter(|(is_set, _)| *is_set).map(|(_, bit)| bit).sum();
+        let access_mask = [
+            (read, ACCESS_READ),
+            (write, ACCESS_WRITE),
+            (mknod, ACCESS_MKNOD),
+        ];
+        let access_mask: i32 = access_mask
+            .iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, bit)| bit)
+            .sum();
         let kind = if device.is_block { 1 } else { 2 };
         // Each condition that fails leads behind the two instructions that say 1.
         let mut conditions = vec![(2, kind), (4, device.major as i32)];
@@ -353,7 +369,10 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
             instruction(EXIT, 0, 0, 0, 0),
         ]);
     }
-    program.extend([instruction(MOV_IMM, 0, 0, 0, 0), instruction(EXIT, 0, 0, 0, 0)]);
+    program.extend([
+        instruction(MOV_IMM, 0, 0, 0, 0),
+        instruction(EXIT, 0, 0, 0, 0),
+    ]);
     program
 }
 
@@ -428,7 +447,11 @@ mod tests {
         for name in ["c 1:3", "c 1:9", "c 5:2", "c 136:*"] {
             let device = allowed.iter().find(|it| it.v1_name() == name);
             let access = device.map(|it| it.access);
-            assert_eq!(access, Some(DeviceAccess::READ_WRITE), "{name} in {allowed:?}");
+            assert_eq!(
+                access,
+                Some(DeviceAccess::READ_WRITE),
+                "{name} in {allowed:?}"
+            );
         }
         // Disks are nobody's but root's.
         assert!(!allowed.iter().any(|it| it.is_block), "{allowed:?}");
@@ -440,8 +463,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = |name: &str| dir.path().join(name);
         let read = |name: &str| fs::read_to_string(file(name)).unwrap_or_default();
-        let null = |access| DeviceRule::from_node(Path::new("/dev/null"), access).expect("a device");
-        let (read_write, read_only) = (null(DeviceAccess::READ_WRITE), DeviceAccess::from_letters("r"));
+        let null =
+            |access| DeviceRule::from_node(Path::new("/dev/null"), access).expect("a device");
+        let (read_write, read_only) = (
+            null(DeviceAccess::READ_WRITE),
+            DeviceAccess::from_letters("r"),
+        );
         // What is there, what is wanted, and the last that is said of each kind.
         for (current, desired, allow, deny) in [
             ("a *:* rwm\n", read_write, "c 1:3 rw", "a"),

@@ -346,7 +346,9 @@ fn remove_recursive(dir: &Path) -> io::Result<()> {
             if children.is_empty() {
                 return Err(error);
             }
-            children.iter().try_for_each(|it| remove_recursive(&dir.join(it)))?;
+            children
+                .iter()
+                .try_for_each(|it| remove_recursive(&dir.join(it)))?;
             fs::remove_dir(dir)
         }
     }
@@ -389,7 +391,7 @@ fn keyed_value(text: &str, key: &str) -> Option<u64> {
 fn write_value(file: PathBuf, value: impl ToString) -> Result<(), String> {
     let value = value.to_string();
     fs::write(&file, &value)
-        .map_err(|error| format!("write {value} to {}: {error}", file.display()))
+        .map_err(|error| format!("cannot write {value} to {}: {error}", file.display()))
 }
 
 /// Lines of a file: processes or threads.
@@ -403,7 +405,10 @@ mod tests {
 
     #[test]
     fn limits_have_mesos_minimums() {
-        assert_eq!([0.0, 0.5, 2.0].map(|it| cpu_shares(it, false)), [2, 512, 2048]);
+        assert_eq!(
+            [0.0, 0.5, 2.0].map(|it| cpu_shares(it, false)),
+            [2, 512, 2048]
+        );
         assert_eq!([0.0, 0.5, 2.0].map(|it| cpu_shares(it, true)), [2, 5, 20]);
         assert_eq!([cpu_quota_us(0.001), cpu_quota_us(0.5)], [1000, 50_000]);
         assert_eq!(

@@ -1,6 +1,8 @@
 //! Version 1: one hierarchy per controller, each mounted below the mount point.
 
-use super::{CgroupLimits, CgroupUsage, count_lines, keyed_value, read_number, read_small_file, write_value};
+use super::{
+    CgroupLimits, CgroupUsage, count_lines, keyed_value, read_number, read_small_file, write_value,
+};
 use std::{
     fs, io,
     os::fd::{AsRawFd, FromRawFd, OwnedFd},
@@ -38,7 +40,7 @@ impl CgroupTreeV1 {
             let mount = mount.canonicalize().unwrap_or(mount);
             let dir = mount.join(root);
             tepui_beneath::create_shared_dir(&dir)
-                .map_err(|error| format!("create {}: {error}", dir.display()))?;
+                .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
             if controller == "memory" {
                 // Children count into parents; without it a task could hide memory in a group
                 // of its own. Refused where it is on already, which is everywhere by now.
@@ -47,7 +49,10 @@ impl CgroupTreeV1 {
             dirs.push((controller, dir));
         }
         if dirs.is_empty() {
-            return Err(format!("no cgroup hierarchy below {}", hierarchy.display()));
+            return Err(format!(
+                "no cgroup hierarchy is mounted under {}",
+                hierarchy.display()
+            ));
         }
         Ok(CgroupTreeV1 { dirs })
     }
@@ -119,7 +124,7 @@ impl CgroupV1 {
     pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
         for dir in self.dirs() {
             tepui_beneath::create_shared_dir(&dir)
-                .map_err(|error| format!("create {}: {error}", dir.display()))?;
+                .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
         }
         if let Some(cpu) = self.controller_dir("cpu") {
             if let Some(shares) = limits.cpu_shares {
@@ -137,7 +142,10 @@ impl CgroupV1 {
             if let Some(bytes) = limits.memory {
                 let memory_limit_file = memory.join("memory.limit_in_bytes");
                 let memsw_limit_file = memory.join("memory.memsw.limit_in_bytes");
-                let memsw_limit = limits.limit_swap.then(|| read_number(&memsw_limit_file)).flatten();
+                let memsw_limit = limits
+                    .limit_swap
+                    .then(|| read_number(&memsw_limit_file))
+                    .flatten();
                 // The kernel takes no limit of memory that is above that of both.
                 match memsw_limit {
                     Some(previous) if previous < bytes => {
@@ -167,7 +175,9 @@ impl CgroupV1 {
 
     /// An eventfd that the kernel counts up on each out-of-memory condition.
     pub(super) fn oom_events(&self) -> io::Result<OwnedFd> {
-        let memory = self.controller_dir("memory").ok_or(io::ErrorKind::Unsupported)?;
+        let memory = self
+            .controller_dir("memory")
+            .ok_or(io::ErrorKind::Unsupported)?;
         // SAFETY: plain system call; the descriptor is ours alone on success.
         let event = unsafe {
             let fd = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
@@ -195,7 +205,11 @@ impl CgroupV1 {
                 .and_then(|it| read_number(&it.join(file)))
         };
         let times = read("cpuacct", "cpuacct.stat");
-        let ticks = |key| TICK * keyed_value(&times, key).unwrap_or(0).min(u64::from(u32::MAX)) as u32;
+        let ticks = |key| {
+            TICK * keyed_value(&times, key)
+                .unwrap_or(0)
+                .min(u64::from(u32::MAX)) as u32
+        };
         let throttling = read("cpu", "cpu.stat");
         let memory = read("memory", "memory.stat");
         let count_entries = |file| {

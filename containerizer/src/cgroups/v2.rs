@@ -1,6 +1,8 @@
 //! Version 2: one hierarchy, controllers switched on folder by folder.
 
-use super::{CgroupLimits, PERIOD_US, CgroupUsage, count_lines, keyed_value, read_number, write_value};
+use super::{
+    CgroupLimits, CgroupUsage, PERIOD_US, count_lines, keyed_value, read_number, write_value,
+};
 use std::{
     ffi::CString,
     fs, io,
@@ -37,9 +39,8 @@ pub(super) fn shares_to_weight(shares: u64) -> u64 {
 
 impl CgroupTreeV2 {
     pub(super) fn open(hierarchy: &Path, root: &str) -> Result<CgroupTreeV2, String> {
-        let read = |dir: &Path| {
-            fs::read_to_string(dir.join("cgroup.controllers")).unwrap_or_default()
-        };
+        let read =
+            |dir: &Path| fs::read_to_string(dir.join("cgroup.controllers")).unwrap_or_default();
         let available = read(hierarchy);
         let controllers: Vec<&'static str> = CONTROLLERS
             .into_iter()
@@ -52,14 +53,11 @@ impl CgroupTreeV2 {
             dir.push(component);
             if !dir.is_dir() {
                 tepui_beneath::create_shared_dir(&dir)
-                    .map_err(|error| format!("create {}: {error}", dir.display()))?;
+                    .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
             }
             enable_controllers(&dir, &controllers)?;
         }
-        Ok(CgroupTreeV2 {
-            dir,
-            controllers,
-        })
+        Ok(CgroupTreeV2 { dir, controllers })
     }
 
     pub(super) fn sibling(&self, owner: &str) -> Option<CgroupTreeV2> {
@@ -118,7 +116,7 @@ impl CgroupV2 {
     pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
         let file = |name: &str| self.dir.join(name);
         tepui_beneath::create_shared_dir(&self.dir)
-            .map_err(|error| format!("create {}: {error}", self.dir.display()))?;
+            .map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
         if self.has_controller("cpu") {
             if let Some(shares) = limits.cpu_shares {
                 write_value(file("cpu.weight"), shares_to_weight(shares))?;

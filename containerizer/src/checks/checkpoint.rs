@@ -69,7 +69,10 @@ impl CheckCheckpointer {
         let mut state = lock(&self.state);
         change(&mut state.checkpoint);
         state.is_flushed = false;
-        match state.last_write.is_some_and(|it| it.elapsed() < MIN_WRITE_INTERVAL) {
+        match state
+            .last_write
+            .is_some_and(|it| it.elapsed() < MIN_WRITE_INTERVAL)
+        {
             true => self.flush_needed.notify_one(),
             false => self.write_if_dirty(&mut state),
         }
@@ -95,7 +98,7 @@ impl CheckCheckpointer {
         }
         match write_json(&self.file, &state.checkpoint) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(file = %self.file.display(), %error, "keep check times");
+                tracing::warn!(file = %self.file.display(), %error, "cannot checkpoint the state of the task's checks");
             }
             // Its container is removed.
             _ => {}

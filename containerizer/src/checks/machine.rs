@@ -82,7 +82,11 @@ pub struct HealthCheckMachine {
 
 impl HealthCheckMachine {
     /// From the task's description; `state` is what was kept, or the default.
-    pub fn new(check: &wire::HealthCheck, started_ms: u64, state: HealthState) -> HealthCheckMachine {
+    pub fn new(
+        check: &wire::HealthCheck,
+        started_ms: u64,
+        state: HealthState,
+    ) -> HealthCheckMachine {
         HealthCheckMachine {
             schedule: CheckSchedule::new(
                 check.delay_seconds,
@@ -213,7 +217,8 @@ mod tests {
 
     #[test]
     fn defaults_match_mesos() {
-        let machine = HealthCheckMachine::new(&wire::HealthCheck::default(), 0, HealthState::default());
+        let machine =
+            HealthCheckMachine::new(&wire::HealthCheck::default(), 0, HealthState::default());
         assert_eq!(
             machine.schedule,
             CheckSchedule {
@@ -241,20 +246,35 @@ mod tests {
         assert_eq!(machine.due_ms(), 103_500);
         assert_eq!(machine.handle_result(109_999, false), None);
         // After it they do.
-        assert_eq!(machine.handle_result(110_000, false), report(false, 1, false));
+        assert_eq!(
+            machine.handle_result(110_000, false),
+            report(false, 1, false)
+        );
         assert_eq!(machine.handle_result(112_000, true), report(true, 0, false));
         assert_eq!(machine.handle_result(114_000, true), None);
-        assert_eq!(machine.handle_result(116_000, false), report(false, 1, false));
-        assert_eq!(machine.handle_result(118_000, false), report(false, 2, true));
+        assert_eq!(
+            machine.handle_result(116_000, false),
+            report(false, 1, false)
+        );
+        assert_eq!(
+            machine.handle_result(118_000, false),
+            report(false, 2, true)
+        );
         // Every failure is told, the task may be slow to die.
-        assert_eq!(machine.handle_result(120_000, false), report(false, 3, true));
+        assert_eq!(
+            machine.handle_result(120_000, false),
+            report(false, 3, true)
+        );
     }
 
     #[test]
     fn first_success_ends_grace_period() {
         let mut machine = health_machine(HealthState::default());
         assert_eq!(machine.handle_result(101_000, true), report(true, 0, false));
-        assert_eq!(machine.handle_result(102_000, false), report(false, 1, false));
+        assert_eq!(
+            machine.handle_result(102_000, false),
+            report(false, 1, false)
+        );
     }
 
     #[test]

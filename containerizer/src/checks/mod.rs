@@ -4,11 +4,11 @@
 //! the loop between them. It ends with its container.
 
 mod checkpoint;
-mod runner;
 pub mod machine;
-mod rate_limit;
-pub mod probe;
 mod network;
+pub mod probe;
+mod rate_limit;
+mod runner;
 
 use crate::{
     containerizer::{ContainerHandle, ContainerizerInner},
@@ -16,12 +16,12 @@ use crate::{
     runtime::now_ms,
     spec::ContainerSpec,
 };
-use futures_util::future::join_all;
 use checkpoint::CheckCheckpointer;
-use runner::CheckRunner;
+use futures_util::future::join_all;
 use machine::{CheckMachine, HealthCheckMachine};
-use rate_limit::CheckRateLimiter;
 use probe::ProbeMachine;
+use rate_limit::CheckRateLimiter;
+use runner::CheckRunner;
 use std::{sync::Arc, time::Duration};
 use tepui_model::{probes, wire};
 
@@ -32,7 +32,11 @@ pub(crate) fn has_checks(spec: &ContainerSpec) -> bool {
 
 /// Runs the checks of a task until it is dropped or the task has to end: the failures of a
 /// dying task are no news.
-pub(crate) async fn run(inner: Arc<ContainerizerInner>, handle: Arc<ContainerHandle>, started: StartedContainer) {
+pub(crate) async fn run(
+    inner: Arc<ContainerizerInner>,
+    handle: Arc<ContainerHandle>,
+    started: StartedContainer,
+) {
     let checkpointer = CheckCheckpointer::new(handle.folder.file("checks"));
     let mut checkpoint = checkpointer.current();
     let runner = CheckRunner {
@@ -56,7 +60,11 @@ pub(crate) async fn run(inner: Arc<ContainerizerInner>, handle: Arc<ContainerHan
     };
     let probes = handle.spec.probes.iter().map(|it| {
         let state = checkpoint.probes.remove(&it.name).unwrap_or_default();
-        run_probe(&runner, it, ProbeMachine::new(it, started.started_ms, state))
+        run_probe(
+            &runner,
+            it,
+            ProbeMachine::new(it, started.started_ms, state),
+        )
     });
     let probes = join_all(probes);
     tokio::select! {
@@ -91,7 +99,11 @@ fn is_alive(pid: u32) -> bool {
     !matches!(state, None | Some('Z' | 'X'))
 }
 
-async fn run_health_check(runner: &CheckRunner<'_>, check: &wire::HealthCheck, mut machine: HealthCheckMachine) {
+async fn run_health_check(
+    runner: &CheckRunner<'_>,
+    check: &wire::HealthCheck,
+    mut machine: HealthCheckMachine,
+) {
     let emit = async |report: machine::HealthCheckReport, message| {
         let event = ContainerEvent::Health {
             container_id: runner.handle.spec.container_id.clone(),
@@ -107,7 +119,9 @@ async fn run_health_check(runner: &CheckRunner<'_>, check: &wire::HealthCheck, m
     }
     loop {
         sleep_until_ms(machine.due_ms()).await;
-        let result = runner.run_health_check(check, machine.schedule.timeout()).await;
+        let result = runner
+            .run_health_check(check, machine.schedule.timeout())
+            .await;
         if result.is_err() && has_task_exited(runner.started.pid).await {
             return;
         }
@@ -127,7 +141,9 @@ async fn run_check(runner: &CheckRunner<'_>, check: &wire::CheckInfo, mut machin
         // A command that could not run or was killed; other results do not come of an end.
         let was_aborted =
             |it: &wire::check_status_info::Command| it.exit_code.is_none_or(|it| it > 128);
-        if status.command.as_ref().is_some_and(was_aborted) && has_task_exited(runner.started.pid).await {
+        if status.command.as_ref().is_some_and(was_aborted)
+            && has_task_exited(runner.started.pid).await
+        {
             return;
         }
         let now = now_ms();
@@ -143,7 +159,11 @@ async fn run_check(runner: &CheckRunner<'_>, check: &wire::CheckInfo, mut machin
     }
 }
 
-async fn run_probe(runner: &CheckRunner<'_>, config: &probes::Probe, mut machine: ProbeMachine<'_>) {
+async fn run_probe(
+    runner: &CheckRunner<'_>,
+    config: &probes::Probe,
+    mut machine: ProbeMachine<'_>,
+) {
     let emit = async |report: probe::ProbeReport| {
         let event = ContainerEvent::Probe {
             container_id: runner.handle.spec.container_id.clone(),

@@ -152,14 +152,22 @@ impl CheckTarget {
 
     /// Changes whether redirections are followed, and how much of the body is wanted.
     pub fn with_http_options(mut self, follow: bool, body_bytes: usize) -> CheckTarget {
-        if let CheckProtocol::Http { follow_redirects, max_body_len, .. } = &mut self.protocol {
+        if let CheckProtocol::Http {
+            follow_redirects,
+            max_body_len,
+            ..
+        } = &mut self.protocol
+        {
             (*follow_redirects, *max_body_len) = (follow, body_bytes);
         }
         self
     }
 
     /// Looks at these addresses as well when nobody listens at the ones before.
-    pub fn with_fallback_hosts(mut self, fallback_hosts: impl IntoIterator<Item = IpAddr>) -> CheckTarget {
+    pub fn with_fallback_hosts(
+        mut self,
+        fallback_hosts: impl IntoIterator<Item = IpAddr>,
+    ) -> CheckTarget {
         let ipv6 = self.hosts[0].is_ipv6();
         for host in fallback_hosts.into_iter().filter(|it| it.is_ipv6() == ipv6) {
             if !self.hosts.contains(&host) {
@@ -176,7 +184,11 @@ impl CheckTarget {
     pub async fn run(self, pid: u32, timeout: Option<Duration>) -> Result<CheckResponse, String> {
         let namespace = match open_foreign_net_namespace(pid) {
             Ok(it) => it,
-            Err(error) => return Err(format!("network of process {pid}: {error}")),
+            Err(error) => {
+                return Err(format!(
+                    "cannot open the network namespace of process {pid}: {error}"
+                ));
+            }
         };
         let limit = timeout.map_or(MAX_TIMEOUT, |it| it.min(MAX_TIMEOUT));
         let in_agent_network = namespace.is_none();
@@ -198,7 +210,7 @@ impl CheckTarget {
                     namespace.as_fd(),
                     Some(rustix::thread::LinkNameSpaceType::Network),
                 )
-                .map_err(|error| format!("enter the task's network: {error}"))
+                .map_err(|error| format!("cannot enter the task's network namespace: {error}"))
                 .and_then(|()| {
                     // Its helper threads are born in the same namespace.
                     tokio::runtime::Builder::new_current_thread()
@@ -211,16 +223,16 @@ impl CheckTarget {
                         tokio::select! {
                             result = check => result,
                             // The container has ended meanwhile.
-                            () = sender.closed() => Err("nobody waits for it".to_owned()),
+                            () = sender.closed() => Err("the check was canceled".to_owned()),
                         }
                     })
                 });
                 let _ = sender.send(result);
             });
-        thread.map_err(|error| format!("start a thread: {error}"))?;
+        thread.map_err(|error| format!("cannot start the check thread: {error}"))?;
         receiver
             .await
-            .unwrap_or_else(|_| Err("the checking thread died".into()))
+            .unwrap_or_else(|_| Err("the check thread exited unexpectedly".into()))
     }
 
     /// Asks one address after the other; the first one's reason is told when nobody listens at any.
@@ -240,7 +252,11 @@ impl CheckTarget {
 }
 
 impl CheckProtocol {
-    async fn attempt(&self, address: SocketAddr, in_agent_network: bool) -> Result<CheckResponse, AttemptError> {
+    async fn attempt(
+        &self,
+        address: SocketAddr,
+        in_agent_network: bool,
+    ) -> Result<CheckResponse, AttemptError> {
         let CheckProtocol::Http {
             scheme,
             path,
@@ -251,7 +267,9 @@ impl CheckProtocol {
             let connected = tokio::net::TcpStream::connect(address).await;
             return connected
                 .map(|_| CheckResponse::default())
-                .map_err(|error| AttemptError::from_error(&format!("connect to {address}"), &error));
+                .map_err(|error| {
+                    AttemptError::from_error(&format!("cannot connect to {address}"), &error)
+                });
         };
         let client = match in_agent_network {
             true => CLIENTS[usize::from(*follow_redirects)].clone(),
@@ -261,7 +279,8 @@ impl CheckProtocol {
         let url = format!("{scheme}://{address}{path}");
         let request = client.map_err(AttemptError::new)?.get(&url);
         let response = request.send().await;
-        let mut response = response.map_err(|error| AttemptError::from_error(&format!("GET {url}"), &error))?;
+        let mut response =
+            response.map_err(|error| AttemptError::from_error(&format!("GET {url}"), &error))?;
         let mut result = CheckResponse {
             status: response.status().as_u16().into(),
             ..CheckResponse::default()
@@ -308,13 +327,18 @@ mod tests {
     #[tokio::test]
     async fn fallback_address_is_tried_when_loopback_refuses() {
         let task_address: IpAddr = "127.0.0.9".parse().unwrap();
-        let listener = tokio::net::TcpListener::bind((task_address, 0)).await.unwrap();
+        let listener = tokio::net::TcpListener::bind((task_address, 0))
+            .await
+            .unwrap();
         let port = listener.local_addr().unwrap().port().into();
         let target = CheckTarget::tcp(port, false).unwrap();
         let error = run_check(target.clone()).await.unwrap_err();
         assert!(error.contains("127.0.0.1"), "{error}");
         let fallback_hosts = ["::1".parse().unwrap(), task_address];
-        assert_eq!(run_check(target.with_fallback_hosts(fallback_hosts)).await, Ok(CheckResponse::default()));
+        assert_eq!(
+            run_check(target.with_fallback_hosts(fallback_hosts)).await,
+            Ok(CheckResponse::default())
+        );
     }
 
     /// The port of a task that answers every request so.

@@ -111,7 +111,8 @@ impl<'a> ProbeMachine<'a> {
         let unchanged = last_reported.is_some_and(|it| {
             (it.success, &it.http, it.exit_code) == (success, &outcome.http, outcome.exit_code)
         });
-        let report_failure = !success && (failures <= self.failure_threshold() || failures.is_power_of_two());
+        let report_failure =
+            !success && (failures <= self.failure_threshold() || failures.is_power_of_two());
         if unchanged && !report_failure {
             return None;
         }
@@ -129,7 +130,8 @@ impl<'a> ProbeMachine<'a> {
             status.last_success = Some(now);
         } else {
             status.last_failure = Some(now);
-            status.message = Some(truncate::truncate_str(&outcome.message, MAX_MESSAGE_LEN).into_owned());
+            status.message =
+                Some(truncate::truncate_str(&outcome.message, MAX_MESSAGE_LEN).into_owned());
         }
         self.state.told = Some(status.clone());
         Some(self.report(status))
@@ -191,9 +193,14 @@ mod tests {
     fn failures_count_after_grace_period_and_kill_at_threshold() {
         let config = probe_config();
         let mut machine = ProbeMachine::new(&config, 100_000, ProbeState::default());
-        assert_eq!(summarize(machine.handle_result(109_000, outcome(false))), None);
+        assert_eq!(
+            summarize(machine.handle_result(109_000, outcome(false))),
+            None
+        );
         let failures: Vec<_> = (0..20)
-            .filter_map(|second| summarize(machine.handle_result(110_000 + second * 1000, outcome(false))))
+            .filter_map(|second| {
+                summarize(machine.handle_result(110_000 + second * 1000, outcome(false)))
+            })
             .collect();
         assert_eq!(
             failures,
@@ -216,7 +223,7 @@ mod tests {
             message: "x".repeat(1 << 20),
             ..outcome(false)
         };
-        let report = machine.handle_result(20_000, failure).expect("news");
+        let report = machine.handle_result(20_000, failure).expect("a report");
         let message = report.status.message.expect("a message");
         assert!(message.len() < 1100 && message.ends_with("(1048576 bytes)"));
     }
@@ -225,16 +232,20 @@ mod tests {
     fn success_is_reported_once_and_again_when_response_changes() {
         let config = probe_config();
         let mut machine = ProbeMachine::new(&config, 0, ProbeState::default());
-        let first = machine.handle_result(1000, http_outcome(200)).map(|it| it.status);
-        let first = first.expect("news");
+        let first = machine
+            .handle_result(1000, http_outcome(200))
+            .map(|it| it.status);
+        let first = first.expect("a report");
         assert_eq!((first.first_success, first.last_failure), (Some(1.0), None));
         assert_eq!(machine.handle_result(2000, http_outcome(200)), None);
         assert!(machine.handle_result(3000, http_outcome(204)).is_some());
         // Neither a success nor a failure.
         assert_eq!(machine.handle_result(4000, ProbeOutcome::default()), None);
         assert!(machine.handle_result(5000, http_outcome(500)).is_some());
-        let last = machine.handle_result(6000, http_outcome(200)).map(|it| it.status);
-        let last = last.expect("news");
+        let last = machine
+            .handle_result(6000, http_outcome(200))
+            .map(|it| it.status);
+        let last = last.expect("a report");
         assert_eq!(
             (last.first_success, last.last_success),
             (Some(1.0), Some(6.0))
@@ -256,9 +267,12 @@ mod tests {
         first.handle_result(10_000, outcome(false));
         first.handle_result(11_000, outcome(false));
         let checkpoint = serde_json::to_string(&first.state).expect("JSON");
-        let checkpoint = serde_json::from_str(&checkpoint).expect("what was written");
+        let checkpoint = serde_json::from_str(&checkpoint).expect("valid JSON");
         let mut second = ProbeMachine::new(&config, 0, checkpoint);
-        assert_eq!(summarize(second.report_after_recovery()), Some((false, 2, false)));
+        assert_eq!(
+            summarize(second.report_after_recovery()),
+            Some((false, 2, false))
+        );
         assert_eq!(second.due_ms(), 12_000);
         assert_eq!(
             summarize(second.handle_result(12_000, outcome(false))),

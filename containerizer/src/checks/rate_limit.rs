@@ -49,7 +49,10 @@ mod tests {
     fn allows_burst_of_100_then_10_per_second() {
         let (limiter, now) = (CheckRateLimiter::default(), Instant::now());
         assert!((0..100).all(|_| limiter.reserve(now).is_zero()));
-        assert_eq!([1, 2].map(|_| limiter.reserve(now)), [INTERVAL, INTERVAL * 2]);
+        assert_eq!(
+            [1, 2].map(|_| limiter.reserve(now)),
+            [INTERVAL, INTERVAL * 2]
+        );
         let later = now + Duration::from_secs(5);
         assert_eq!(limiter.reserve(later), Duration::ZERO);
     }

@@ -2,9 +2,9 @@
 
 use super::{
     checkpoint::CheckCheckpointer,
-    rate_limit::CheckRateLimiter,
-    probe::ProbeOutcome,
     network::{CheckResponse, CheckTarget, is_ipv6},
+    probe::ProbeOutcome,
+    rate_limit::CheckRateLimiter,
 };
 use crate::{
     containerizer::{ContainerHandle, ContainerizerInner},
@@ -50,7 +50,9 @@ impl CheckRunner<'_> {
             )?;
             return match target.run(self.started.pid, timeout).await?.status {
                 200..=399 => Ok(()),
-                status => Err(format!("HTTP health check: the task answered {status}")),
+                status => Err(format!(
+                    "HTTP health check: the task responded with status {status}"
+                )),
             };
         }
         if let Some(tcp) = &check.tcp {
@@ -60,10 +62,13 @@ impl CheckRunner<'_> {
         let command = check
             .command
             .as_ref()
-            .ok_or("health_check has none of command, http and tcp")?;
+            .ok_or("health_check must specify one of command, http or tcp")?;
         match self.inner.exec(self.handle, command, timeout).await? {
             Exit::Code(0) => Ok(()),
-            exit => Err(format!("Command health check {}", messages::format_exit(exit, false))),
+            exit => Err(format!(
+                "Command health check {}",
+                messages::format_exit(exit, false)
+            )),
         }
     }
 
@@ -104,7 +109,11 @@ impl CheckRunner<'_> {
     }
 
     /// A probe.
-    pub async fn run_probe(&self, probe: &probes::Probe, timeout: Option<Duration>) -> ProbeOutcome {
+    pub async fn run_probe(
+        &self,
+        probe: &probes::Probe,
+        timeout: Option<Duration>,
+    ) -> ProbeOutcome {
         let result = if let Some(http) = &probe.http {
             self.probe_http(http, timeout).await
         } else if let Some(tcp) = &probe.tcp {
@@ -112,7 +121,7 @@ impl CheckRunner<'_> {
         } else if let Some(command) = &probe.command {
             self.probe_command(command, timeout).await
         } else {
-            Err("it has none of command, http and tcp".to_owned())
+            Err("the probe must specify one of command, http or tcp".to_owned())
         };
         result.unwrap_or_else(|message| ProbeOutcome {
             success: Some(false),
@@ -121,7 +130,11 @@ impl CheckRunner<'_> {
         })
     }
 
-    async fn probe_http(&self, http: &probe::Http, timeout: Option<Duration>) -> Result<ProbeOutcome, String> {
+    async fn probe_http(
+        &self,
+        http: &probe::Http,
+        timeout: Option<Duration>,
+    ) -> Result<ProbeOutcome, String> {
         let scheme = if http.tls() { "https" } else { "http" };
         let target = CheckTarget::http(http.port, http.ipv6(), scheme, http.path())?
             .with_http_options(http.follow_redirects(), http.body_bytes() as usize)
@@ -134,7 +147,7 @@ impl CheckRunner<'_> {
         };
         Ok(ProbeOutcome {
             success,
-            message: format!("the task answered {}", response.status),
+            message: format!("the task responded with status {}", response.status),
             http: Some(probe_status::Http {
                 status_code: response.status,
                 content_type: response.content_type,
@@ -149,7 +162,8 @@ impl CheckRunner<'_> {
         tcp: &probe::Tcp,
         timeout: Option<Duration>,
     ) -> Result<ProbeOutcome, String> {
-        let target = CheckTarget::tcp(tcp.port, tcp.ipv6())?.with_fallback_hosts(self.task_addresses().await);
+        let target = CheckTarget::tcp(tcp.port, tcp.ipv6())?
+            .with_fallback_hosts(self.task_addresses().await);
         target.run(self.started.pid, timeout).await?;
         Ok(ProbeOutcome {
             success: Some(true),

@@ -1,19 +1,19 @@
 //! The driver of one container: it launches it, watches it to its end, and tells both.
 
-use super::{ContainerHandle, ContainerizerInner, ContainerPhase, lock};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner, lock};
 use crate::{
     cgroups::Cgroup,
     checks,
-    docker::{self, DockerBackend, StopRequest, StartError},
+    docker::{self, DockerBackend, StartError, StopRequest},
     error::ContainerizerError,
     event::{ContainerEvent, Exit, FailureClass, Limitation, StartedContainer, Termination},
     fetcher, output_interleaved, privileged_rlimits,
-    process::{self, ShimExit, LaunchError, Shim},
+    process::{self, LaunchError, Shim, ShimExit},
     runtime::now_ms,
     sandbox,
+    sandbox_paths::SandboxView,
     spec::{ContainerSpec, ContainerizerKind},
     users::{self, User},
-    sandbox_paths::SandboxView,
 };
 use std::{
     borrow::Cow,
@@ -66,16 +66,17 @@ impl ContainerizerInner {
             }
             Err(failure) => {
                 if failure.class != FailureClass::Killed
-                    && let Err(error) = sandbox::append_to_stderr(&handle.spec.sandbox, &failure.message)
+                    && let Err(error) =
+                        sandbox::append_to_stderr(&handle.spec.sandbox, &failure.message)
                 {
-                    tracing::warn!(container = id, %error, "tell the sandbox why it failed");
+                    tracing::warn!(container = id, %error, "failed to write the launch error to the sandbox");
                 }
                 *lock(&handle.phase) = ContainerPhase::Ended;
                 match self.delete_container(&handle).await {
                     Ok(()) => drop(lock(&self.containers).remove(&id)),
                     // Who has it removed tries again.
                     Err(error) => {
-                        tracing::warn!(container = id, %error, "clean up after a failed launch");
+                        tracing::warn!(container = id, %error, "failed to clean up after a failed launch");
                     }
                 }
                 let _ = handle.ended.send_replace(true);
@@ -92,7 +93,8 @@ impl ContainerizerInner {
     async fn launch(&self, handle: &Arc<ContainerHandle>) -> Result<RunningContainer, LaunchError> {
         let spec = &handle.spec;
         let mut kill = handle.kill.subscribe();
-        let killed_error = || LaunchError::new(FailureClass::Killed, "Killed before the task was launched");
+        let killed_error =
+            || LaunchError::new(FailureClass::Killed, "Killed before the task was launched");
         // Fetching and pulling may take long and may be given up at any point.
         let user = tokio::select! {
             fetched = self.prepare_sandbox(spec) => fetched?,
@@ -136,7 +138,7 @@ impl ContainerizerInner {
                     Err(StartError::Failed(failure)) => Err(failure),
                     Err(StartError::ImageNotFound) => Err(LaunchError::new(
                         FailureClass::Image,
-                        "the image was pulled and is gone again",
+                        "the image was pulled, but disappeared before the container was created",
                     )),
                 }
             }
@@ -144,7 +146,9 @@ impl ContainerizerInner {
                 let shim = launcher.start(spec, &handle.folder, user.as_ref()).await?;
                 Ok(RunningContainer::Process(Box::new(shim)))
             }
-            _ => Err(LaunchError::runtime("its containerizer is not there")),
+            _ => Err(LaunchError::runtime(
+                "the required containerizer is not available on this agent",
+            )),
         }
     }
 
@@ -160,7 +164,8 @@ impl ContainerizerInner {
         }
         // People look while something is fetched, and find the output empty. The shim makes its
         // files otherwise.
-        let created = match spec.kind == ContainerizerKind::Process && spec.command.uris.is_empty() {
+        let created = match spec.kind == ContainerizerKind::Process && spec.command.uris.is_empty()
+        {
             true => sandbox::create_dir(&spec.sandbox, user.as_ref()),
             false => sandbox::create(&spec.sandbox, user.as_ref()),
         };
@@ -190,7 +195,9 @@ impl ContainerizerInner {
         spec: &'a ContainerSpec,
         user: Option<&User>,
     ) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
-        let spec = self.secrets.materialize(spec, user.filter(|_| has_mesos_semantics(spec)))?;
+        let spec = self
+            .secrets
+            .materialize(spec, user.filter(|_| has_mesos_semantics(spec)))?;
         let spec = docker::to_docker_spec(spec, user)?;
         if let (ContainerizerKind::Docker, Some(engine)) = (spec.kind, &self.docker) {
             engine.prepare(&spec, user).await?;
@@ -199,8 +206,12 @@ impl ContainerizerInner {
     }
 
     /// Gives the persistent volumes what was fetched into their places in the sandbox.
-    async fn move_fetched_files_into_volumes(&self, spec: &ContainerSpec) -> Result<(), LaunchError> {
-        let resolver = SandboxView::new(&spec.sandbox, &spec.volumes).map_err(LaunchError::invalid)?;
+    async fn move_fetched_files_into_volumes(
+        &self,
+        spec: &ContainerSpec,
+    ) -> Result<(), LaunchError> {
+        let resolver =
+            SandboxView::new(&spec.sandbox, &spec.volumes).map_err(LaunchError::invalid)?;
         if resolver.volumes().is_empty() {
             return Ok(());
         }
@@ -232,7 +243,9 @@ impl ContainerizerInner {
                 Ok(Some(user)) => return Ok(Some(user)),
                 Ok(None) => {}
                 Err(error) => {
-                    return Err(LaunchError::runtime(format!("look up user '{name}': {error}")));
+                    return Err(LaunchError::runtime(format!(
+                        "failed to look up user '{name}': {error}"
+                    )));
                 }
             }
         }
@@ -242,7 +255,7 @@ impl ContainerizerInner {
                 FailureClass::Fetch,
                 format!(
                     "Failed to fetch URI '{}': the task's user does not exist on this agent, and \
-                     only a user may read its files",
+                     local files can only be read as an existing user",
                     uri.value
                 ),
             )),
@@ -252,7 +265,11 @@ impl ContainerizerInner {
     }
 
     /// Watches a running container to its end and tells it.
-    pub(super) async fn watch(self: Arc<Self>, handle: Arc<ContainerHandle>, running: RunningContainer) {
+    pub(super) async fn watch(
+        self: Arc<Self>,
+        handle: Arc<ContainerHandle>,
+        running: RunningContainer,
+    ) {
         let id = handle.spec.container_id.clone();
         let started = handle.require_running().ok();
         let checks = match started.clone() {
@@ -264,7 +281,9 @@ impl ContainerizerInner {
         };
         let ended = async {
             match running {
-                RunningContainer::Docker(attached) => self.watch_docker(&handle, attached, started).await,
+                RunningContainer::Docker(attached) => {
+                    self.watch_docker(&handle, attached, started).await
+                }
                 RunningContainer::Process(shim) => Some(self.watch_process(&handle, *shim).await),
             }
         };
@@ -332,14 +351,22 @@ impl ContainerizerInner {
         self.process_termination(handle, &end)
     }
 
-    pub(super) fn process_termination(&self, handle: &ContainerHandle, end: &ShimExit) -> Termination {
+    pub(super) fn process_termination(
+        &self,
+        handle: &ContainerHandle,
+        end: &ShimExit,
+    ) -> Termination {
         let (mut killed, mut limitation) = handle.kill_reason();
         let progress = handle.folder.read_progress();
         killed |= progress.killed;
         limitation = limitation.or(progress.limitation);
         match &self.process {
             Some(launcher) => launcher.termination(&handle.spec, end, limitation, killed),
-            None => docker::DockerBackend::build_termination((Exit::Unknown, false, 0), limitation, killed),
+            None => docker::DockerBackend::build_termination(
+                (Exit::Unknown, false, 0),
+                limitation,
+                killed,
+            ),
         }
     }
 
@@ -365,7 +392,10 @@ impl ContainerizerInner {
     }
 
     /// Deletes what is left of a container that does not run.
-    pub(super) async fn delete_container(&self, handle: &ContainerHandle) -> Result<(), ContainerizerError> {
+    pub(super) async fn delete_container(
+        &self,
+        handle: &ContainerHandle,
+    ) -> Result<(), ContainerizerError> {
         self.release_resources(handle).await?;
         handle
             .folder
@@ -374,7 +404,10 @@ impl ContainerizerInner {
     }
 
     /// The same for one that has run, but its folder is deleted when there is time.
-    pub(super) async fn move_to_trash(&self, handle: &ContainerHandle) -> Result<(), ContainerizerError> {
+    pub(super) async fn move_to_trash(
+        &self,
+        handle: &ContainerHandle,
+    ) -> Result<(), ContainerizerError> {
         // The variables of its checks are on the disk, or nothing is.
         if handle.spec.has_command_check() || self.runtime_dirs.is_in_memory(&handle.folder) {
             return self.delete_container(handle).await;
@@ -399,7 +432,10 @@ impl ContainerizerInner {
                 engine.unregister(id);
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
-                launcher.cleanup(id).await.map_err(ContainerizerError::Engine)?;
+                launcher
+                    .cleanup(id)
+                    .await
+                    .map_err(ContainerizerError::Engine)?;
             }
             _ => {}
         }
@@ -430,13 +466,18 @@ async fn wait_readable(fd: Option<&AsyncFd<std::os::fd::OwnedFd>>) {
 }
 
 /// Turns kills and the completion deadline into orders for the engine. Never ends.
-async fn send_stop_requests(handle: &ContainerHandle, started_ms: u64, stop_requests: mpsc::Sender<StopRequest>) {
+async fn send_stop_requests(
+    handle: &ContainerHandle,
+    started_ms: u64,
+    stop_requests: mpsc::Sender<StopRequest>,
+) {
     let mut kill = handle.kill.subscribe();
     let enforce_completion_time = async {
         match handle.spec.max_completion_time {
             Some(limit) => {
                 let deadline_ms = started_ms.saturating_add(limit.as_millis() as u64);
-                tokio::time::sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms()))).await;
+                tokio::time::sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms())))
+                    .await;
                 handle.kill(Duration::ZERO, Some(Limitation::CompletionTime));
             }
             None => std::future::pending().await,
@@ -483,7 +524,7 @@ pub(super) async fn read_last_output(spec: &ContainerSpec) -> Vec<u8> {
             tracing::warn!(
                 container = spec.container_id,
                 ?other,
-                "read the last output"
+                "failed to read the container's last output"
             );
             Vec::new()
         }
@@ -502,7 +543,8 @@ async fn enforce_disk_quota(handle: &ContainerHandle, period: Option<Duration>) 
             continue;
         }
         let sandbox = handle.spec.sandbox.clone();
-        let used = tokio::task::spawn_blocking(move || sandbox::disk_usage(&sandbox, limit_bytes)).await;
+        let used =
+            tokio::task::spawn_blocking(move || sandbox::disk_usage(&sandbox, limit_bytes)).await;
         if let Ok(used_bytes) = used {
             handle.disk_used.store(used_bytes, Relaxed);
         }

@@ -5,7 +5,7 @@ use crate::{
     error::ContainerizerError,
     event::{Limitation, StartedContainer},
     runtime::{ContainerDir, now_ms},
-    spec::{ResourceAmounts, ContainerSpec},
+    spec::{ContainerSpec, ResourceAmounts},
 };
 use std::{
     sync::{Mutex, atomic::AtomicU64},
@@ -62,7 +62,9 @@ impl ContainerHandle {
     pub(super) fn require_running(&self) -> Result<StartedContainer, ContainerizerError> {
         match &*lock(&self.phase) {
             ContainerPhase::Running(started) => Ok(started.clone()),
-            _ => Err(ContainerizerError::NotRunning(self.spec.container_id.clone())),
+            _ => Err(ContainerizerError::NotRunning(
+                self.spec.container_id.clone(),
+            )),
         }
     }
 
@@ -97,12 +99,15 @@ impl ContainerHandle {
         }
     }
 
-    pub(super) fn update_progress(&self, change: impl FnOnce(&mut crate::runtime::ContainerProgress)) {
+    pub(super) fn update_progress(
+        &self,
+        change: impl FnOnce(&mut crate::runtime::ContainerProgress),
+    ) {
         let mut progress = self.folder.read_progress();
         change(&mut progress);
         // Lost on a full disk: then only a restart before the end would not know of the kill.
         if let Err(error) = self.folder.write_progress(&progress) {
-            tracing::warn!(container = self.spec.container_id, %error, "keep progress");
+            tracing::warn!(container = self.spec.container_id, %error, "failed to checkpoint the container's progress");
         }
     }
 

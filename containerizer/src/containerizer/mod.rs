@@ -12,17 +12,17 @@ mod usage;
 pub(crate) use handle::ContainerHandle;
 
 use crate::{
-    trash::Trash,
     config::ContainerizerConfig,
     docker::DockerBackend,
     error::ContainerizerError,
     event::{ContainerEvent, Exit},
-    runtime_dirs::RuntimeDirs,
     process::{self, ProcessLauncher},
     readers::OutputReaders,
     runtime::validate_id,
+    runtime_dirs::RuntimeDirs,
     secrets::SecretFiles,
-    spec::{ResourceAmounts, ContainerSpec, ContainerizerKind},
+    spec::{ContainerSpec, ContainerizerKind, ResourceAmounts},
+    trash::Trash,
 };
 use handle::ContainerPhase;
 use std::{
@@ -79,20 +79,20 @@ impl Containerizer {
         config: ContainerizerConfig,
         events: mpsc::Sender<ContainerEvent>,
     ) -> Result<Containerizer, ContainerizerError> {
-        let runtime_dirs = RuntimeDirs::create(&config).map_err(ContainerizerError::file("create", &config.runtime_dir))?;
+        let runtime_dirs = RuntimeDirs::create(&config)
+            .map_err(ContainerizerError::file("create", &config.runtime_dir))?;
         let runtime_dirs = Arc::new(runtime_dirs);
         let mut unavailable = BTreeMap::new();
         let shim = match &config.process {
             Some(process) => process.shim.clone(),
             None => process::default_shim(),
         };
-        let docker = config
-            .docker
-            .as_ref()
-            .map(|it| DockerBackend::new(it, &config.owner, runtime_dirs.disk(), config.logs, shim));
+        let docker = config.docker.as_ref().map(|it| {
+            DockerBackend::new(it, &config.owner, runtime_dirs.disk(), config.logs, shim)
+        });
         match &docker {
             None => {
-                unavailable.insert("docker", "switched off by --containerizers".to_owned());
+                unavailable.insert("docker", "disabled by --containerizers".to_owned());
             }
             Some(engine) => match tokio::time::timeout(PING_TIMEOUT, engine.ping()).await {
                 Ok(Ok(())) => {}
@@ -100,18 +100,26 @@ impl Containerizer {
                     unavailable.insert("docker", error.to_string());
                 }
                 Err(_) => {
-                    unavailable.insert("docker", "the engine does not answer".to_owned());
+                    unavailable.insert("docker", "the Docker engine is not responding".to_owned());
                 }
             },
         }
         let mut process = None;
         match &config.process {
             None => {
-                unavailable.insert("process", "switched off by --containerizers".to_owned());
+                unavailable.insert("process", "disabled by --containerizers".to_owned());
             }
             Some(process_config) => {
                 let (owner, legacy_owner) = (&config.owner, config.legacy_owner.as_deref());
-                match ProcessLauncher::new(process_config, owner, legacy_owner, &runtime_dirs, config.logs).await {
+                match ProcessLauncher::new(
+                    process_config,
+                    owner,
+                    legacy_owner,
+                    &runtime_dirs,
+                    config.logs,
+                )
+                .await
+                {
                     Ok(launcher) => process = Some(launcher),
                     Err(error) => {
                         unavailable.insert("process", error);
@@ -203,12 +211,18 @@ impl Containerizer {
     ///
     /// # Errors
     /// Unknown or not running, or the engine or the kernel refuses.
-    pub async fn resize(&self, id: &str, amounts: &ResourceAmounts) -> Result<(), ContainerizerError> {
+    pub async fn resize(
+        &self,
+        id: &str,
+        amounts: &ResourceAmounts,
+    ) -> Result<(), ContainerizerError> {
         let handle = self.inner.handle(id)?;
         handle.require_running()?;
         *lock(&handle.amounts) = amounts.clone();
         let result = match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
-            (ContainerizerKind::Docker, Some(engine), _) => engine.resize(&handle.spec, amounts).await,
+            (ContainerizerKind::Docker, Some(engine), _) => {
+                engine.resize(&handle.spec, amounts).await
+            }
             (ContainerizerKind::Process, _, Some(launcher)) => launcher.resize(id, amounts),
             _ => Ok(()),
         };
@@ -340,13 +354,15 @@ impl ContainerizerInner {
     ) -> Result<Exit, String> {
         handle.require_running().map_err(|it| it.to_string())?;
         match (handle.spec.kind, &self.docker, &self.process) {
-            (ContainerizerKind::Docker, Some(engine), _) => engine.exec(&handle.spec, command, timeout).await,
+            (ContainerizerKind::Docker, Some(engine), _) => {
+                engine.exec(&handle.spec, command, timeout).await
+            }
             (ContainerizerKind::Process, _, Some(launcher)) => {
                 launcher
                     .exec(&handle.spec, &handle.folder, command, timeout)
                     .await
             }
-            _ => Err("its containerizer is not there".into()),
+            _ => Err("the container's containerizer is unavailable".into()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! After a restart of the agent: what still runs is attached to, what nobody expects is removed.
 
 use super::{
-    Containerizer, ContainerHandle, ContainerizerInner, ContainerPhase,
+    ContainerHandle, ContainerPhase, Containerizer, ContainerizerInner,
     driver::{RunningContainer, read_last_output},
     lock,
 };
@@ -26,7 +26,10 @@ impl Containerizer {
     /// # Errors
     /// When the runtime directory cannot be read. An engine that does not answer is waited
     /// for in the background; its containers count as running until it says otherwise.
-    pub async fn recover(&self, expected: &[String]) -> Result<Vec<RecoveredContainer>, ContainerizerError> {
+    pub async fn recover(
+        &self,
+        expected: &[String],
+    ) -> Result<Vec<RecoveredContainer>, ContainerizerError> {
         let inner = &self.inner;
         let expected_set: BTreeSet<&String> = expected.iter().collect();
         let recovered = stream::iter(expected)
@@ -42,7 +45,11 @@ impl Containerizer {
             }
         }
         inner.kill_orphaned_processes().await;
-        let is_running = |id: &str| inner.handle(id).is_ok_and(|it| it.require_running().is_ok());
+        let is_running = |id: &str| {
+            inner
+                .handle(id)
+                .is_ok_and(|it| it.require_running().is_ok())
+        };
         inner.secrets.retain(is_running);
         if let Some(process) = &inner.process {
             for id in process.list_cgroups() {
@@ -80,7 +87,7 @@ impl ContainerizerInner {
             Ok(Some(spec)) => spec,
             other => {
                 if let Err(error) = other {
-                    tracing::warn!(container = id, %error, "read the launch record");
+                    tracing::warn!(container = id, %error, "failed to read the launch record");
                 }
                 // Without it nothing can be attached; what runs under this id is an orphan.
                 if let Some(engine) = &self.docker {
@@ -96,40 +103,52 @@ impl ContainerizerInner {
         let handle = Arc::new(ContainerHandle::new(folder.clone(), spec));
         let progress = folder.read_progress();
         let found = match (handle.spec.kind, &self.docker, &self.process) {
-            (ContainerizerKind::Docker, Some(engine), _) => match engine.recover(&handle.spec, &folder).await {
+            (ContainerizerKind::Docker, Some(engine), _) => match engine
+                .recover(&handle.spec, &folder)
+                .await
+            {
                 Ok(docker::RecoveredDockerContainer::Running(attached)) => {
-                    let started = attached.started.clone().unwrap_or_else(|| StartedContainer {
-                        pid: 0,
-                        ip_addresses: Vec::new(),
-                        inspect: None,
-                        started_ms: progress.started_ms,
-                    });
+                    let started = attached
+                        .started
+                        .clone()
+                        .unwrap_or_else(|| StartedContainer {
+                            pid: 0,
+                            ip_addresses: Vec::new(),
+                            inspect: None,
+                            started_ms: progress.started_ms,
+                        });
                     Some(Ok((started, RunningContainer::Docker(attached))))
                 }
                 Ok(docker::RecoveredDockerContainer::Ended(termination)) => Some(Err(termination)),
                 Ok(docker::RecoveredDockerContainer::NeverStarted) => None,
                 Err(error) => {
-                    tracing::warn!(container = id, %error, "look for a docker container");
+                    tracing::warn!(container = id, %error, "failed to recover the Docker container");
                     None
                 }
             },
-            (ContainerizerKind::Process, _, Some(launcher)) => match launcher.find(&handle.spec, &folder) {
-                Ok(process::RecoveredShim::Running(shim)) => Some(Ok((
-                    process::started_event(&shim),
-                    RunningContainer::Process(Box::new(shim)),
-                ))),
-                Ok(process::RecoveredShim::Exited(end)) => {
-                    Some(Err(self.process_termination(&handle, &end)))
+            (ContainerizerKind::Process, _, Some(launcher)) => {
+                match launcher.find(&handle.spec, &folder) {
+                    Ok(process::RecoveredShim::Running(shim)) => Some(Ok((
+                        process::started_event(&shim),
+                        RunningContainer::Process(Box::new(shim)),
+                    ))),
+                    Ok(process::RecoveredShim::Exited(end)) => {
+                        Some(Err(self.process_termination(&handle, &end)))
+                    }
+                    Ok(process::RecoveredShim::NeverStarted) => None,
+                    Err(error) => {
+                        tracing::warn!(container = id, %error, "failed to read the shim's state files");
+                        Some(Err(self.process_termination(&handle, &ShimExit::Lost)))
+                    }
                 }
-                Ok(process::RecoveredShim::NeverStarted) => None,
-                Err(error) => {
-                    tracing::warn!(container = id, %error, "read the shim's files");
-                    Some(Err(self.process_termination(&handle, &ShimExit::Lost)))
-                }
-            },
+            }
             // Nobody here could attach to it; an agent that can will find its files.
             (kind, _, _) => {
-                tracing::error!(container = id, ?kind, "its containerizer is not there");
+                tracing::error!(
+                    container = id,
+                    ?kind,
+                    "cannot recover the container: its containerizer is not available"
+                );
                 return gone(Some(handle.spec.clone()));
             }
         };
@@ -152,8 +171,11 @@ impl ContainerizerInner {
                 lock(&self.containers).insert(id.clone(), handle.clone());
                 // A grace that was running goes on.
                 if progress.killed || progress.limitation.is_some() {
-                    let remaining = |until: u64| Duration::from_millis(until.saturating_sub(now_ms()));
-                    let grace = progress.grace_until_ms.map_or(handle.spec.kill_grace, remaining);
+                    let remaining =
+                        |until: u64| Duration::from_millis(until.saturating_sub(now_ms()));
+                    let grace = progress
+                        .grace_until_ms
+                        .map_or(handle.spec.kill_grace, remaining);
                     handle.kill(grace, progress.limitation.clone());
                 }
                 let driver = tokio::spawn(self.clone().watch(handle.clone(), running));
@@ -172,7 +194,7 @@ impl ContainerizerInner {
     fn trim_launch_record(&self, folder: &ContainerDir, handle: &ContainerHandle) {
         if let Err(error) = folder.strip_launch_data(&handle.spec) {
             let id = &handle.spec.container_id;
-            tracing::warn!(container = id, %error, "forget what its launch needed");
+            tracing::warn!(container = id, %error, "failed to trim the launch record");
         }
     }
 
@@ -193,7 +215,7 @@ impl ContainerizerInner {
 
     /// Kills and removes a container that nobody expects.
     async fn remove_orphan(self: Arc<Self>, id: String) {
-        tracing::info!(container = id, "removing an orphan");
+        tracing::info!(container = id, "removing orphaned container");
         let folder = self.runtime_dirs.find(&id);
         // A folder that was put aside is no container, and the one that it was may run again.
         if let Ok(Some(spec)) = folder.read_spec()
@@ -204,7 +226,8 @@ impl ContainerizerInner {
                 return;
             }
             if let (ContainerizerKind::Process, Some(launcher)) = (handle.spec.kind, &self.process)
-                && let Ok(process::RecoveredShim::Running(mut shim)) = launcher.find(&handle.spec, &folder)
+                && let Ok(process::RecoveredShim::Running(mut shim)) =
+                    launcher.find(&handle.spec, &folder)
             {
                 let _ = shim.kill(Duration::ZERO);
                 // One that waits for a disk that is gone cannot die.
@@ -212,7 +235,7 @@ impl ContainerizerInner {
             }
             if let Err(error) = self.delete_container(&handle).await {
                 // The next start tries again.
-                tracing::warn!(container = id, %error, "remove an orphan");
+                tracing::warn!(container = id, %error, "failed to remove orphaned container");
             }
         } else {
             let _ = folder.remove();
@@ -226,9 +249,15 @@ impl ContainerizerInner {
         let orphans = process::orphans::find_all(&self.runtime_dirs);
         let orphans = orphans.iter().filter(|it| !has_files(&it.id));
         let kills = orphans.map(|orphan| async move {
-            tracing::info!(container = orphan.id, "ending a task whose files are gone");
+            tracing::info!(
+                container = orphan.id,
+                "killing a task whose runtime directory is gone"
+            );
             if !orphan.kill().await {
-                tracing::warn!(container = orphan.id, "it does not end");
+                tracing::warn!(
+                    container = orphan.id,
+                    "orphaned task did not exit after SIGKILL"
+                );
             }
         });
         futures_util::future::join_all(kills).await;
@@ -242,7 +271,9 @@ impl ContainerizerInner {
             container_ids.extend(loop {
                 match engine.list_owned(owner).await {
                     Ok(container_ids) => break container_ids,
-                    Err(error) => tracing::debug!(%error, "list containers"),
+                    Err(error) => {
+                        tracing::debug!(%error, "failed to list Docker containers; retrying")
+                    }
                 }
                 tokio::time::sleep(Duration::from_secs(5)).await;
             });
@@ -252,9 +283,9 @@ impl ContainerizerInner {
             if expected.contains(&id) || lock(&self.containers).contains_key(&id) {
                 continue;
             }
-            tracing::info!(container = id, "removing an orphan from docker");
+            tracing::info!(container = id, "removing orphaned Docker container");
             if let Err(error) = engine.remove(&id).await {
-                tracing::warn!(container = id, %error, "remove an orphan");
+                tracing::warn!(container = id, %error, "failed to remove orphaned Docker container");
             }
         }
     }

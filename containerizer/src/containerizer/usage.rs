@@ -5,7 +5,7 @@ use crate::{
     cgroups::Cgroup,
     error::ContainerizerError,
     runtime::now_ms,
-    spec::{ResourceAmounts, ContainerizerKind},
+    spec::{ContainerizerKind, ResourceAmounts},
 };
 use std::{path::Path, sync::atomic::Ordering::Relaxed};
 use tepui_model::wire;
@@ -15,7 +15,10 @@ impl Containerizer {
     ///
     /// # Errors
     /// Unknown or not running.
-    pub async fn statistics(&self, id: &str) -> Result<wire::ResourceStatistics, ContainerizerError> {
+    pub async fn statistics(
+        &self,
+        id: &str,
+    ) -> Result<wire::ResourceStatistics, ContainerizerError> {
         let handle = self.inner.handle(id)?;
         let started = handle.require_running()?;
         let usage = match handle.spec.kind {

@@ -32,7 +32,9 @@ pub(super) fn apply(
         }
     }
     match &container.linux_info {
-        Some(info) => apply_linux_info(request, info).map_err(|it| format!("container.linux_info.{it}")),
+        Some(info) => {
+            apply_linux_info(request, info).map_err(|it| format!("container.linux_info.{it}"))
+        }
         None => Ok(()),
     }
 }
@@ -43,7 +45,7 @@ fn to_ulimit(limit: &wire::r_limit_info::RLimit) -> Result<ResourcesUlimits, Str
     let name = kind.as_str_name().trim_start_matches("RLMT_");
     if matches!(kind, Type::Unknown | Type::RlmtAs) {
         return Err(format!(
-            "container.rlimit_info: Docker has no limit of type {name}"
+            "container.rlimit_info: Docker does not support limits of type {name}"
         ));
     }
     // Both or none; none is "no limit".
@@ -53,8 +55,8 @@ fn to_ulimit(limit: &wire::r_limit_info::RLimit) -> Result<ResourcesUlimits, Str
         (None, None) => (-1, -1),
         _ => {
             return Err(format!(
-                "container.rlimit_info: {name} must have soft and hard, the first not above the \
-                 second, or neither"
+                "container.rlimit_info: {name} must set both soft and hard, with soft <= hard, \
+                 or neither"
             ));
         }
     };
@@ -93,8 +95,8 @@ fn apply_linux_info(request: &mut CreateRequest, info: &LinuxInfo) -> Result<(),
     }
     if info.share_pid_namespace() {
         return Err(
-            "share_pid_namespace: a Docker task has no parent container; the parameter pid=host \
-             shares the machine's"
+            "share_pid_namespace: a Docker task has no parent container; use the parameter \
+             pid=host to share the host's PID namespace"
                 .into(),
         );
     }

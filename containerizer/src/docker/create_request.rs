@@ -80,7 +80,12 @@ impl CreateRequest {
     }
 
     /// Maps a port of the host to one of the container; `tcp` unless it says otherwise.
-    pub(super) fn publish_port(&mut self, host_port: u32, container_port: u32, protocol: Option<&str>) {
+    pub(super) fn publish_port(
+        &mut self,
+        host_port: u32,
+        container_port: u32,
+        protocol: Option<&str>,
+    ) {
         let protocol = protocol.unwrap_or("tcp").to_lowercase();
         let port = format!("{container_port}/{protocol}");
         let exposed = self.body.exposed_ports.get_or_insert_default();
@@ -141,7 +146,8 @@ impl CreateRequest {
         let driver = self.log_driver.as_deref().unwrap_or(DEFAULT_LOG_DRIVER);
         let mut options = HashMap::new();
         if driver == DEFAULT_LOG_DRIVER {
-            options.extend(DEFAULT_LOG_OPTIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            options
+                .extend(DEFAULT_LOG_OPTIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }
         options.extend(self.log_options.clone());
         let config = HostConfigLogConfig {
@@ -169,7 +175,7 @@ impl CreateRequest {
         for (feature, from, to) in &self.api_requirements {
             if !(*from, *to).contains(&minor) {
                 return Err(format!(
-                    "{feature} is not known to this engine, whose API has the version 1.{minor}"
+                    "{feature} is not supported by this Docker engine (API version 1.{minor})"
                 ));
             }
         }
@@ -255,7 +261,8 @@ impl AttachedStreams {
                 .iter()
                 .filter(|it| matches!(it.key.as_str(), "attach" | "a"))
                 .peekable();
-            attach_parameters.peek().is_none() || attach_parameters.any(|it| it.value.eq_ignore_ascii_case(stream))
+            attach_parameters.peek().is_none()
+                || attach_parameters.any(|it| it.value.eq_ignore_ascii_case(stream))
         };
         AttachedStreams {
             stdout: is_attached("stdout"),

@@ -98,7 +98,14 @@ pub(super) async fn find_credentials(
         if let Some(helper) = helper.map(|it| it.1).or(file.creds_store.as_ref())
             && !helper.is_empty()
         {
-            match query_helper(helper, server_address(registry), source.task.as_ref(), timeout).await {
+            match query_helper(
+                helper,
+                server_address(registry),
+                source.task.as_ref(),
+                timeout,
+            )
+            .await
+            {
                 Ok(None) => {}
                 Ok(Some(response)) => return (Some(response.into_credentials(registry)), errors),
                 Err(error) => errors.push(format!("{name}: {error}")),
@@ -143,7 +150,10 @@ fn server_address(registry: &str) -> &str {
 }
 
 /// The entry for a registry: under its very name, else under a URL of its host.
-fn find_registry_entry<'a, T>(entries: &'a BTreeMap<String, T>, registry: &str) -> Option<(&'a String, &'a T)> {
+fn find_registry_entry<'a, T>(
+    entries: &'a BTreeMap<String, T>,
+    registry: &str,
+) -> Option<(&'a String, &'a T)> {
     let host = |key: &str| {
         let key = key.split_once("://").map_or(key, |it| it.1);
         key.split('/').next().unwrap_or_default().to_owned()
@@ -216,7 +226,7 @@ async fn query_helper(
     // It becomes a part of a program's name, and must not become a path.
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
     if !helper.chars().all(is_allowed) {
-        return Err(format!("{helper:?} is no name of a credential helper"));
+        return Err(format!("invalid credential helper name {helper:?}"));
     }
     let program = format!("docker-credential-{helper}");
     let mut command = Command::new(&program);
@@ -252,7 +262,7 @@ async fn run_helper(
         })
     };
     let output = match tokio::time::timeout(timeout, exchange).await {
-        Err(_) => return Err(format!("{program} took longer than {} s", timeout.as_secs())),
+        Err(_) => return Err(format!("{program} timed out after {} s", timeout.as_secs())),
         Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
             return Err(format!("{program} is not installed on this agent"));
         }
@@ -263,7 +273,9 @@ async fn run_helper(
         return match serde_json::from_slice(&output.stdout) {
             Ok(response) => Ok(Some(response)),
             // The text may hold a secret.
-            Err(_) => Err(format!("{program} gave no JSON with Username and Secret")),
+            Err(_) => Err(format!(
+                "{program} did not return JSON with Username and Secret"
+            )),
         };
     }
     let message = [output.stdout, output.stderr].concat();
@@ -279,14 +291,20 @@ async fn run_helper(
 async fn read_limited(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(stream) = stream {
-        stream.take(MAX_HELPER_OUTPUT).read_to_end(&mut bytes).await?;
+        stream
+            .take(MAX_HELPER_OUTPUT)
+            .read_to_end(&mut bytes)
+            .await?;
     }
     Ok(bytes)
 }
 
 fn drop_privileges(command: &mut Command, task: &TaskIdentity) {
     // Some helpers run programs that files at home name. No task writes there.
-    command.env_clear().env("PATH", TASK_HELPER_PATH).env("HOME", "/");
+    command
+        .env_clear()
+        .env("PATH", TASK_HELPER_PATH)
+        .env("HOME", "/");
     command.current_dir("/");
     if let Some(user) = &task.user {
         command.gid(user.gid).uid(user.uid).env("USER", &user.name);

@@ -16,7 +16,10 @@ async fn find_login(text: &str, registry: &str) -> Option<(String, String)> {
     let (found, errors) = find_credentials(&[source(text)], registry, TIMEOUT).await;
     assert_eq!(errors, [""; 0], "{text}");
     let found = found?;
-    assert_eq!(found.serveraddress.as_deref(), Some(server_address(registry)));
+    assert_eq!(
+        found.serveraddress.as_deref(),
+        Some(server_address(registry))
+    );
     found.username.zip(found.password)
 }
 
@@ -45,7 +48,11 @@ async fn entries_match_any_spelling_of_the_registry_host() {
         r#"{{"auths": {{"https://r.io/a": {{"auth": "{}"}}, "r.io": {{"auth": "{auth}"}}}}}}"#,
         STANDARD.encode("other:one")
     );
-    assert_eq!(find_login(&two_entries, "r.io").await, expected, "the very name wins");
+    assert_eq!(
+        find_login(&two_entries, "r.io").await,
+        expected,
+        "an exact key match takes precedence"
+    );
 }
 
 #[tokio::test]
@@ -87,10 +94,11 @@ async fn invalid_source_is_reported_without_secrets_and_skipped() {
         ),
         (
             r#"{"credHelpers": {"r.io": "../sh"}}"#,
-            "no name of a credential helper",
+            "invalid credential helper name",
         ),
     ] {
-        let (found, errors) = find_credentials(&[source(text), source(good)], "r.io", TIMEOUT).await;
+        let (found, errors) =
+            find_credentials(&[source(text), source(good)], "r.io", TIMEOUT).await;
         assert_eq!(found.and_then(|it| it.username).as_deref(), Some("u"));
         assert!(
             errors.len() == 1 && errors[0].contains(expected_error) && !errors[0].contains("c2Vj"),
@@ -116,13 +124,13 @@ async fn helper_protocol_handles_success_failure_and_timeout() {
         run_helper("docker-credential-x", command, "r.io", timeout).await
     };
     let script = r#"read -r server || true; echo "{\"ServerURL\":\"$server\",\"Username\":\"u-$server\",\"Secret\":\"s\"}""#;
-    let response = run(script, TIMEOUT).await.expect("an answer");
+    let response = run(script, TIMEOUT).await.expect("the helper succeeds");
     let found = response.expect("credentials").into_credentials("r.io");
     assert_eq!(found.username.as_deref(), Some("u-r.io"));
     assert_eq!(found.password.as_deref(), Some("s"));
 
     let script = r#"echo '{"ServerURL":"","Username":"<token>","Secret":"t"}'"#;
-    let response = run(script, TIMEOUT).await.expect("an answer");
+    let response = run(script, TIMEOUT).await.expect("the helper succeeds");
     let found = response.expect("credentials").into_credentials(DOCKER_HUB);
     assert_eq!(
         (found.identitytoken.as_deref(), found.username),
@@ -136,5 +144,5 @@ async fn helper_protocol_handles_success_failure_and_timeout() {
     let error = run("echo secret", TIMEOUT).await;
     assert!(error.is_err_and(|it| !it.contains("secret")));
     let error = run("exec sleep 100", Duration::from_millis(100)).await;
-    assert!(error.is_err_and(|it| it.contains("took longer")));
+    assert!(error.is_err_and(|it| it.contains("timed out")));
 }

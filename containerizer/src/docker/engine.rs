@@ -29,7 +29,7 @@ pub(crate) enum EngineError {
     #[error("{message}")]
     Rejected { status: u16, message: String },
     /// No answer in time.
-    #[error("the engine did not answer to {call} within {seconds} s")]
+    #[error("Docker API call '{call}' timed out after {seconds} s")]
     TimedOut { call: &'static str, seconds: u64 },
     /// No connection, or a broken one.
     #[error("{0}")]
@@ -113,7 +113,8 @@ impl EngineClient {
             return Ok(docker);
         }
         let path = self.socket.to_string_lossy();
-        let docker = Docker::connect_with_unix(&path, BOLLARD_TIMEOUT_SECONDS, API_DEFAULT_VERSION)?;
+        let docker =
+            Docker::connect_with_unix(&path, BOLLARD_TIMEOUT_SECONDS, API_DEFAULT_VERSION)?;
         let negotiated = self.with_timeout("negotiate_version", docker.negotiate_version());
         let docker = negotiated.await?;
         *self.lock() = Some(docker.clone());
@@ -194,7 +195,9 @@ impl EngineClient {
     pub async fn start(&self, name: &str, is_killed: impl Fn() -> bool) -> Result<(), EngineError> {
         let docker = self.docker().await?;
         let start = docker.start_container(name, None::<StartContainerOptions>);
-        Ok(self.with_extended_timeout("start", is_killed, start).await??)
+        Ok(self
+            .with_extended_timeout("start", is_killed, start)
+            .await??)
     }
 
     /// The minor version of the API that is spoken.
@@ -225,8 +228,11 @@ impl EngineClient {
             let response = http.post(url).json(body).send().await?;
             Ok::<_, reqwest::Error>((response.status(), response.bytes().await?))
         };
-        let response = self.with_extended_timeout("create", is_killed, call).await?;
-        let (status, response_body) = response.map_err(|it| EngineError::Unreachable(chain(&it)))?;
+        let response = self
+            .with_extended_timeout("create", is_killed, call)
+            .await?;
+        let (status, response_body) =
+            response.map_err(|it| EngineError::Unreachable(chain(&it)))?;
         if status.is_success() {
             return Ok(());
         }
@@ -234,7 +240,8 @@ impl EngineClient {
         let message = message.and_then(|it| Some(it.get("message")?.as_str()?.to_owned()));
         Err(EngineError::Rejected {
             status: status.as_u16(),
-            message: message.unwrap_or_else(|| String::from_utf8_lossy(&response_body).into_owned()),
+            message: message
+                .unwrap_or_else(|| String::from_utf8_lossy(&response_body).into_owned()),
         })
     }
 

@@ -110,14 +110,14 @@ impl EventHub {
                                 }
                             }
                             Err(error) => {
-                                tracing::warn!(%error, "docker event stream broke");
+                                tracing::warn!(%error, "Docker event stream disconnected");
                                 break;
                             }
                         }
                     }
                     self.disconnected_at_ms.store(now_ms(), Ordering::Relaxed);
                 }
-                Err(error) => tracing::debug!(%error, "docker engine does not answer"),
+                Err(error) => tracing::debug!(%error, "cannot connect to the Docker engine"),
             }
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);

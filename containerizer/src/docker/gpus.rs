@@ -15,7 +15,9 @@ pub(super) struct GpuAllocator {
 impl GpuAllocator {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<usize>>> {
         // Nothing in a critical section here can panic half-way through a change.
-        self.allocations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.allocations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The lowest free indices, or those that the container holds already. That there are as many
@@ -33,7 +35,12 @@ impl GpuAllocator {
 
     /// A container of an earlier agent that has so many was asked for with these, beside devices that have names. Where
     /// their number alone was said, the engine gave it the first ones.
-    pub fn recover<'a>(&self, container: &str, count: usize, ids: impl Iterator<Item = &'a String>) {
+    pub fn recover<'a>(
+        &self,
+        container: &str,
+        count: usize,
+        ids: impl Iterator<Item = &'a String>,
+    ) {
         let mut allocations = self.lock();
         if allocations.contains_key(container) {
             return;

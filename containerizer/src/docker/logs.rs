@@ -9,7 +9,9 @@
 //! entry, so it does not matter whether the agent died before or after writing the cursor.
 //! A rotation changes which file that is; the cursor therefore names it by its inode.
 
-use super::{create_request::AttachedStreams, engine::EngineClient, events::EventHub, relay::OutputRelay};
+use super::{
+    create_request::AttachedStreams, engine::EngineClient, events::EventHub, relay::OutputRelay,
+};
 use crate::{config::LogLimits, output, runtime};
 use bollard::{container::LogOutput, query_parameters::LogsOptions};
 use futures_util::{FutureExt, StreamExt};
@@ -85,15 +87,15 @@ pub(super) async fn copy_output(
             let exit_ms = wait_for_exit_time(&copier, &mut ended).await;
             // A stream that broke a moment before the end looks the same to a relay that had to
             // wait for a processor.
-            let is_complete = closed_ms
-                .zip(exit_ms)
-                .is_some_and(|(closed_ms, exit_ms)| closed_ms >= exit_ms && !copier.events.disconnected_since(closed_ms));
+            let is_complete = closed_ms.zip(exit_ms).is_some_and(|(closed_ms, exit_ms)| {
+                closed_ms >= exit_ms && !copier.events.disconnected_since(closed_ms)
+            });
             if is_complete {
                 return;
             }
             tracing::warn!(
                 container = copier.name,
-                "cut off from the engine: its log goes on"
+                "output relay lost its connection to Docker; continuing from the Docker log"
             );
             cursor_after_relay(&copier).await
         }
@@ -122,7 +124,7 @@ pub(super) async fn copy_output(
         let is_final_pass = ended.borrow().is_some();
         let result = copy_pass(&client, &name, streams, &mut sink, !is_final_pass).await;
         if let Err(error) = &result {
-            tracing::debug!(container = name, error, "docker log broke off");
+            tracing::debug!(container = name, error, "Docker log stream failed");
         }
         sink.checkpoint();
         if is_final_pass {
@@ -142,7 +144,10 @@ pub(super) async fn copy_output(
 
 /// When the container ended, whose stream has; `None` when it runs on. The engine closes the
 /// stream before it tells of the end, and answers no question about the container in between.
-async fn wait_for_exit_time(copier: &LogCopier, ended: &mut watch::Receiver<Option<u64>>) -> Option<u64> {
+async fn wait_for_exit_time(
+    copier: &LogCopier,
+    ended: &mut watch::Receiver<Option<u64>>,
+) -> Option<u64> {
     loop {
         if let Some(end) = *ended.borrow() {
             return Some(end);
@@ -170,7 +175,7 @@ async fn cursor_after_relay(copier: &LogCopier) -> LogCursor {
         };
         if summary.bytes < copied {
             let mut output = LogFile::append_to(&copier.sandbox, name, copier.limits);
-            output.write(b"\n[output may be missing here: the Docker engine was away]\n");
+            output.write(b"\n[output may be missing here: the Docker engine was unreachable]\n");
             position = StreamPosition {
                 stamp: summary.timestamp,
                 same: summary.entries_at_timestamp,
@@ -250,19 +255,24 @@ async fn copy_pass(
     let docker = client.docker().await.map_err(|it| it.to_string())?;
     sink.stdout.start_pass();
     sink.stderr.start_pass();
-    let mut stream = pin!(docker.logs(name, Some(logs_options(streams, follow, sink.since_seconds()))));
+    let mut stream = pin!(docker.logs(
+        name,
+        Some(logs_options(streams, follow, sink.since_seconds()))
+    ));
     loop {
         // A checkpoint when nothing came for a moment, not with each of the engine's little
         // chunks: it costs far more than copying one, and a late one costs nothing but work.
         let item = match stream.next().now_or_never() {
             Some(item) => item,
-            None if sink.dirty => match tokio::time::timeout(CHECKPOINT_IDLE_DELAY, stream.next()).await {
-                Ok(item) => item,
-                Err(_) => {
-                    sink.checkpoint();
-                    continue;
+            None if sink.dirty => {
+                match tokio::time::timeout(CHECKPOINT_IDLE_DELAY, stream.next()).await {
+                    Ok(item) => item,
+                    Err(_) => {
+                        sink.checkpoint();
+                        continue;
+                    }
                 }
-            },
+            }
             None => stream.next().await,
         };
         match item {
@@ -345,7 +355,12 @@ impl LogFile {
         LogFile::resume(dir, name, StreamPosition::default(), limits)
     }
 
-    fn resume(dir: &Path, name: &'static str, position: StreamPosition, limits: LogLimits) -> LogFile {
+    fn resume(
+        dir: &Path,
+        name: &'static str,
+        position: StreamPosition,
+        limits: LogLimits,
+    ) -> LogFile {
         let mut output = LogFile {
             sandbox: SafeDir::open(dir).ok(),
             name,
@@ -396,11 +411,17 @@ impl LogFile {
 
     /// The newest file, at its end.
     fn open_existing(&self) -> Option<File> {
-        self.sandbox.as_ref()?.open_append(Path::new(self.name)).ok()
+        self.sandbox
+            .as_ref()?
+            .open_append(Path::new(self.name))
+            .ok()
     }
 
     fn create(&self) -> Option<File> {
-        self.sandbox.as_ref()?.create_log_file(Path::new(self.name)).ok()
+        self.sandbox
+            .as_ref()?
+            .create_log_file(Path::new(self.name))
+            .ok()
     }
 
     fn inode(&self, number: u32) -> Option<u64> {
@@ -457,7 +478,10 @@ impl LogFile {
             self.rotate();
         }
         if self.lost_bytes > 0 {
-            let note = format!("\n[{} bytes of output were lost: no room]\n", self.lost_bytes);
+            let note = format!(
+                "\n[{} bytes of output were lost: disk full]\n",
+                self.lost_bytes
+            );
             if self.append(note.as_bytes()) == note.len() {
                 self.lost_bytes = 0;
             }
@@ -600,9 +624,12 @@ mod tests {
                     .collect();
                 assert!(
                     expected.ends_with(&text),
-                    "died at {crash_at}, saved {saved}: {text}"
+                    "crashed at {crash_at}, saved {saved}: {text}"
                 );
-                assert!(text.len() >= 100, "died at {crash_at}, saved {saved}: {text}");
+                assert!(
+                    text.len() >= 100,
+                    "crashed at {crash_at}, saved {saved}: {text}"
+                );
             }
         }
     }

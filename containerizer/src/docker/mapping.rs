@@ -5,8 +5,8 @@
 //! parameter `user` does.
 
 use super::{
-    create_request::CreateRequest,
     container_info,
+    create_request::CreateRequest,
     parameters::{self, ParameterFiles},
     volumes,
 };
@@ -14,8 +14,8 @@ use crate::{
     cgroups,
     config::DockerConfig,
     environment::{self, Environment},
-    spec::{ContainerSpec, ResourceLimit},
     sandbox_paths::{ResolvedPath, SandboxView},
+    spec::{ContainerSpec, ResourceLimit},
 };
 use bollard::models::{ContainerCreateBody, HostConfig};
 use std::collections::HashMap;
@@ -80,7 +80,7 @@ pub fn build_create_request(
     apply_command(&mut request.body, &spec.command);
     apply_resources(request.host_config(), spec, config, host_info);
     if spec.amounts.gpus > 0.0 {
-        request.require_api_version("the resource gpus", 40..);
+        request.require_api_version("the gpus resource", 40..);
         request.gpus = spec.amounts.gpus as usize;
     }
     volumes::add_mounts(&mut request, spec, &resolver, config)?;
@@ -96,7 +96,8 @@ pub fn build_create_request(
 }
 
 fn build_environment(spec: &ContainerSpec, config: &DockerConfig) -> Result<Environment, String> {
-    let command_variables = environment::command_variables(&spec.command).map_err(|it| it.message)?;
+    let command_variables =
+        environment::command_variables(&spec.command).map_err(|it| it.message)?;
     let mut variables = Environment::default();
     variables.extend(spec.environment.iter().cloned());
     variables.extend([
@@ -140,7 +141,12 @@ fn apply_command(body: &mut ContainerCreateBody, command: &wire::CommandInfo) {
     body.cmd = (!argv.is_empty()).then_some(argv);
 }
 
-fn apply_resources(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerConfig, host_info: HostInfo) {
+fn apply_resources(
+    host: &mut HostConfig,
+    spec: &ContainerSpec,
+    config: &DockerConfig,
+    host_info: HostInfo,
+) {
     let amounts = &spec.amounts;
     host.cpu_shares = Some(cgroups::cpu_shares(amounts.cpus, amounts.comes_last) as i64);
     if let Some(cpus) = amounts.cpu_quota(config.enable_cfs) {
@@ -156,7 +162,10 @@ fn apply_resources(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerC
             }
             host.memory_reservation = request.map(|it| it as i64);
             if host.memory != host.memory_reservation {
-                host.oom_score_adj = Some(burstable_oom_score_adj(request.unwrap_or(0), host_info.memory));
+                host.oom_score_adj = Some(burstable_oom_score_adj(
+                    request.unwrap_or(0),
+                    host_info.memory,
+                ));
             }
         }
     }
@@ -192,7 +201,9 @@ fn apply_network(
                 .ok_or("container.network_infos[0].name is missing: a USER network needs it")
                 .and_then(|it| match it.contains(':') {
                     // The engine would take `container:NAME` for another container's.
-                    true => Err("container.network_infos[0].name must be that of a network"),
+                    true => {
+                        Err("container.network_infos[0].name must be a network name, without ':'")
+                    }
                     false => Ok(it),
                 })?,
             other => {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     config::DockerDns,
-    spec::{ResourceAmounts, ContainerizerKind},
+    spec::{ContainerizerKind, ResourceAmounts},
 };
 use std::time::Duration;
 use wire::container_info::{DockerInfo, docker_info};
@@ -62,15 +62,18 @@ fn docker(spec: &mut ContainerSpec) -> &mut DockerInfo {
     spec.container
         .as_mut()
         .and_then(|it| it.docker.as_mut())
-        .expect("spec() has one")
+        .expect("spec() sets container.docker")
 }
 
 fn container(spec: &mut ContainerSpec) -> &mut wire::ContainerInfo {
-    spec.container.as_mut().expect("spec() has one")
+    spec.container.as_mut().expect("spec() sets container")
 }
 
 fn read_no_file(location: &ResolvedPath) -> Result<String, String> {
-    Err(format!("a file, which {} is not", location.path().display()))
+    Err(format!(
+        "a readable file: {} does not exist",
+        location.path().display()
+    ))
 }
 
 fn try_map(spec: &ContainerSpec) -> Result<ContainerCreateBody, String> {
@@ -87,8 +90,11 @@ fn map(spec: &ContainerSpec) -> (ContainerCreateBody, HostConfig) {
 
 #[track_caller]
 fn assert_rejected(spec: &ContainerSpec, expected: &str) {
-    let error = try_map(spec).expect_err("must be refused");
-    assert!(error.contains(expected), "{error:?} should contain {expected:?}");
+    let error = try_map(spec).expect_err("the spec must be rejected");
+    assert!(
+        error.contains(expected),
+        "{error:?} should contain {expected:?}"
+    );
 }
 
 fn volume(container_path: &str, host_path: Option<&str>, mode: wire::volume::Mode) -> wire::Volume {
@@ -103,7 +109,7 @@ fn volume(container_path: &str, host_path: Option<&str>, mode: wire::volume::Mod
 #[test]
 fn sandbox_mount_name_labels_and_log_limit_are_always_set() {
     let (body, host) = map(&spec());
-    let mounts = host.mounts.expect("the sandbox");
+    let mounts = host.mounts.expect("the sandbox is always mounted");
     assert_eq!(mounts[0].source.as_deref(), Some("/work:dir/sandbox"));
     assert_eq!(mounts[0].target.as_deref(), Some("/mnt/mesos/sandbox"));
     assert_eq!(spec().docker_name(), "mesos-c-1");
@@ -151,9 +157,21 @@ fn memory_limit_reservation_and_oom_score_adj() {
     for (mem, limit, hard, soft, score) in [
         (64.0, None, mb(64), None, None),
         (1.0, None, mb(32), None, None),
-        (64.0, Some(ResourceLimit::At(128.0)), mb(128), mb(64), Some(997)),
+        (
+            64.0,
+            Some(ResourceLimit::At(128.0)),
+            mb(128),
+            mb(64),
+            Some(997),
+        ),
         (64.0, Some(ResourceLimit::At(64.0)), mb(64), mb(64), None),
-        (8192.0, Some(ResourceLimit::Infinite), None, mb(8192), Some(500)),
+        (
+            8192.0,
+            Some(ResourceLimit::Infinite),
+            None,
+            mb(8192),
+            Some(500),
+        ),
     ] {
         let it = spec_with(|it| {
             it.amounts.mem = mem;
@@ -191,11 +209,11 @@ fn command_environment_takes_precedence() {
 
 /// What is mounted where, without the sandbox itself: `kind source target mode`.
 fn mounts(spec: &ContainerSpec) -> Vec<String> {
-    let all = map(spec).1.mounts.expect("the sandbox");
+    let all = map(spec).1.mounts.expect("the sandbox is always mounted");
     let descriptions = all[1..].iter().map(|it| {
         format!(
             "{} {} {} {}",
-            it.typ.expect("a kind"),
+            it.typ.expect("a mount type"),
             it.source.as_deref().unwrap_or_default(),
             it.target.as_deref().unwrap_or_default(),
             if it.read_only == Some(true) {
@@ -325,7 +343,10 @@ fn docker_volumes_have_drivers_and_options() {
         .clone()
         .and_then(|it| it.driver_config?.options);
     assert_eq!(options.expect("options")["size"], "5:6");
-    assert_eq!(volume_driver_at(&spec_with_volume_source(named("v", None)), 1), None);
+    assert_eq!(
+        volume_driver_at(&spec_with_volume_source(named("v", None)), 1),
+        None
+    );
     assert_eq!(
         mounts(&spec_with_volume_source(named("/srv", None))),
         ["bind /srv /data rw"]
@@ -371,9 +392,18 @@ fn other_volume_sources_are_mapped_or_rejected() {
         ["bind /work:dir/sandbox/logs /data rw"]
     );
     assert_rejected(&sandbox(sandbox_path::Type::Parent), "PARENT");
-    assert_rejected(&spec_with_volume_source(source_of_type(Type::Secret)), "source.type SECRET");
-    assert_rejected(&spec_with_volume_source(source_of_type(Type::CsiVolume)), "source.type CSI_VOLUME");
-    assert_rejected(&spec_with_volume_source(source_of_type(Type::HostPath)), "source.host_path");
+    assert_rejected(
+        &spec_with_volume_source(source_of_type(Type::Secret)),
+        "source.type SECRET",
+    );
+    assert_rejected(
+        &spec_with_volume_source(source_of_type(Type::CsiVolume)),
+        "source.type CSI_VOLUME",
+    );
+    assert_rejected(
+        &spec_with_volume_source(source_of_type(Type::HostPath)),
+        "source.host_path",
+    );
     let mut both = spec_with_volume_source(source_of_type(Type::HostPath));
     container(&mut both).volumes[0].host_path = Some("/srv".into());
     assert_rejected(&both, "must not both be given");
@@ -461,7 +491,8 @@ fn generic_container_info_fields_are_mapped_or_rejected() {
         ..Default::default()
     };
     assert_rejected(&linux(shared), "linux_info.share_pid_namespace");
-    let network = |info: wire::NetworkInfo| spec_with(|it| container(it).network_infos = vec![info]);
+    let network =
+        |info: wire::NetworkInfo| spec_with(|it| container(it).network_infos = vec![info]);
     let named = wire::NetworkInfo {
         name: Some("overlay".into()),
         ..Default::default()

@@ -1,47 +1,46 @@
 //! Tasks as Docker containers, through the engine's API.
 
+mod container_info;
 pub mod create_request;
 mod credentials;
 mod engine;
 mod events;
 mod gpus;
-mod container_info;
 mod logs;
 pub mod mapping;
 pub mod parameters;
-mod volume_pins;
 mod pull;
 mod relay;
 mod unified;
+mod volume_pins;
 mod volumes;
 
 pub(crate) use engine::EngineError;
 pub(crate) use unified::{is_unified, to_docker_spec};
 
 use crate::{
+    blocking_io::run_blocking_with_timeout,
     cgroups,
     config::{DockerConfig, LogLimits},
-    blocking_io::run_blocking_with_timeout,
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
     fetcher,
     process::LaunchError,
     runtime::{ContainerDir, now_ms},
-    spec::{ResourceAmounts, ContainerSpec},
-    users::User,
     sandbox_paths::ResolvedPath,
+    spec::{ContainerSpec, ResourceAmounts},
+    users::User,
 };
 use bollard::{
     models::{ContainerInspectResponse, ContainerUpdateBody, ExecConfig},
     query_parameters::{KillContainerOptions, ListContainersOptions, RemoveContainerOptions},
 };
-use create_request::{CreateRequest, DEFAULT_LOG_DRIVER, AttachedStreams};
+use create_request::{AttachedStreams, CreateRequest, DEFAULT_LOG_DRIVER};
 use engine::EngineClient;
 use events::EventHub;
 use futures_util::StreamExt;
 use gpus::GpuAllocator;
 use mapping::{CONTAINER_LABEL, HostInfo, OWNER_LABEL};
 use parameters::PullPolicy;
-use volume_pins::VolumePinner;
 use relay::OutputRelay;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
@@ -58,6 +57,7 @@ use tokio::{
     task::JoinHandle,
     time::Instant,
 };
+use volume_pins::VolumePinner;
 
 /// How long the end of a container waits for the rest of its output. The engine's buffer is
 /// bounded, so this is for an engine that stops answering.
@@ -212,7 +212,11 @@ impl DockerBackend {
 
     /// Refuses what is invalid, and pulls the image if the task insists on a fresh one. May
     /// take long, and may be dropped at any time.
-    pub async fn prepare(&self, spec: &ContainerSpec, user: Option<&User>) -> Result<(), LaunchError> {
+    pub async fn prepare(
+        &self,
+        spec: &ContainerSpec,
+        user: Option<&User>,
+    ) -> Result<(), LaunchError> {
         let request = self.build_create_request(spec, user).await?;
         let docker = spec.container.as_ref().and_then(|it| it.docker.as_ref());
         let forced = docker.is_some_and(|it| it.force_pull_image.unwrap_or(false));
@@ -236,7 +240,8 @@ impl DockerBackend {
         let request = self.build_create_request(spec, user).await?;
         if request.pull == PullPolicy::Never {
             return Err(pull_error(
-                "the engine does not have it, and docker parameter pull=never forbids to pull it"
+                "the image is not present on the agent, and docker parameter pull=never disables \
+                 pulling"
                     .into(),
             ));
         }
@@ -245,7 +250,8 @@ impl DockerBackend {
         let task = credentials::TaskIdentity {
             user: user.cloned(),
         };
-        let inline_config = pull::inline_docker_config(spec.container.as_ref()).map_err(pull_error)?;
+        let inline_config =
+            pull::inline_docker_config(spec.container.as_ref()).map_err(pull_error)?;
         let task_sources = [
             ("image.docker.config", inline_config),
             ("the sandbox", read_sandbox_docker_config(&spec.sandbox)),
@@ -261,19 +267,30 @@ impl DockerBackend {
             .chain([agent_source])
             .filter_map(|(name, content, task)| {
                 let content = content?;
-                Some(credentials::CredentialSource { name, content, task })
+                Some(credentials::CredentialSource {
+                    name,
+                    content,
+                    task,
+                })
             })
             .collect();
         let timeout = self.config.call_timeout;
-        let (credentials, errors) = credentials::find_credentials(&sources, registry, timeout).await;
-        pull::pull_image(&self.client, image, &platform, credentials, self.config.pull_idle_timeout)
-            .await
-            .map_err(|mut cause| {
-                for error in &errors {
-                    cause.push_str(&format!("; credentials of {error}"));
-                }
-                pull_error(cause)
-            })
+        let (credentials, errors) =
+            credentials::find_credentials(&sources, registry, timeout).await;
+        pull::pull_image(
+            &self.client,
+            image,
+            &platform,
+            credentials,
+            self.config.pull_idle_timeout,
+        )
+        .await
+        .map_err(|mut cause| {
+            for error in &errors {
+                cause.push_str(&format!("; cannot use credentials from {error}"));
+            }
+            pull_error(cause)
+        })
     }
 
     /// Creates and starts the container. Not to be dropped half-way; an engine that takes its time is not waited for
@@ -292,7 +309,12 @@ impl DockerBackend {
         let request = self.build_create_request(spec, user).await;
         let mut request = request.map_err(StartError::Failed)?;
         if unified::is_unified(spec) {
-            unified::set_default_working_dir(&self.client, &self.config.sandbox_directory, &mut request).await?;
+            unified::set_default_working_dir(
+                &self.client,
+                &self.config.sandbox_directory,
+                &mut request,
+            )
+            .await?;
         }
         let minor = self.client.minor_version().await.map_err(engine_error)?;
         let invalid = |it: String| StartError::Failed(LaunchError::invalid(it));
@@ -305,12 +327,15 @@ impl DockerBackend {
         };
         let (mut request, locations) = run_blocking(create_dirs).await.map_err(invalid)?;
         let id = &spec.container_id;
-        let pins = self.volume_pinner.pin_sources(id, &mut request, &locations).await;
+        let pins = self
+            .volume_pinner
+            .pin_sources(id, &mut request, &locations)
+            .await;
         // Until the container has started.
         let pins = pins.map_err(invalid)?;
         if !pins.is_empty() && request.has_restart_policy() {
-            let reason = "the parameter 'restart' does not go with a volume from the sandbox: the engine would look \
-                        for it under a name that is gone";
+            let reason = "docker parameter 'restart' cannot be combined with a volume from the sandbox: \
+                 the volume's temporary source path is gone after the first start";
             return Err(invalid(reason.to_owned()));
         }
         if request.gpus > 0 {
@@ -335,7 +360,9 @@ impl DockerBackend {
         let mut is_outcome_known = !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
         if created.as_ref().is_err_and(EngineError::is_conflict) {
             // Left by a launch that died with an earlier agent; its name is ours.
-            self.remove(&spec.container_id).await.map_err(engine_error)?;
+            self.remove(&spec.container_id)
+                .await
+                .map_err(engine_error)?;
             created = create().await;
             is_outcome_known &= !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
         }
@@ -379,7 +406,11 @@ impl DockerBackend {
     }
 
     /// Gives a running container other amounts.
-    pub async fn resize(&self, spec: &ContainerSpec, amounts: &ResourceAmounts) -> Result<(), String> {
+    pub async fn resize(
+        &self,
+        spec: &ContainerSpec,
+        amounts: &ResourceAmounts,
+    ) -> Result<(), String> {
         let name = spec.docker_name();
         let mut update = ContainerUpdateBody {
             cpu_shares: Some(cgroups::cpu_shares(amounts.cpus, amounts.comes_last) as i64),
@@ -406,15 +437,29 @@ impl DockerBackend {
 
     /// Starts what copies the output of a container that was made and not started. Without it
     /// the output comes from the engine's log.
-    async fn start_relay(&self, spec: &ContainerSpec, container_dir: &ContainerDir, terminal: bool) -> Option<OutputRelay> {
+    async fn start_relay(
+        &self,
+        spec: &ContainerSpec,
+        container_dir: &ContainerDir,
+        terminal: bool,
+    ) -> Option<OutputRelay> {
         let socket = &self.config.socket;
-        match OutputRelay::start(&self.shim, socket, spec, container_dir, self.log_limits, terminal).await {
+        match OutputRelay::start(
+            &self.shim,
+            socket,
+            spec,
+            container_dir,
+            self.log_limits,
+            terminal,
+        )
+        .await
+        {
             Ok(relay) => Some(relay),
             Err(error) => {
                 tracing::warn!(
                     container = spec.container_id,
                     error,
-                    "no relay for its output"
+                    "failed to start the output relay; using the Docker log instead"
                 );
                 None
             }
@@ -508,7 +553,9 @@ impl DockerBackend {
                         // Without an event an engine gives up a restart that is ahead.
                         Some(true) if stop_requested => Some(INSPECT_RETRY_INTERVAL),
                         _ if killing => Some(KILL_RETRY_INTERVAL),
-                        _ => (stop_requested && !stop_signal_sent).then_some(INSPECT_RETRY_INTERVAL),
+                        _ => {
+                            (stop_requested && !stop_signal_sent).then_some(INSPECT_RETRY_INTERVAL)
+                        }
                     };
                     next_inspect_at = delay.map(|it| Instant::now() + it);
                 }
@@ -518,10 +565,12 @@ impl DockerBackend {
                     memory_limit,
                     finished_ms,
                 }) => break ((exit, out_of_memory, memory_limit), finished_ms),
-                Ok(InspectedState::Created | InspectedState::Missing) => break ((Exit::Unknown, false, 0), 0),
+                Ok(InspectedState::Created | InspectedState::Missing) => {
+                    break ((Exit::Unknown, false, 0), 0);
+                }
                 // Not polling: the engine has just refused to say.
                 Err(error) => {
-                    tracing::warn!(container = name, %error, "docker inspect");
+                    tracing::warn!(container = name, %error, "failed to inspect the Docker container; retrying");
                     next_inspect_at = Some(Instant::now() + INSPECT_RETRY_INTERVAL);
                 }
             }
@@ -559,7 +608,13 @@ impl DockerBackend {
 
     /// Sends SIGKILL, or the stop signal unless the container has had it, and writes that down in `told`. Whether the
     /// engine has taken one.
-    async fn send_stop_signal(&self, name: &str, killing: bool, stop_signal_sent: bool, marker_file: &Path) -> bool {
+    async fn send_stop_signal(
+        &self,
+        name: &str,
+        killing: bool,
+        stop_signal_sent: bool,
+        marker_file: &Path,
+    ) -> bool {
         let signal = killing.then_some("SIGKILL");
         let is_sent = (killing || !stop_signal_sent) && self.send_signal(name, signal).await;
         if is_sent {
@@ -606,7 +661,7 @@ impl DockerBackend {
             // Ended already.
             Err(error) if error.is_conflict() || error.is_not_found() => false,
             Err(error) => {
-                tracing::warn!(container = name, %error, "docker kill");
+                tracing::warn!(container = name, %error, "failed to signal the Docker container");
                 false
             }
         }
@@ -636,7 +691,11 @@ impl DockerBackend {
     }
 
     /// Finds a container of an earlier agent.
-    pub async fn recover(&self, spec: &ContainerSpec, container_dir: &ContainerDir) -> Result<RecoveredDockerContainer, EngineError> {
+    pub async fn recover(
+        &self,
+        spec: &ContainerSpec,
+        container_dir: &ContainerDir,
+    ) -> Result<RecoveredDockerContainer, EngineError> {
         let event_rx = self.events.register(&spec.container_id);
         let progress = container_dir.read_progress();
         match self.inspect_state(&spec.docker_name()).await {
@@ -659,25 +718,35 @@ impl DockerBackend {
                 let relay = OutputRelay::recover(container_dir);
                 let mut attached = self.attach(spec, container_dir, event_rx, None, relay);
                 attached.drain_output(finished_ms).await;
-                Ok(RecoveredDockerContainer::Ended(DockerBackend::build_termination(
-                    (exit, out_of_memory, memory_limit),
-                    progress.limitation,
-                    progress.killed,
-                )))
+                Ok(RecoveredDockerContainer::Ended(
+                    DockerBackend::build_termination(
+                        (exit, out_of_memory, memory_limit),
+                        progress.limitation,
+                        progress.killed,
+                    ),
+                ))
             }
             Ok(InspectedState::Created | InspectedState::Missing) if progress.started_ms == 0 => {
                 self.remove(&spec.container_id).await?;
                 Ok(RecoveredDockerContainer::NeverStarted)
             }
-            Ok(InspectedState::Created | InspectedState::Missing) => Ok(RecoveredDockerContainer::Ended(DockerBackend::build_termination(
-                (Exit::Unknown, false, 0),
-                progress.limitation,
-                progress.killed,
-            ))),
+            Ok(InspectedState::Created | InspectedState::Missing) => Ok(
+                RecoveredDockerContainer::Ended(DockerBackend::build_termination(
+                    (Exit::Unknown, false, 0),
+                    progress.limitation,
+                    progress.killed,
+                )),
+            ),
             Err(error) => {
-                tracing::warn!(container = spec.container_id, %error, "waiting for docker");
+                tracing::warn!(container = spec.container_id, %error, "failed to inspect the Docker container; assuming that it is running");
                 let relay = OutputRelay::recover(container_dir);
-                Ok(RecoveredDockerContainer::Running(self.attach(spec, container_dir, event_rx, None, relay)))
+                Ok(RecoveredDockerContainer::Running(self.attach(
+                    spec,
+                    container_dir,
+                    event_rx,
+                    None,
+                    relay,
+                )))
             }
         }
     }
@@ -836,7 +905,7 @@ async fn run_blocking<T: Send + 'static>(
 
 /// Reads a file that a parameter names, with the rights of the task's user.
 fn read_parameter_file(location: &ResolvedPath, user: Option<&User>) -> Result<String, String> {
-    let read_error = |error: std::io::Error| format!("a file that can be read: {error}");
+    let read_error = |error: std::io::Error| format!("a readable file: {error}");
     let file = match location.relative.as_os_str().is_empty() {
         true => fetcher::open_as(&location.root, user).map_err(read_error)?,
         false => SafeDir::open(&location.root)
@@ -867,7 +936,10 @@ fn read_sandbox_docker_config(sandbox: &Path) -> Option<String> {
         .find_map(|it| read_limited(it).ok())
 }
 
-fn started_from_inspect(inspect: &ContainerInspectResponse, spec: &ContainerSpec) -> StartedContainer {
+fn started_from_inspect(
+    inspect: &ContainerInspectResponse,
+    spec: &ContainerSpec,
+) -> StartedContainer {
     let state = inspect.state.as_ref();
     let networks = inspect
         .network_settings
@@ -894,7 +966,10 @@ fn started_from_inspect(inspect: &ContainerInspectResponse, spec: &ContainerSpec
 
 /// What frameworks and operators are told of a container: all that the engine says, but for the
 /// values of secrets. Who did not ask for Docker is told nothing, as by Mesos.
-fn redacted_inspect_json(inspect: &ContainerInspectResponse, spec: &ContainerSpec) -> Option<String> {
+fn redacted_inspect_json(
+    inspect: &ContainerInspectResponse,
+    spec: &ContainerSpec,
+) -> Option<String> {
     if unified::is_unified(spec) {
         return None;
     }
@@ -951,7 +1026,9 @@ async fn remove_after_ambiguous_create(client: EngineClient, id: String) {
         match force_remove(&client, &id).await {
             Ok(()) => return,
             Err(error) if error.is_not_found() => not_found_count += 1,
-            Err(error) => tracing::debug!(container = id, %error, "remove what may be there"),
+            Err(error) => {
+                tracing::debug!(container = id, %error, "failed to remove a possibly created container; retrying")
+            }
         }
     }
 }

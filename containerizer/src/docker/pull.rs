@@ -73,7 +73,7 @@ pub(super) fn inline_docker_config(
         .ok_or("image.docker.config: only secrets given by value are supported")?;
     String::from_utf8(data.data.to_vec())
         .map(Some)
-        .map_err(|_| "image.docker.config must be text".into())
+        .map_err(|_| "image.docker.config must be valid UTF-8".into())
 }
 
 /// Pulls an image; the error carries the registry's own words.
@@ -102,9 +102,14 @@ pub(super) async fn pull_image(
         match next {
             // An engine tells nothing while it unpacks a large layer, or waits for another pull of
             // the same one.
-            Err(_) if last_progress.elapsed() < idle_timeout * MAX_IDLE_PERIODS && client.ping().await.is_ok() => {}
+            Err(_)
+                if last_progress.elapsed() < idle_timeout * MAX_IDLE_PERIODS
+                    && client.ping().await.is_ok() => {}
             Err(_) => {
-                return Err(format!("no progress for {} s", last_progress.elapsed().as_secs()));
+                return Err(format!(
+                    "no progress for {} s",
+                    last_progress.elapsed().as_secs()
+                ));
             }
             Ok(None) => return Ok(()),
             Ok(Some(Ok(progress))) => {

@@ -60,7 +60,7 @@ impl OutputRelay {
             .env_clear()
             .current_dir("/")
             .spawn()
-            .map_err(|error| format!("start {}: {error}", shim.display()))?;
+            .map_err(|error| format!("failed to start {}: {error}", shim.display()))?;
         let status_line = async {
             let mut output = child.stdout.take().ok_or(std::io::ErrorKind::BrokenPipe)?;
             let mut line = String::new();
@@ -79,7 +79,7 @@ impl OutputRelay {
                 Err(match other {
                     Ok(Ok(line)) => line.trim_end().to_owned(),
                     Ok(Err(error)) => error.to_string(),
-                    Err(_) => "it did not start in time".to_owned(),
+                    Err(_) => "timed out waiting for the relay to start".to_owned(),
                 })
             }
         }
@@ -87,10 +87,13 @@ impl OutputRelay {
 
     /// The relay of an earlier agent, running or not; none when the container never had one.
     pub fn recover(container_dir: &ContainerDir) -> Option<OutputRelay> {
-        container_dir.file("relay.state").exists().then(|| OutputRelay {
-            container_dir: container_dir.clone(),
-            child: None,
-        })
+        container_dir
+            .file("relay.state")
+            .exists()
+            .then(|| OutputRelay {
+                container_dir: container_dir.clone(),
+                child: None,
+            })
     }
 
     /// Waits for its end. When the engine closed the stream: milliseconds since the epoch.

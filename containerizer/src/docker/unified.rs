@@ -78,7 +78,9 @@ pub(super) async fn set_default_working_dir(
     });
     let image = image.await.map_err(|error| match error.is_not_found() {
         true => StartError::ImageNotFound,
-        false => StartError::Failed(LaunchError::runtime(format!("inspect image {name}: {error}"))),
+        false => StartError::Failed(LaunchError::runtime(format!(
+            "failed to inspect image {name}: {error}"
+        ))),
     })?;
     let image_working_dir = image.config.and_then(|it| it.working_dir);
     if image_working_dir.is_none_or(|it| it.is_empty()) {

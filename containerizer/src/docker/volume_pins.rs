@@ -11,7 +11,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use tepui_beneath::{SafeDir, PinnedPath};
+use tepui_beneath::{PinnedPath, SafeDir};
 use tokio::net::UnixStream;
 
 /// Below the runtime directory; no container is called so.
@@ -29,7 +29,7 @@ impl VolumePinner {
     pub fn new(runtime_dir: &Path, socket: &Path) -> VolumePinner {
         let folder = runtime_dir.join(PINS_DIR);
         if let Err(error) = PinnedPath::remove_stale(&folder) {
-            tracing::warn!(%error, folder = %folder.display(), "names of volumes are left over");
+            tracing::warn!(%error, folder = %folder.display(), "failed to remove stale volume pins");
         }
         VolumePinner {
             dir: folder,
@@ -67,11 +67,15 @@ impl VolumePinner {
             let location = locations.iter().find(|it| it.path() == Path::new(source));
             let Some(location) = location else { continue };
             let pin_path = self.dir.join(format!("{container}.{}", pins.len()));
-            let pinned = SafeDir::open(&location.root).and_then(|it| it.pin(&location.relative, pin_path));
+            let pinned =
+                SafeDir::open(&location.root).and_then(|it| it.pin(&location.relative, pin_path));
             let pin = match pinned {
                 Ok(Some(pin)) => pin,
                 Ok(None) => {
-                    tracing::debug!(source, "the engine is told the path of a volume");
+                    tracing::debug!(
+                        source,
+                        "cannot pin the volume; passing its original path to Docker"
+                    );
                     continue;
                 }
                 Err(error) => return Err(format!("volume {source}: {error}")),

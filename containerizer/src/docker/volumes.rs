@@ -6,10 +6,10 @@
 
 use super::create_request::CreateRequest;
 use crate::{
-    config::DockerConfig,
     blocking_io::MAX_MOUNTS,
-    spec::ContainerSpec,
+    config::DockerConfig,
     sandbox_paths::{self, ResolvedPath, SandboxView},
+    spec::ContainerSpec,
 };
 use bollard::models::{
     Mount, MountBindOptions, MountBindOptionsPropagationEnum as Propagation, MountType,
@@ -37,7 +37,11 @@ pub(super) fn add_mounts(
     config: &DockerConfig,
 ) -> Result<(), String> {
     let mounts = request.mounts();
-    mounts.push(bind_mount(&spec.sandbox, config.sandbox_directory.clone(), false));
+    mounts.push(bind_mount(
+        &spec.sandbox,
+        config.sandbox_directory.clone(),
+        false,
+    ));
     for (dir, path, read_only) in &spec.volumes {
         mounts.push(bind_mount(dir, absolute_target(path, config)?, *read_only));
     }
@@ -111,7 +115,8 @@ pub(super) fn mount_sandbox_path(
     let mount_count = request.nested_mounts.len() + location.nested_volumes.len();
     if mount_count > MAX_MOUNTS {
         return Err(format!(
-            "with the volumes within one another there are {mount_count} mounts: expected at most {MAX_MOUNTS}"
+            "too many mounts: {mount_count} including nested volumes, expected at most \
+             {MAX_MOUNTS}"
         ));
     }
     for nested in &location.nested_volumes {
@@ -140,9 +145,14 @@ enum MountSource<'a> {
 
 // Deprecated in the messages, still what frameworks send.
 #[allow(deprecated)]
-fn parse_source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result<MountSource<'a>, String> {
+fn parse_source<'a>(
+    volume: &'a wire::Volume,
+    driver: Option<&String>,
+) -> Result<MountSource<'a>, String> {
     if volume.image.is_some() {
-        return Err("image is not supported: Docker mounts folders and volumes, no images".into());
+        return Err(
+            "image is not supported: Docker tasks can mount only host paths and volumes".into(),
+        );
     }
     let host = |path: &'a str, propagation| match path.starts_with('/') {
         true => MountSource::Host(path, propagation),
@@ -194,8 +204,8 @@ fn parse_source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result
                 .ok_or("source.sandbox_path is missing")?;
             if it.r#type() == sandbox_path::Type::Parent {
                 return Err(
-                    "source.sandbox_path.type PARENT needs a parent container, which a \
-                            Docker task has not: use SELF"
+                    "source.sandbox_path.type PARENT needs a parent container, which a Docker \
+                     task does not have: use SELF"
                         .into(),
                 );
             }
@@ -243,11 +253,16 @@ fn absolute_target(path: &str, config: &DockerConfig) -> Result<String, String> 
     if path.starts_with('/') {
         return Ok(path.to_owned());
     }
-    let relative = sandbox_paths::normalize(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
+    let relative =
+        sandbox_paths::normalize(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
     let relative = relative.ok_or_else(|| {
-        format!("volume at {path:?}: container_path must name a place inside the sandbox")
+        format!("volume at {path:?}: container_path must be a path inside the sandbox")
     })?;
-    Ok(format!("{}/{}", config.sandbox_directory, relative.display()))
+    Ok(format!(
+        "{}/{}",
+        config.sandbox_directory,
+        relative.display()
+    ))
 }
 
 /// Makes the folders of the host that are to be mounted and are missing, as `docker run -v` does;
@@ -257,11 +272,19 @@ fn absolute_target(path: &str, config: &DockerConfig) -> Result<String, String> 
 ///
 /// # Errors
 /// Names what is in the way in the sandbox.
-pub(super) fn create_missing_sources(request: &mut CreateRequest, locations: &[ResolvedPath]) -> Result<(), String> {
+pub(super) fn create_missing_sources(
+    request: &mut CreateRequest,
+    locations: &[ResolvedPath],
+) -> Result<(), String> {
     for mount in request.mounts() {
         let should_create = mount.bind_options.as_ref();
         let should_create = should_create.is_some_and(|it| it.create_mountpoint == Some(true));
-        let Some(path) = mount.source.as_ref().filter(|_| should_create).map(Path::new) else {
+        let Some(path) = mount
+            .source
+            .as_ref()
+            .filter(|_| should_create)
+            .map(Path::new)
+        else {
             continue;
         };
         if let Some(location) = locations.iter().find(|it| it.path() == path) {
@@ -273,7 +296,7 @@ pub(super) fn create_missing_sources(request: &mut CreateRequest, locations: &[R
             continue;
         }
         if let Err(error) = create_shared_dir(path) {
-            tracing::debug!(path = %path.display(), %error, "cannot make the folder of a volume");
+            tracing::debug!(path = %path.display(), %error, "failed to create the volume's host directory");
         }
     }
     Ok(())

@@ -38,11 +38,13 @@ fn split_simple_command(line: &str) -> Option<Vec<&str>> {
 
 /// Puts the program and its arguments: `/bin/sh -c value` for shell commands, else `value`
 /// with `arguments`, the first of which is `argv[0]`.
-pub(super) fn put_command(out: &mut SpecWriter, command: &wire::CommandInfo) -> Result<(), LaunchError> {
-    let value = command
-        .value
-        .as_deref()
-        .ok_or_else(|| LaunchError::invalid("command.value is missing: a process needs a command"))?;
+pub(super) fn put_command(
+    out: &mut SpecWriter,
+    command: &wire::CommandInfo,
+) -> Result<(), LaunchError> {
+    let value = command.value.as_deref().ok_or_else(|| {
+        LaunchError::invalid("command.value is missing: a process task requires a command")
+    })?;
     if command.shell.unwrap_or(true) {
         let words = split_simple_command(value).filter(|_| *SHELL_IS_DASH);
         for word in words.into_iter().flatten() {
@@ -114,7 +116,7 @@ pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<
             Type::RlmtSigpending => libc::RLIMIT_SIGPENDING,
             Type::RlmtStack => libc::RLIMIT_STACK,
             Type::Unknown => {
-                return Err(LaunchError::invalid("rlimit_info: unknown type of limit"));
+                return Err(LaunchError::invalid("rlimit_info: unknown rlimit type"));
             }
         };
         // Both or none; none is "no limit".
@@ -122,7 +124,9 @@ pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<
             (Some(soft), Some(hard)) if soft <= hard => (soft, hard),
             (None, None) => (libc::RLIM_INFINITY, libc::RLIM_INFINITY),
             (Some(_), Some(_)) => {
-                return Err(LaunchError::invalid("rlimit_info: soft must not exceed hard"));
+                return Err(LaunchError::invalid(
+                    "rlimit_info: soft must not exceed hard",
+                ));
             }
             _ => {
                 return Err(LaunchError::invalid(

@@ -1,7 +1,7 @@
 //! Has shims started. To start a program costs more than all that a shim does for a short task, so one
 //! of them waits ready and forks the others; its own `ready.rs` describes what it is told.
 
-use crate::{runtime_dirs::RuntimeDirs, runtime::MAX_ID_LEN};
+use crate::{runtime::MAX_ID_LEN, runtime_dirs::RuntimeDirs};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair,
@@ -99,7 +99,9 @@ impl ForkClient {
             self.discard_server(&server);
             server.kill();
         }
-        Err(io::Error::other("the shim that starts others dies at once"))
+        Err(io::Error::other(
+            "the shim fork server repeatedly exited or timed out",
+        ))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<ForkServer>>> {
@@ -152,14 +154,20 @@ impl ForkServer {
         }
         let (server_socket, descriptors) = (&self.socket, [request.dir_fd, peer.as_fd()]);
         server_socket
-            .async_io(Interest::WRITABLE, || send_packet(server_socket, &message, &descriptors))
+            .async_io(Interest::WRITABLE, || {
+                send_packet(server_socket, &message, &descriptors)
+            })
             .await?;
         // With this end open we would not hear of its death.
         drop(peer);
         let (message, pidfd) = receive_reply(&socket).await?;
         match message.is_empty() {
             true => Err(io::ErrorKind::UnexpectedEof.into()),
-            false => Ok(ForkReply { socket, message, pidfd }),
+            false => Ok(ForkReply {
+                socket,
+                message,
+                pidfd,
+            }),
         }
     }
 
@@ -181,7 +189,11 @@ struct ForkReply {
 
 impl ForkReply {
     fn into_shim(self) -> io::Result<ForkedShim> {
-        let ForkReply { socket, message, pidfd } = self;
+        let ForkReply {
+            socket,
+            message,
+            pidfd,
+        } = self;
         match (message.strip_prefix("failed "), pidfd) {
             (Some(reason), _) => Err(io::Error::other(reason.trim_end().to_owned())),
             (None, Some(pidfd)) => Ok(ForkedShim { socket, pidfd }),
@@ -199,7 +211,8 @@ impl ForkedShim {
     pub async fn run(&self, spec: &[u8]) -> io::Result<String> {
         for packet in spec.chunks(MAX_PACKET_BYTES) {
             let socket = &self.socket;
-            socket.async_io(Interest::WRITABLE, || send_packet(socket, packet, &[]))
+            socket
+                .async_io(Interest::WRITABLE, || send_packet(socket, packet, &[]))
                 .await?;
         }
         Ok(receive_reply(&self.socket).await?.0)
@@ -226,7 +239,11 @@ fn seqpacket_pair() -> io::Result<(UnixStream, OwnedFd)> {
 }
 
 /// Sends a packet with at most two descriptors beside it.
-fn send_packet(socket: &UnixStream, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+fn send_packet(
+    socket: &UnixStream,
+    bytes: &[u8],
+    descriptors: &[BorrowedFd<'_>],
+) -> io::Result<()> {
     let mut control_buffer = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut ancillary = SendAncillaryBuffer::new(&mut control_buffer);
     if !descriptors.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(descriptors)) {

@@ -5,25 +5,25 @@
 //! service ends the shims too.
 
 mod command;
-pub(crate) mod protocol;
-mod shim;
 mod fork_client;
 pub(crate) mod orphans;
+pub(crate) mod protocol;
+mod shim;
 mod volumes;
 
 use crate::{
     cgroups::{self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter},
     config::{LogLimits, ProcessConfig},
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
-    runtime_dirs::RuntimeDirs,
     runtime::{ContainerDir, now_ms},
+    runtime_dirs::RuntimeDirs,
     sandbox,
-    spec::{ResourceAmounts, ContainerSpec, ResourceLimit},
+    spec::{ContainerSpec, ResourceAmounts, ResourceLimit},
     users::{self, User},
 };
-pub(crate) use protocol::SpecWriter;
-pub(crate) use shim::{ShimExit, RecoveredShim, Shim, wait_for_exit};
 use fork_client::ForkClient;
+pub(crate) use protocol::SpecWriter;
+pub(crate) use shim::{RecoveredShim, Shim, ShimExit, wait_for_exit};
 use std::{path::PathBuf, process::Stdio, time::Duration};
 use tepui_model::wire;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -31,7 +31,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Where executables are looked for when the task's environment does not say.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-const DEVICE_FILTER_ERROR: &str = "Failed to hold the container to its devices";
+const DEVICE_FILTER_ERROR: &str = "Failed to restrict the container's device access";
 
 /// The process that tries a cgroup at start ends at once, or never.
 const CGROUP_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ impl ProcessLauncher {
         logs: LogLimits,
     ) -> Result<ProcessLauncher, String> {
         if protocol::start_time(std::process::id() as i32).is_none() {
-            return Err("/proc is not mounted: mount -t proc proc /proc".into());
+            return Err("/proc is not mounted: run `mount -t proc proc /proc`".into());
         }
         let output = tokio::process::Command::new(&config.shim)
             .arg("probe")
@@ -96,14 +96,16 @@ impl ProcessLauncher {
             .await
             .map_err(|error| format!("cannot run the shim {}: {error}", config.shim.display()))?;
         let features = String::from_utf8_lossy(&output.stdout).into_owned();
-        let is_supported = |name| config.namespaces && features.split_whitespace().any(|it| it == name);
+        let is_supported =
+            |name| config.namespaces && features.split_whitespace().any(|it| it == name);
         let (tree, cgroups_error) = match open_cgroup_tree(config, owner).await {
             Ok(tree) => (tree, None),
             Err(error) => (None, Some(error)),
         };
         // An agent that is not root's has root's devices from nobody.
         let switches_user = config.switch_user && users::is_root();
-        let device_filter = switches_user.then(|| build_device_filter(config, owner, tree.is_some()));
+        let device_filter =
+            switches_user.then(|| build_device_filter(config, owner, tree.is_some()));
         let (device_filter, device_filter_error) = match device_filter.transpose() {
             Ok(device_filter) => (device_filter, None),
             Err(error) => (None, Some(error)),
@@ -129,31 +131,35 @@ impl ProcessLauncher {
         let mut missing = Vec::new();
         if self.config.namespaces {
             if !self.mount_namespace {
-                missing.push("mount namespaces (no volumes at absolute paths, none read-only)");
+                missing
+                    .push("mount namespaces (absolute-path and read-only volumes are unsupported)");
             }
             if !self.pid_namespace {
-                missing.push("pid namespaces");
+                missing.push("PID namespaces");
             }
         }
         if self.cgroups_error.is_some() {
-            missing.push("cgroups (no limits of cpus and memory)");
+            missing.push("cgroups (CPU and memory limits are not enforced)");
         }
         if device_filter_error.is_some() {
-            missing.push("rules for devices (they open what somebody hands them)");
+            missing.push("device filtering (tasks can open any device node that they can reach)");
         }
         if !missing.is_empty() {
             tracing::warn!(
                 cause = self.cgroups_error.as_ref().or(device_filter_error.as_ref()),
-                "this machine does not allow all isolation: process tasks run without {}",
+                "some isolation features are unavailable on this host: process tasks run without \
+                 {}",
                 missing.join(", ")
             );
         }
         let protected_hardlinks = std::fs::read_to_string("/proc/sys/fs/protected_hardlinks");
-        if self.config.switch_user && users::is_root() && protected_hardlinks.is_ok_and(|it| it.trim() == "0")
+        if self.config.switch_user
+            && users::is_root()
+            && protected_hardlinks.is_ok_and(|it| it.trim() == "0")
         {
             tracing::warn!(
-                "tasks can keep files from being deleted that they may not read: set \
-                 fs.protected_hardlinks=1 with sysctl"
+                "tasks can hard-link files that they cannot read, which keeps the data from \
+                 being deleted: set fs.protected_hardlinks=1 with sysctl"
             );
         }
         tracing::info!(
@@ -181,7 +187,9 @@ impl ProcessLauncher {
 
     /// Returns the existing cgroup of a container, under the current or the legacy owner.
     fn find_cgroup(&self, id: &str) -> Option<Cgroup> {
-        self.cgroup_trees().map(|it| it.cgroup(id)).find(Cgroup::exists)
+        self.cgroup_trees()
+            .map(|it| it.cgroup(id))
+            .find(Cgroup::exists)
     }
 
     /// Makes the cgroup and starts the shim.
@@ -195,12 +203,18 @@ impl ProcessLauncher {
         let is_init = self.uses_pid_namespace(spec);
         let shim_spec = async {
             if let Some(group) = &group {
-                group.create(&self.cgroup_limits(&spec.amounts)).map_err(|error| {
-                    LaunchError::runtime(format!("Failed to set up the container's cgroup: {error}"))
-                })?;
+                group
+                    .create(&self.cgroup_limits(&spec.amounts))
+                    .map_err(|error| {
+                        LaunchError::runtime(format!(
+                            "Failed to set up the container's cgroup: {error}"
+                        ))
+                    })?;
                 if let Some(device_filter) = self.device_filter_for(user) {
                     let result = device_filter.attach_to(group);
-                    result.map_err(|error| LaunchError::runtime(format!("{DEVICE_FILTER_ERROR}: {error}")))?;
+                    result.map_err(|error| {
+                        LaunchError::runtime(format!("{DEVICE_FILTER_ERROR}: {error}"))
+                    })?;
                 }
             }
             self.build_shim_spec(spec, user, group.as_ref()).await
@@ -277,7 +291,10 @@ impl ProcessLauncher {
         if let Some(terminal) = terminal {
             let size = terminal.window_size.unwrap_or_default();
             let clamp = |it: u32| it.min(u16::MAX.into());
-            out.put("tty", format!("{}:{}", clamp(size.rows), clamp(size.columns)));
+            out.put(
+                "tty",
+                format!("{}:{}", clamp(size.rows), clamp(size.columns)),
+            );
         }
         if self.mount_namespace {
             // Others, who are root in their containers, write there, too.
@@ -302,10 +319,18 @@ impl ProcessLauncher {
     }
 
     /// Whose process it is, and the cgroups that it joins.
-    fn put_user_and_cgroups(&self, out: &mut SpecWriter, user: Option<&User>, group: Option<&Cgroup>) {
+    fn put_user_and_cgroups(
+        &self,
+        out: &mut SpecWriter,
+        user: Option<&User>,
+        group: Option<&Cgroup>,
+    ) {
         put_user(out, user);
         put_cgroup(out, group);
-        if let Some(join_file) = self.device_filter_for(user).and_then(DeviceFilter::join_file) {
+        if let Some(join_file) = self
+            .device_filter_for(user)
+            .and_then(DeviceFilter::join_file)
+        {
             out.put("cgroup", join_file);
         }
     }
@@ -319,9 +344,9 @@ impl ProcessLauncher {
     /// shim must have ended.
     pub async fn cleanup(&self, id: &str) -> Result<(), String> {
         for tree in self.cgroup_trees() {
-            remove_cgroup(&tree.cgroup(id))
-                .await
-                .map_err(|error| format!("remove the cgroup of container {id}: {error}"))?;
+            remove_cgroup(&tree.cgroup(id)).await.map_err(|error| {
+                format!("failed to remove the cgroup of container {id}: {error}")
+            })?;
         }
         self.remove_empty_legacy_tree();
         Ok(())
@@ -370,7 +395,13 @@ impl ProcessLauncher {
                     Ok(status) => shim::decode_wait_status(*status),
                     Err(_) => (Exit::Unknown, false),
                 };
-                (exit, core_dumped, file.killed, file.completion, file.finished_ms)
+                (
+                    exit,
+                    core_dumped,
+                    file.killed,
+                    file.completion,
+                    file.finished_ms,
+                )
             }
             ShimExit::Lost => (Exit::Unknown, false, false, false, now_ms()),
         };
@@ -415,7 +446,7 @@ impl ProcessLauncher {
         if self.mount_namespace || self.pid_namespace {
             let state =
                 protocol::ShimState::read(&dir.file("state")).map_err(|it| it.to_string())?;
-            let task = state.ok_or("its task has not started")?.task;
+            let task = state.ok_or("the task has not started yet")?.task;
             // Its number may be another process's by now.
             out.put("started", task.start_time.to_string());
             out.put("join", task.pid.to_string());
@@ -429,7 +460,10 @@ impl ProcessLauncher {
 ///
 /// # Errors
 /// There is none of that name, or nobody can say.
-pub(crate) async fn resolve_user(spec: &ContainerSpec, switch: bool) -> Result<Option<User>, LaunchError> {
+pub(crate) async fn resolve_user(
+    spec: &ContainerSpec,
+    switch: bool,
+) -> Result<Option<User>, LaunchError> {
     let name = spec.command.user.as_deref().or(spec.user.as_deref());
     let switch = |name: &&str| !name.is_empty() && switch && users::is_root();
     let Some(name) = name.filter(switch) else {
@@ -440,7 +474,9 @@ pub(crate) async fn resolve_user(spec: &ContainerSpec, switch: bool) -> Result<O
         Ok(None) => Err(LaunchError::invalid(format!(
             "user '{name}' does not exist on this agent"
         ))),
-        Err(error) => Err(LaunchError::runtime(format!("look up user '{name}': {error}"))),
+        Err(error) => Err(LaunchError::runtime(format!(
+            "failed to look up user '{name}': {error}"
+        ))),
     }
 }
 
@@ -449,7 +485,10 @@ pub(crate) async fn resolve_user(spec: &ContainerSpec, switch: bool) -> Result<O
 /// # Errors
 /// Why this machine gives us none. That the folders can be made says little, so it is tried
 /// with a limited group and a process in it.
-async fn open_cgroup_tree(config: &ProcessConfig, owner: &str) -> Result<Option<CgroupTree>, String> {
+async fn open_cgroup_tree(
+    config: &ProcessConfig,
+    owner: &str,
+) -> Result<Option<CgroupTree>, String> {
     let Some(hierarchy) = &config.cgroups_hierarchy else {
         return Ok(None);
     };
@@ -478,12 +517,16 @@ async fn open_cgroup_tree(config: &ProcessConfig, owner: &str) -> Result<Option<
 }
 
 /// The rules for devices of tasks that are not root's.
-fn build_device_filter(config: &ProcessConfig, owner: &str, has_cgroups: bool) -> Result<DeviceFilter, String> {
+fn build_device_filter(
+    config: &ProcessConfig,
+    owner: &str,
+    has_cgroups: bool,
+) -> Result<DeviceFilter, String> {
     let hierarchy = config.cgroups_hierarchy.as_ref();
-    let hierarchy = hierarchy.ok_or("there are no cgroups")?;
+    let hierarchy = hierarchy.ok_or("cgroups are disabled")?;
     let root = format!("{}/{owner}", config.cgroups_root);
     match DeviceFilter::build(hierarchy, &root, &config.allowed_devices)? {
-        DeviceFilter::V2(_) if !has_cgroups => Err("there are no cgroups for tasks".to_owned()),
+        DeviceFilter::V2(_) if !has_cgroups => Err("cgroups are unavailable for tasks".to_owned()),
         device_filter => Ok(device_filter),
     }
 }
@@ -523,12 +566,12 @@ async fn exec_via_shim(
         // it must not be killed itself before it has done so.
         .kill_on_drop(false)
         .spawn()
-        .map_err(|error| format!("start {}: {error}", shim.display()))?;
+        .map_err(|error| format!("failed to start {}: {error}", shim.display()))?;
     let (mut stdin, mut stdout) = child
         .stdin
         .take()
         .zip(child.stdout.take())
-        .ok_or("no pipes")?;
+        .ok_or("the shim's stdin and stdout are not piped")?;
     let exchange = async {
         let mut message = format!("{}\n", shim_spec.len()).into_bytes();
         message.extend_from_slice(&shim_spec);
@@ -553,10 +596,10 @@ async fn exec_via_shim(
     match reply.trim_end().split_once(' ') {
         Some(("status", status)) => match status.parse() {
             Ok(status) => Ok(shim::decode_wait_status(status).0),
-            Err(_) => Err(format!("the shim answered {reply:?}")),
+            Err(_) => Err(format!("unexpected reply from the shim: {reply:?}")),
         },
         Some(("failed", text)) => Err(text.to_owned()),
-        _ => Err("the shim died".into()),
+        _ => Err("the shim exited without replying".into()),
     }
 }
 

@@ -105,7 +105,10 @@ impl OrphanShim {
                 // Left from a launch that did not come to its task.
                 signal_process(self.shim, Signal::KILL);
             }
-            if tokio::time::timeout(KILL_RETRY_INTERVAL, pidfd.readable()).await.is_ok() {
+            if tokio::time::timeout(KILL_RETRY_INTERVAL, pidfd.readable())
+                .await
+                .is_ok()
+            {
                 return true;
             }
         }

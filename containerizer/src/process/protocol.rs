@@ -75,7 +75,12 @@ impl ShimState {
         let Some(text) = read_if_exists(file)? else {
             return Ok(None);
         };
-        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "shim and task are missing");
+        let invalid = || {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the state file lacks a valid shim or task entry",
+            )
+        };
         ShimState::parse(&text).ok_or_else(invalid).map(Some)
     }
 
@@ -175,7 +180,13 @@ mod tests {
     fn start_time_detects_pid_reuse() {
         let pid = std::process::id() as i32;
         let start = start_time(pid).unwrap_or(0);
-        assert!(ProcessIdentity { pid, start_time: start }.is_alive());
+        assert!(
+            ProcessIdentity {
+                pid,
+                start_time: start
+            }
+            .is_alive()
+        );
         assert!(
             !ProcessIdentity {
                 pid,

@@ -2,8 +2,8 @@
 
 use super::{
     LaunchError,
+    fork_client::{ForkClient, ForkRequest},
     protocol::{ExitFile, ProcessIdentity, ShimState},
-    fork_client::{ForkRequest, ForkClient},
 };
 use crate::{
     cgroups::Cgroup,
@@ -87,7 +87,7 @@ impl Shim {
         };
         let path = dir.path();
         let dir_file = std::fs::File::open(path)
-            .map_err(|error| launch_error(format!("open {}: {error}", path.display())))?;
+            .map_err(|error| launch_error(format!("cannot open {}: {error}", path.display())))?;
         let request = ForkRequest {
             path,
             dir_fd: dir_file.as_fd(),
@@ -95,12 +95,13 @@ impl Shim {
         };
         let (forked, spec) = tokio::join!(fork_client.fork(request), spec);
         let (forked, spec) = (
-            forked.map_err(|error| launch_error(format!("start a shim: {error}")))?,
+            forked.map_err(|error| launch_error(format!("cannot start a shim: {error}")))?,
             spec?,
         );
         let reply = tokio::time::timeout(START_TIMEOUT, forked.run(&spec)).await;
         let pidfd = crate::async_fd::register_readable(forked.pidfd);
-        let pidfd = pidfd.map_err(|error| launch_error(format!("pidfd: {error}")))?;
+        let pidfd = pidfd
+            .map_err(|error| launch_error(format!("cannot watch the shim's pidfd: {error}")))?;
         let reply = match reply {
             Ok(Ok(reply)) => reply,
             no_reply => {
@@ -108,8 +109,8 @@ impl Shim {
                 let _ = rustix::process::pidfd_send_signal(pidfd.get_ref(), Signal::KILL);
                 let _ = tokio::time::timeout(START_TIMEOUT, pidfd.readable()).await;
                 return Err(launch_error(match no_reply {
-                    Ok(Err(error)) => format!("tell a shim what to run: {error}"),
-                    _ => "the shim did not start the task in time".into(),
+                    Ok(Err(error)) => format!("cannot send the spec to the shim: {error}"),
+                    _ => "timed out waiting for the shim to start the task".into(),
                 }));
             }
         };

@@ -4,8 +4,8 @@
 use super::{LaunchError, protocol::SpecWriter};
 use crate::{
     blocking_io::{MAX_MOUNTS, run_blocking_with_timeout},
-    spec::ContainerSpec,
     sandbox_paths::{self, ResolvedPath, SandboxView},
+    spec::ContainerSpec,
 };
 use std::{
     fs,
@@ -75,7 +75,8 @@ fn put_volumes_blocking(
     collect_binds(&mut binds, spec, mount_namespace)?;
     if binds.len() > MAX_MOUNTS {
         return Err(LaunchError::invalid(format!(
-            "its volumes come to {} mounts, with those within one another: expected at most {MAX_MOUNTS}",
+            "the task's volumes require {} mounts, including nested ones: expected at most \
+             {MAX_MOUNTS}",
             binds.len()
         )));
     }
@@ -94,7 +95,8 @@ fn put_volumes_blocking(
         {
             let (to, mount_point) = (bind.to.display(), mount_point.display());
             return Err(LaunchError::invalid(format!(
-                "volume at {to}: it is within another volume, so {mount_point} must exist"
+                "volume at {to}: it is nested in another volume, so the mount point \
+                 {mount_point} must exist"
             )));
         }
         out.put("bind", if bind.read_only { "ro" } else { "rw" })
@@ -120,7 +122,7 @@ fn collect_binds(
     for volume in &container.volumes {
         let host = host_path(volume).ok_or_else(|| {
             LaunchError::invalid(format!(
-                "volume at {}: only paths of the machine and of the sandbox can be volumes of processes",
+                "volume at {}: process tasks support only host path and sandbox path volumes",
                 volume.container_path
             ))
         })?;
@@ -190,7 +192,8 @@ fn add_volume(
             created.map_err(|error| volume_error(&to, &error))?;
         } else if !to.exists() {
             return Err(LaunchError::invalid(format!(
-                "volume at {container_path}: an absolute path must exist on the agent"
+                "volume at {container_path}: an absolute container_path must already exist on \
+                 the agent's host"
             )));
         }
         binds.push(BindMount {
@@ -202,8 +205,8 @@ fn add_volume(
     }
     if !is_relative || read_only {
         return Err(LaunchError::invalid(format!(
-            "volume at {container_path}: absolute and read-only volumes of processes need mount \
-             namespaces, which this agent has not"
+            "volume at {container_path}: absolute-path and read-only volumes of process tasks \
+             require mount namespaces, which are unavailable on this agent"
         )));
     }
     // An empty folder gives way to the link; with anything in it, it would hide the volume, and
@@ -243,7 +246,9 @@ fn ensure_mount_point(spec: &ContainerSpec, path: &Path) -> Result<bool, LaunchE
         ..ResolvedPath::from_root(root.clone())
     };
     let created = resolved.ensure_dir();
-    created.map_err(|error| volume_error(path, &error)).map(|()| true)
+    created
+        .map_err(|error| volume_error(path, &error))
+        .map(|()| true)
 }
 
 fn volume_error(path: &Path, error: &dyn std::fmt::Display) -> LaunchError {

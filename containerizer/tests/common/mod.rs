@@ -37,7 +37,7 @@ pub fn shim_path() -> PathBuf {
         }
         assert!(
             build.status().expect("run cargo").success(),
-            "build the shim"
+            "failed to build the shim"
         );
         profile.join("tepui-shim")
     })
@@ -50,7 +50,7 @@ pub fn cgroup2_mount() -> PathBuf {
     let mut unified = mounts.into_iter();
     unified
         .find(|it| it.join("cgroup.controllers").exists())
-        .expect("a cgroup version 2 mount")
+        .expect("cgroup v2 is not mounted")
 }
 
 /// The test image, made once; fails loudly without an engine.
@@ -80,7 +80,7 @@ impl TestEnv {
     }
 
     pub async fn with_config(configure: impl FnOnce(&mut ContainerizerConfig)) -> TestEnv {
-        let work_dir = tempfile::tempdir().expect("a temporary directory");
+        let work_dir = tempfile::tempdir().expect("create temp dir");
         // Task users have to get through to their sandboxes.
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(work_dir.path(), mode).expect("chmod");
@@ -110,7 +110,7 @@ impl TestEnv {
         let (sender, events) = mpsc::channel(64);
         let containerizer = Containerizer::new(config.clone(), sender)
             .await
-            .expect("a containerizer");
+            .expect("create containerizer");
         (containerizer, events)
     }
 
@@ -167,21 +167,21 @@ impl TestEnv {
     pub async fn next_event(&mut self) -> ContainerEvent {
         tokio::time::timeout(WAIT_TIMEOUT, self.events.recv())
             .await
-            .expect("an event in time")
-            .expect("the containerizer lives")
+            .expect("timed out waiting for an event")
+            .expect("event channel closed")
     }
 
     pub async fn wait_started(&mut self) -> StartedContainer {
         match self.next_event().await {
             ContainerEvent::StartedContainer { started, .. } => started,
-            other => panic!("not a start: {other:?}"),
+            other => panic!("expected Started, got {other:?}"),
         }
     }
 
     pub async fn wait_exited(&mut self) -> Termination {
         match self.next_event().await {
             ContainerEvent::Exited { termination, .. } => termination,
-            other => panic!("not an end: {other:?}"),
+            other => panic!("expected Exited, got {other:?}"),
         }
     }
 
@@ -264,7 +264,7 @@ pub async fn eventually(description: &str, condition: impl Fn() -> bool) {
         }
     };
     if tokio::time::timeout(WAIT_TIMEOUT, wait).await.is_err() {
-        panic!("never: {description}");
+        panic!("timed out waiting until {description}");
     }
 }
 

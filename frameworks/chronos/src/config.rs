@@ -165,11 +165,14 @@ mod tests {
     fn invalid_flags_are_reported() {
         for (flags, expected) in [
             (&["--mail_server=a:25"][..], "needs --mail_from"),
-            (&["--mail_server=a:b", "--mail_from=a@b"], "not HOST:PORT"),
+            (
+                &["--mail_server=a:b", "--mail_from=a@b"],
+                "expected HOST:PORT",
+            ),
             (&["--mail_server=a:25", "--mail_from=nobody"], "--mail_from"),
             (&["--slack_url=hooks.slack.com"], "--slack_url"),
             (&["--raven_dsn=http://a"], "--slack_url"),
-            (&["--no-mesos_checkpoint"], "outlive a restart"),
+            (&["--no-mesos_checkpoint"], "survive an agent restart"),
         ] {
             let error = parse_config(flags).err().unwrap_or_default();
             assert!(error.contains(expected), "{flags:?}: {error}");

@@ -19,7 +19,7 @@ pub(crate) struct WebhookUrl(pub(crate) Url);
 
 impl FlagValue for WebhookUrl {
     fn parse(text: &str) -> Result<Self, FlagValueError> {
-        let url = Url::parse(text).map_err(|error| format!("it is no URL: {error}"))?;
+        let url = Url::parse(text).map_err(|error| format!("invalid URL: {error}"))?;
         match url.scheme() {
             "http" | "https" if url.has_host() => Ok(WebhookUrl(url)),
             _ => Err("expected http://HOST/PATH or https://HOST/PATH".into()),
@@ -34,92 +34,94 @@ impl FlagValue for WebhookUrl {
 }
 
 flags! {
-    /// What `tepui-chronos` is told.
+    /// The flags of `tepui-chronos`.
     pub(crate) struct Flags {
-        /// What the cluster is called in messages to owners.
+        /// Cluster name shown in notifications to job owners.
         pub cluster_name: Option<String>,
-        /// File with principals and secrets of those who may use this scheduler, as JSON or a line
-        /// `principal secret` each; with --http_credentials, one more.
+        /// File with the credentials of API clients, as JSON or one `principal secret` pair per
+        /// line. Cannot be combined with --http_credentials.
         pub credentials: Option<PathBuf>,
-        /// Milliseconds for which resources that no job has use for are not offered again.
+        /// How long declined resources are not offered again, in milliseconds.
         pub decline_offer_duration: Millis = "120000",
-        /// Disable a job when so many of its runs in a row have failed; 0 for never.
+        /// Disable a job after this many consecutive failed runs; 0 means never.
         pub disable_after_failures: u64 = "0",
-        /// Seconds for which tasks run on without this scheduler.
+        /// How long tasks keep running while this scheduler is disconnected, in seconds.
         pub failover_timeout: Seconds = "604800",
-        /// Milliseconds before a failed run is tried again, unless its job says otherwise.
+        /// Delay before a failed run is retried, in milliseconds. Jobs can override it.
         pub failure_retry: Millis = "60000",
-        /// The name or address at which others reach this process.
+        /// Host name or address that this process advertises.
         pub hostname: Option<String>,
-        /// IP address to listen on; 0.0.0.0 for all of them, as it is when there are accounts. Without any, this
-        /// machine alone is served.
+        /// IP address to listen on; 0.0.0.0 means all interfaces. Defaults to 0.0.0.0 if
+        /// credentials are configured, and to the loopback address otherwise.
         pub http_address: Option<IpAddr>,
-        /// USER:PASSWORD of who may use this scheduler; everybody without any account.
+        /// USER:PASSWORD that API clients must present. Without any credentials, the API is
+        /// unauthenticated.
         pub http_credentials: Option<BasicCredentials>,
         /// USER:PASSWORD for --http_notification_url.
         pub http_notification_credentials: Option<BasicCredentials>,
-        /// Where to POST what owners are told, as JSON.
+        /// URL to POST notifications to, as JSON.
         pub http_notification_url: Option<WebhookUrl>,
         /// Port to listen on.
         pub http_port: u16 = "4400",
-        /// What browsers call this scheduler when they ask for a password.
+        /// Realm for HTTP basic authentication, which browsers show in the password prompt.
         pub http_realm: String = "Mesosphere",
-        /// Tasks of each job that /scheduler/job/stat shows.
+        /// Number of tasks per job that /scheduler/job/stat returns.
         pub job_history_limit: u64 = "5",
-        /// Runs of each job that are remembered when they are over.
+        /// Number of finished runs to retain per job.
         pub kept_runs: u64 = "20" from "1",
-        /// The sender of mail to owners.
+        /// Sender address of notification emails.
         pub mail_from: Option<String>,
-        /// The password of --mail_user.
+        /// Password for --mail_user.
         pub mail_password: Option<Password>,
-        /// HOST:PORT of the server that takes mail to owners.
+        /// HOST:PORT of the SMTP server for notification emails.
         pub mail_server: Option<String>,
-        /// Speak TLS with the mail server from the first byte on. Without this flag it is asked to change to it.
+        /// Use implicit TLS for the SMTP connection. Without this flag, STARTTLS is used.
         pub mail_ssl: bool,
-        /// Who this scheduler is to the mail server.
+        /// User name for SMTP authentication.
         pub mail_user: Option<String>,
-        /// HOST:PORT of masters, separated by commas, or zk://HOST:PORT,.../PATH where the leader is published.
+        /// Comma-separated HOST:PORT list of masters, or the zk://HOST:PORT,.../PATH URL where the
+        /// leader is published.
         pub master: MasterSource = "127.0.0.1:5050",
-        /// The address of an incoming webhook of Mattermost, for what owners are told.
+        /// URL of a Mattermost incoming webhook for notifications.
         pub mattermost_url: Option<WebhookUrl>,
-        /// Who this scheduler is to the masters.
+        /// Principal with which this scheduler authenticates to the masters.
         pub mesos_authentication_principal: Option<String>,
-        /// File with the secret that proves it.
+        /// File with the secret for --mesos_authentication_principal.
         pub mesos_authentication_secret_file: Option<PathBuf>,
-        /// What this scheduler is called among frameworks. Several of a name are one scheduler: one leads, the others
-        /// wait.
+        /// Framework name. Processes with the same name form one scheduler: one is the leader and
+        /// the others are on standby.
         pub mesos_framework_name: String = "chronos",
-        /// The role of jobs that say none.
+        /// Default role for jobs.
         pub mesos_role: String = "*",
-        /// Cores of jobs that do not say how many.
+        /// Default number of CPUs per task.
         pub mesos_task_cpu: f64 = "0.1",
-        /// Megabytes of disk, in the same way.
+        /// Default disk space per task, in MB.
         pub mesos_task_disk: f64 = "256.0",
-        /// Megabytes of memory, in the same way.
+        /// Default memory per task, in MB.
         pub mesos_task_mem: f64 = "128.0",
-        /// Milliseconds between two requests for offers.
+        /// Interval between repeated requests for offers (REVIVE), in milliseconds.
         pub min_revive_offers_interval: Millis = "5000",
-        /// Seconds after which masters are asked what has become of all tasks.
+        /// Interval between task reconciliations with the masters, in seconds.
         pub reconciliation_interval: Seconds = "600",
-        /// The address of an incoming webhook of Slack, for what owners are told.
+        /// URL of a Slack incoming webhook for notifications.
         pub slack_url: Option<WebhookUrl>,
-        /// What masters keep for the principal of this scheduler: their own --state_quota. Jobs beyond it are refused,
-        /// so that there is room for the runs of all others.
+        /// Storage quota of this scheduler's principal; set it to the masters' --state_quota. Jobs
+        /// that do not fit are rejected, which leaves space for the runs of existing jobs.
         pub state_quota: ByteSize = "64MB",
-        /// Whom tasks run as that do not say so.
+        /// Default user to run tasks as.
         pub user: String = "root",
-        /// Where people find this scheduler; what --hostname and --http_port say without.
+        /// URL of this scheduler's web UI. Defaults to a URL built from --hostname and --http_port.
         pub webui_url: Option<String>,
     }
 }
 
-const NO_METRICS_PUSH: &str = "nothing is pushed: fetch /metrics/prometheus";
-const NO_CASSANDRA: &str = "the masters keep the history of runs: there is no Cassandra";
+const NO_METRICS_PUSH: &str = "metrics are not pushed; scrape /metrics/prometheus instead";
+const NO_CASSANDRA: &str = "the masters store the run history; Cassandra is not used";
 const NO_KEYSTORE: &str =
-    "Java's key stores are not read: give PEM files, --tls_cert_file and --tls_key_file";
-const COMPRESSION_IS_AUTOMATIC: &str = "clients that want compressed answers get them";
+    "Java keystores are not supported; pass PEM files with --tls_cert_file and --tls_key_file";
+const COMPRESSION_IS_AUTOMATIC: &str = "responses are compressed whenever the client accepts it";
 const NO_ZOOKEEPER: &str =
-    "the masters keep the state and elect who leads: there is no ZooKeeper and nothing to set up";
+    "the masters provide state storage and leader election; ZooKeeper is not used";
 
 /// Flags of Chronos, of 2.4 and 3.0, that are not there; `docs/chronos-flags.md` has all of them.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
@@ -134,38 +136,39 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("cassandra_user", NO_CASSANDRA),
     UnsupportedFlag::ignored(
         "disable_http",
-        "with --tls_cert_file the one port speaks TLS alone",
+        "with --tls_cert_file, the single port accepts only TLS",
     ),
     UnsupportedFlag::ignored("disable_http_compression", COMPRESSION_IS_AUTOMATIC),
     UnsupportedFlag::ignored("graphite_group_prefix", NO_METRICS_PUSH),
     UnsupportedFlag::rejected("graphite_host_port", NO_METRICS_PUSH),
     UnsupportedFlag::ignored("graphite_reporting_interval", NO_METRICS_PUSH),
     UnsupportedFlag::ignored("http_compression", COMPRESSION_IS_AUTOMATIC),
-    UnsupportedFlag::ignored("https_address", "TLS is spoken at --http_address"),
-    UnsupportedFlag::ignored("https_port", "TLS is spoken at --http_port"),
+    UnsupportedFlag::ignored("https_address", "TLS is served on --http_address"),
+    UnsupportedFlag::ignored("https_port", "TLS is served on --http_port"),
     UnsupportedFlag::ignored("leader_max_idle_time", NO_ZOOKEEPER),
     UnsupportedFlag::allow_only(
         "mesos_checkpoint",
         &["true"],
-        "tasks always outlive a restart of their agent",
+        "checkpointing is always enabled, so tasks survive an agent restart",
     ),
     UnsupportedFlag::rejected(
         "raven_dsn",
-        "Sentry is not told: owners hear by mail, --slack_url, --mattermost_url or --http_notification_url",
+        "Sentry is not supported; use --mail_server, --slack_url, --mattermost_url or \
+         --http_notification_url for notifications",
     ),
     UnsupportedFlag::ignored(
         "revive_offers_for_new_jobs",
-        "offers are asked for as soon as there is use for them",
+        "offers are always revived as soon as a run needs them",
     ),
     UnsupportedFlag::ignored(
         "schedule_horizon",
-        "nothing is planned ahead: a run begins when it is due",
+        "runs are not scheduled ahead; each one starts when it is due",
     ),
     UnsupportedFlag::rejected("ssl_keystore_password", NO_KEYSTORE),
     UnsupportedFlag::rejected("ssl_keystore_path", NO_KEYSTORE),
     UnsupportedFlag::ignored(
         "task_epsilon",
-        "a late run still begins, unless its job says otherwise (misfirePolicy, misfireWindow)",
+        "late runs still start, unless the job sets misfirePolicy or misfireWindow",
     ),
     UnsupportedFlag::ignored("zk_auth", NO_ZOOKEEPER),
     UnsupportedFlag::ignored("zk_hosts", NO_ZOOKEEPER),
@@ -176,8 +179,8 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
 /// The table of `tepui-chronos`.
 pub(crate) const FLAG_TABLE: FlagTable<Flags> = FlagTable {
     binary: "tepui-chronos",
-    about: "Runs jobs on a Tepui cluster, with Chronos' API. `tepui-chronos import URL` takes them over from a \
-            Chronos (`import --help`).",
+    about: "Runs jobs on a Tepui cluster, with a Chronos-compatible API. `tepui-chronos import URL` \
+         imports jobs from a running Chronos (see `import --help`).",
     flags: Flags::DECLARED,
     upstream: UpstreamProgram {
         name: "Chronos",

@@ -54,7 +54,7 @@ impl Scheduler for Counter {
             .and_then(|it| it.parse().ok())
             .ok_or_else(|| InvalidRecord {
                 name: record.name,
-                reason: "it is no number".to_owned(),
+                reason: "expected a number".to_owned(),
             });
         count.map(|count| Counter { count, quota })
     }

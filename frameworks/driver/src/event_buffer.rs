@@ -32,7 +32,7 @@ impl fmt::Display for EventId {
 
 /// A text that names no note.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no event's id: they look like 7-42")]
+#[error("invalid event ID {0:?}: expected TERM-NUMBER, such as 7-42")]
 pub struct InvalidEventId(String);
 
 impl FromStr for EventId {
@@ -207,7 +207,7 @@ mod tests {
         let subscribe = |after: Option<&str>| {
             EventSubscriber::new(&buffer, after.map(|it| it.parse().unwrap()))
         };
-        assert!(subscribe(None).is_none(), "nobody leads here");
+        assert!(subscribe(None).is_none(), "a follower has no events");
         buffer.set_term(Some(7));
         buffer.publish(vec![0, 1, 2]);
         let mut new = subscribe(None).unwrap();
@@ -227,7 +227,7 @@ mod tests {
         buffer.publish((5..MAX_BUFFERED_EVENTS as u64 + 5).collect());
         assert!(
             read_events(&mut slow, 1).await.is_empty(),
-            "it is left behind"
+            "a subscriber that falls behind is disconnected"
         );
         let mut last = subscribe(None).unwrap();
         let end = MAX_BUFFERED_EVENTS as u64 + 5;

@@ -119,7 +119,7 @@ impl<S: Scheduler> SharedState<S> {
 pub enum CommandError {
     /// The leadership ended, or there was none, before the reply was known. What was asked for was done, or
     /// will never be.
-    #[error("the leadership changed before the answer was known")]
+    #[error("the leader changed before the result of the request was known")]
     LeadershipLost,
     /// It cannot be stored, and nothing of it was done.
     #[error(transparent)]
@@ -150,7 +150,7 @@ impl<S: Scheduler> Clone for SchedulerHandle<S> {
 
 impl<S: Scheduler> fmt::Debug for SchedulerHandle<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Handle")
+        f.debug_tuple("SchedulerHandle")
             .field(&self.leader_location())
             .finish()
     }

@@ -19,17 +19,17 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// Who asks, and who may answer.
 #[derive(Debug, clap::Args)]
 pub struct ImportAuthArgs {
-    /// File with USER:PASSWORD for the old one
+    /// File with USER:PASSWORD for the source scheduler
     #[arg(
         long = "from_credentials",
         alias = "from-credentials",
         value_name = "FILE"
     )]
     from_credentials: Option<PathBuf>,
-    /// File with USER:PASSWORD for the new one
+    /// File with USER:PASSWORD for the target scheduler
     #[arg(long = "to_credentials", alias = "to-credentials", value_name = "FILE")]
     to_credentials: Option<PathBuf>,
-    /// Who signs the certificates of those that are named by https (PEM)
+    /// CA certificates for verifying https URLs (PEM)
     #[arg(long = "tls_ca_file", alias = "tls-ca-file", value_name = "FILE")]
     tls_ca_file: Option<PathBuf>,
 }
@@ -88,15 +88,15 @@ pub fn confirm(yes: bool) -> Result<bool> {
         return Ok(true);
     }
     if !io::stdin().is_terminal() {
-        print_stdout("\nnothing was done: --yes does it\n");
+        print_stdout("\nno changes were made; pass --yes to apply this plan\n");
         return Ok(false);
     }
-    print_stdout("\nGo on? [y/N] ");
+    print_stdout("\nContinue? [y/N] ");
     let mut input = String::new();
     io::stdin().read_line(&mut input)?;
     let confirmed = matches!(input.trim().to_ascii_lowercase().as_str(), "y" | "yes");
     if !confirmed {
-        print_stdout("nothing was done\n");
+        print_stdout("no changes were made\n");
     }
     Ok(confirmed)
 }
@@ -131,10 +131,10 @@ impl ImportClient {
         };
         let uri: Uri = full_url
             .parse()
-            .with_context(|| format!("{:?} is no URL", strip_credentials(url)))?;
+            .with_context(|| format!("{:?} is not a valid URL", strip_credentials(url)))?;
         let authority = uri
             .authority()
-            .with_context(|| format!("{:?} names no host", strip_credentials(url)))?;
+            .with_context(|| format!("{:?} has no host", strip_credentials(url)))?;
         let decode = |it: &str| percent_decode_str(it).decode_utf8_lossy().into_owned();
         let (url_credentials, host) = match authority.as_str().rsplit_once('@') {
             Some((credentials, host)) => (Some(split_credentials(credentials).map(decode)), host),
@@ -149,7 +149,10 @@ impl ImportClient {
             ("http", _) => {}
             ("https", Some(tls)) => api = api.tls(tls).context("--tls_ca_file")?,
             ("https", None) => {
-                bail!("https://{host}: https needs --tls_ca_file, who signs its certificate")
+                bail!(
+                    "https://{host}: https requires --tls_ca_file with the CA that signed the \
+                     server's certificate"
+                )
             }
             _ => bail!("{scheme}://{host}: expected http:// or https://"),
         }
@@ -184,18 +187,22 @@ impl ImportClient {
                 said: response_body,
             } => anyhow::anyhow!(format_error_body(status, &response_body)),
             Error::Unreachable { source: None, .. } => {
-                anyhow::anyhow!("{} cannot be asked", self.url)
+                anyhow::anyhow!("cannot connect to {}", self.url)
             }
             Error::Unreachable {
                 source: Some(source),
                 ..
-            } => anyhow::Error::new(source).context(format!("{} cannot be asked", self.url)),
-            Error::NoAccount(_) => anyhow::anyhow!("{} asks for an account", self.url),
+            } => anyhow::Error::new(source).context(format!("cannot connect to {}", self.url)),
+            Error::NoAccount(_) => anyhow::anyhow!(
+                "{} requires authentication: pass --from_credentials or --to_credentials, or put \
+                 USER:PASSWORD in the URL",
+                self.url
+            ),
             Error::WrongAccount {
                 said: response_body,
                 ..
             } => {
-                anyhow::anyhow!("{} does not know this account: {response_body}", self.url)
+                anyhow::anyhow!("{} rejected the credentials: {response_body}", self.url)
             }
             error => error.into(),
         })
@@ -222,7 +229,12 @@ fn split_credentials(credentials: &str) -> [&str; 2] {
 fn read_credentials_file(file: &Path) -> Result<String> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let first = text.lines().map(str::trim).find(|it| !it.is_empty());
-    let first = first.with_context(|| format!("{}: no account is in it", file.display()))?;
+    let first = first.with_context(|| {
+        format!(
+            "{}: the file is empty; expected USER:PASSWORD",
+            file.display()
+        )
+    })?;
     Ok(first.to_owned())
 }
 
@@ -270,9 +282,9 @@ mod tests {
             "http://old:8080"
         );
         for (url, text) in [
-            ("https://old", "needs --tls_ca_file"),
+            ("https://old", "requires --tls_ca_file"),
             ("ftp://old", "expected http"),
-            ("http://", "no URL"),
+            ("http://", "not a valid URL"),
         ] {
             let error = format!("{:#}", ImportClient::new(url, None, None).unwrap_err());
             assert!(error.contains(text), "{url}: {error}");

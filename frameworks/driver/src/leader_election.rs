@@ -106,7 +106,7 @@ impl<S: SendScheduler> ElectionLoop<S> {
         if let Ok(Some(marker)) = marker
             && let Err(error) = format::check(Some(&marker.value), S::FORMAT_VERSION)
         {
-            tracing::error!(%error, variable = marker.name, "this process refuses to lead");
+            tracing::error!(%error, variable = marker.name, "the stored records have an unsupported format; not joining the leader election");
             return Some(ERROR_RETRY_DELAY);
         }
         let elected = tokio::select! {
@@ -120,7 +120,7 @@ impl<S: SendScheduler> ElectionLoop<S> {
             }
             Err(error) => {
                 let key_prefix = &self.options.key_prefix;
-                tracing::error!(%error, key_prefix, "the masters admit no election");
+                tracing::error!(%error, key_prefix, "the masters rejected the leader election request");
                 return Some(ERROR_RETRY_DELAY);
             }
         };
@@ -128,7 +128,7 @@ impl<S: SendScheduler> ElectionLoop<S> {
         self.shared
             .leader_status
             .send_modify(|it| it.own_token = Some(token));
-        tracing::info!(token, "this process leads");
+        tracing::info!(token, "elected leader");
         let end = leader_loop::run(
             &self.options,
             &self.keys,
@@ -140,27 +140,28 @@ impl<S: SendScheduler> ElectionLoop<S> {
         self.shared.end_term();
         match end {
             TermEnd::Deposed => {
-                tracing::warn!("another process leads");
+                tracing::warn!("stepping down: another process was elected leader");
                 Some(Duration::ZERO)
             }
             TermEnd::Lost(reason) => {
-                tracing::warn!(reason, "this process does not lead any more");
+                tracing::warn!(reason, "lost leadership");
                 // Its row may be there still.
                 self.dead_leader_token.send_replace(Some(token));
                 Some(Duration::ZERO)
             }
             TermEnd::Poisoned(error) => {
-                tracing::warn!(%error, "a client was refused, and the scheduler begins anew");
+                tracing::warn!(%error, "rejected a command that exceeds a storage limit; recovering the scheduler \
+                     from stored state");
                 self.dead_leader_token.send_replace(Some(token));
                 Some(Duration::ZERO)
             }
             TermEnd::Failed(reason) => {
-                tracing::error!(reason, "this process cannot lead, and makes way");
+                tracing::error!(reason, "cannot continue as leader; resigning");
                 resign(elected).await;
                 Some(ERROR_RETRY_DELAY)
             }
             TermEnd::Resigned => {
-                tracing::info!("this process makes way for another one");
+                tracing::info!("resigning leadership on request");
                 resign(elected).await;
                 Some(REJOIN_DELAY)
             }
@@ -175,6 +176,6 @@ impl<S: SendScheduler> ElectionLoop<S> {
 async fn resign(elected: Elected) {
     // Otherwise it ends with its lease.
     if let Ok(Err(error)) = tokio::time::timeout(RESIGN_TIMEOUT, elected.resign()).await {
-        tracing::debug!(%error, "the leadership was not given back");
+        tracing::debug!(%error, "failed to release the leader lease");
     }
 }

@@ -102,7 +102,7 @@ pub(crate) async fn run<S: SendScheduler>(
     };
     tokio::select! {
         end = term => end,
-        () = elected.lost() => TermEnd::Lost("the masters were not reached in time".to_owned()),
+        () = elected.lost() => TermEnd::Lost("the leader lease could not be renewed in time".to_owned()),
         () = deposed => TermEnd::Deposed,
         () = shared.resign.notified() => TermEnd::Resigned,
         () = shared.wait_for_stop() => TermEnd::Stopped,
@@ -277,7 +277,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
             self.in_flight_commit = Some(Box::pin(commit_writes(self.writer.clone(), writes)));
         }
         for error in output.dropped_writes {
-            tracing::error!(%error, "something that happened cannot be stored, and is forgotten at the next change of leader");
+            tracing::error!(%error, "dropped a write that exceeds a storage limit; the change will be lost at the \
+                 next leader change");
         }
         let Some(Poisoned { request_id, error }) = output.poisoned else {
             return Ok(());
@@ -293,7 +294,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
 /// A step that panics is a fault of the machine; nothing of it has left.
 fn catch_panic<T>(step: impl FnOnce() -> T) -> Result<T, TermEnd> {
     catch_unwind(AssertUnwindSafe(step)).map_err(|_| {
-        let reason = "a step of the scheduler has panicked, which is a fault of it";
+        let reason = "the scheduler's state machine panicked; this is a bug";
         TermEnd::Failed(reason.to_owned())
     })
 }
@@ -341,7 +342,7 @@ fn commit_error_to_term_end(error: Error) -> TermEnd {
         Error::Closed => TermEnd::Deposed,
         // The quota, or a right that is missing.
         Error::Rejected { .. } => {
-            TermEnd::Failed(format!("what it decides is not stored: {error}"))
+            TermEnd::Failed(format!("the masters rejected a commit: {error}"))
         }
         other => TermEnd::Lost(other.to_string()),
     }

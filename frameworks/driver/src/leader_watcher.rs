@@ -70,7 +70,9 @@ impl LeaderWatcher {
         if let (Some(variable), Some(leader)) = (&variable, current_leader)
             && leader.url == watcher.url
         {
-            tracing::info!("an earlier life of this process still leads");
+            tracing::info!(
+                "a previous process at this address still holds the leader lease; taking over"
+            );
             watcher
                 .dead_leader_token
                 .send_replace(Some(variable.version));
@@ -99,7 +101,7 @@ impl LeaderWatcher {
                 (set.is_some() || is_removed).then_some(set)
             }
             Err(error) => {
-                tracing::warn!(%error, "the masters do not say who leads");
+                tracing::warn!(%error, "cannot watch the leader record on the masters; retrying");
                 tokio::time::sleep(WATCH_RETRY_DELAY).await;
                 self.watch = self.state.watch(self.keys.leader.clone());
                 self.awaits_snapshot = true;
@@ -119,7 +121,7 @@ impl LeaderWatcher {
                 (self.dead_leader_token.clone(), *token, leader.url.clone());
             let exit_monitor = async move {
                 wait_for_leader_exit(&url).await;
-                tracing::info!(url, "the leader has ended");
+                tracing::info!(url, "the leader process has exited");
                 dead_leader_token.send_replace(Some(token));
             };
             self.exit_monitor = Some(tokio::spawn(exit_monitor).abort_handle());

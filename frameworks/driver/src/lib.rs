@@ -102,7 +102,7 @@ pub enum StartError {
     #[error(transparent)]
     Masters(tepui_scheduler_api::Error),
     /// The system gives no thread.
-    #[error("the scheduler's thread cannot be started")]
+    #[error("cannot start the scheduler thread")]
     Thread(#[source] std::io::Error),
 }
 

@@ -174,7 +174,7 @@ impl MasterSession {
             MasterSessionEvent::Event(event) => *event,
             MasterSessionEvent::Ended(error) => return self.handle_session_end(error).await,
             MasterSessionEvent::Rejected(reason) => {
-                tracing::warn!(reason, "the masters refuse what the framework wants to be");
+                tracing::warn!(reason, "the master rejected the framework's FrameworkInfo");
                 return Ok(Some(SchedulerInput::FrameworkRejected(reason)));
             }
         };
@@ -213,7 +213,9 @@ impl MasterSession {
         self.calls.clear();
         match error {
             Error::Refused(reason) if reason.contains(FRAMEWORK_REMOVED_MESSAGE) => {
-                tracing::warn!("the masters have removed the framework: it goes on under a new id");
+                tracing::warn!(
+                    "the master has removed the framework; subscribing with a new framework ID"
+                );
                 self.framework_id = generate_framework_id(&self.writer).await?;
             }
             // It goes on at once without them.
@@ -221,7 +223,7 @@ impl MasterSession {
                 self.pending_rejection = Some(reason);
             }
             error => {
-                tracing::error!(%error, "the masters refuse the framework");
+                tracing::error!(%error, "the master rejected the framework; retrying");
                 self.resubscribe_at = Instant::now() + RESUBSCRIBE_DELAY;
             }
         }
@@ -236,6 +238,6 @@ async fn generate_framework_id(writer: &FencedWriter) -> Result<String> {
         .new_commit()
         .set(&writer.keys.framework_id, id.clone());
     writer.write(commit).await?;
-    tracing::info!(framework_id = id, "the framework has a new id");
+    tracing::info!(framework_id = id, "generated a new framework ID");
     Ok(id)
 }

@@ -53,7 +53,8 @@ impl SchedulerProgram for MarathonConfig {
         }
         if flags.local_port_min > flags.local_port_max {
             errors.add(
-                "--local_port_min is above --local_port_max: no service port could be assigned",
+                "--local_port_min is greater than --local_port_max, so no service port could be \
+                 assigned",
             );
         }
         let process_flags = ProcessFlags {
@@ -263,11 +264,11 @@ mod tests {
         for (flags, expected) in [
             (
                 &["--mesos_authentication_secret=x"][..],
-                "the secret is of nobody",
+                "secret requires --mesos_authentication_principal",
             ),
             (
                 &["--mesos_authentication"],
-                "needs --mesos_authentication_secret_file",
+                "requires --mesos_authentication_secret_file",
             ),
             (
                 &["--local_port_min=2", "--local_port_max=1"],
@@ -275,10 +276,10 @@ mod tests {
             ),
             (
                 &["--http_credentials=a:b", "--credentials=/x"],
-                "give one of them",
+                "mutually exclusive",
             ),
-            (&["--plugin_dir=/x"], "there are no plugins"),
-            (&["--disable_checkpoint"], "outlive a restart"),
+            (&["--plugin_dir=/x"], "plugins are not supported"),
+            (&["--disable_checkpoint"], "survive an agent restart"),
         ] {
             let error = parse_config(flags).err().unwrap_or_default();
             assert!(error.contains(expected), "{flags:?}: {error}");

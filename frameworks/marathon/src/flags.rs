@@ -14,148 +14,155 @@ use tepui_server::{
 };
 
 flags! {
-    /// What `tepui-marathon` is told.
+    /// Command-line flags of `tepui-marathon`.
     pub(crate) struct Flags {
-        /// Whose resources apps use that have no acceptedResourceRoles: any, or unreserved alone.
+        /// Resources that apps without acceptedResourceRoles may use: any, or unreserved.
         pub accepted_resource_roles_default_behavior: AcceptedRolesDefault = "any",
-        /// Whose rules hold where versions of Marathon differ: 1.11, or 1.8, where an app may say
-        /// roles that are not its own.
+        /// Marathon version to follow where versions differ: 1.11, or 1.8, which lets an app name
+        /// roles other than its own.
         pub compatibility: Compatibility = "1.11",
-        /// File with principals and secrets of those who may use this service, as JSON or a line
-        /// `principal secret` each; with --http_credentials, one more.
+        /// File with the principals and secrets that may use the API, as JSON or one
+        /// `principal secret` per line. Cannot be combined with --http_credentials.
         pub credentials: Option<PathBuf>,
-        /// Milliseconds for which resources that no app has use for are not offered again.
+        /// Time in milliseconds for which declined resources are not offered again.
         pub decline_offer_duration: Millis = "120000",
-        /// The acceptedResourceRoles of apps that have none, separated by commas.
+        /// Comma-separated default for the acceptedResourceRoles of apps.
         pub default_accepted_resource_roles: Option<Vec<String>>,
-        /// The network of containers that do not name theirs.
+        /// Default network for containers that do not name one.
         pub default_network_name: Option<String>,
-        /// What Marathon gave up and you still need, separated by commas: text_plain_tasks,
+        /// Comma-separated deprecated Marathon features to enable: text_plain_tasks,
         /// api_heavy_events.
         pub deprecated_features: DeprecatedFeatures,
-        /// Agents whose machines are taken down within so many seconds get nothing new.
+        /// Launch no tasks on agents whose maintenance starts within this many seconds.
         pub draining_seconds: Seconds = "0",
-        /// Features that apps may use, separated by commas: external_volumes, gpu_resources, secrets.
+        /// Comma-separated optional features that apps may use: external_volumes, gpu_resources,
+        /// secrets.
         pub enable_features: Vec<String>,
-        /// What the names of variables begin with that tasks are given.
+        /// Prefix for the names of the environment variables that are generated for tasks.
         pub env_vars_prefix: Option<String>,
-        /// Seconds for which tasks run on without this service.
+        /// Time in seconds for which tasks keep running while the scheduler is disconnected.
         pub failover_timeout: Seconds = "604800",
-        /// What this service is called among frameworks. Several of a name are one service: one
-        /// leads, the others wait.
+        /// Framework name. Processes with the same name form one scheduler: one is the leader, the
+        /// others are standbys.
         pub framework_name: String = "marathon",
-        /// What apps without GPUs may run on agents that have some: restricted (nothing) or unrestricted.
+        /// Whether apps that need no GPU may run on agents with GPUs: restricted (no) or
+        /// unrestricted (yes).
         pub gpu_scheduling_behavior: GpuScheduling = "restricted",
-        /// The name or address at which others reach this process.
+        /// Host name or IP address that this process advertises.
         pub hostname: Option<String>,
-        /// IP address to listen on; 0.0.0.0 for all of them, as it is when there are accounts.
-        /// Without any, this machine alone is served.
+        /// IP address to listen on. Defaults to 0.0.0.0 (all addresses) if authentication is
+        /// configured, and to loopback otherwise.
         pub http_address: Option<IpAddr>,
-        /// USER:PASSWORD of who may use this service; everybody without any account.
+        /// USER:PASSWORD for HTTP basic authentication. If no credentials are configured, the API
+        /// is unauthenticated.
         pub http_credentials: Option<BasicCredentials>,
-        /// Requests at a time; more are answered 503.
+        /// Maximum number of concurrent requests; further requests get 503.
         pub http_max_concurrent_requests: Option<u64>,
         /// Port to listen on.
         pub http_port: u16 = "8080",
-        /// What browsers call this service when they ask for a password.
+        /// HTTP authentication realm, which browsers show in the password prompt.
         pub http_realm: String = "Mesosphere",
-        /// Milliseconds after which a task is killed again that has not ended.
+        /// Time in milliseconds after which a kill is retried if the task has not terminated.
         pub kill_retry_timeout: Millis = "30000",
-        /// The highest service port that is assigned.
+        /// Highest service port to assign automatically.
         pub local_port_max: u16 = "20000",
-        /// The lowest service port that is assigned.
+        /// Lowest service port to assign automatically.
         pub local_port_min: u16 = "10000",
-        /// Leave agents alone whose machines are down or about to be.
+        /// Launch no tasks on agents that are in or about to enter maintenance.
         pub maintenance_mode: bool = "true",
-        /// HOST:PORT of masters, separated by commas, or zk://HOST:PORT,.../PATH where the leader is
-        /// published.
+        /// Comma-separated HOST:PORT of the masters, or zk://HOST:PORT,.../PATH to find the leader
+        /// in ZooKeeper.
         pub master: MasterSource = "127.0.0.1:5050",
-        /// Apps that there may be at most.
+        /// Maximum number of apps.
         pub max_apps: Option<u64>,
-        /// Instances that all apps together may want at most.
+        /// Maximum total number of instances of all apps.
         pub max_instances: u64 = "100000",
-        /// Instances that are launched with one offer at most; without, each agent gets its share of all that
-        /// wait, and 5 at least.
+        /// Maximum number of instances launched with one offer. By default, waiting instances are
+        /// divided evenly among the agents, with a limit of at least 5.
         pub max_instances_per_offer | max_tasks_per_offer: Option<u64>,
-        /// Whether masters are told a secret; without this flag, when there is one.
+        /// Whether to authenticate with the masters. By default, enabled if a secret is configured.
         pub mesos_authentication: Option<bool>,
-        /// Who this service is to the masters.
+        /// Principal of this framework.
         pub mesos_authentication_principal: Option<String>,
-        /// The secret that proves it.
+        /// Secret for authenticating with the masters.
         pub mesos_authentication_secret: Option<Password>,
-        /// File with that secret.
+        /// File that contains the secret for authenticating with the masters.
         pub mesos_authentication_secret_file: Option<PathBuf>,
-        /// The network of containers with mode container/bridge that Docker does not run.
+        /// Network name for containers in container/bridge mode that are not run by Docker.
         pub mesos_bridge_name: String = "mesos-bridge",
-        /// Where people see the leading master, for links.
+        /// URL of the leading master's web UI, used in links.
         pub mesos_leader_ui_url: Option<String>,
-        /// The role of apps that say none.
+        /// Default role of apps.
         pub mesos_role: String = "*",
-        /// Whom tasks run as that do not say so; whoever runs this service.
+        /// Default user that tasks run as. Defaults to the user that runs the scheduler.
         pub mesos_user: Option<String>,
-        /// What names of metrics begin with.
+        /// Prefix of metric names.
         pub metrics_name_prefix: String = "marathon",
-        /// Show metrics at /metrics/prometheus.
+        /// Serve metrics at /metrics/prometheus.
         pub metrics_prometheus: bool = "true",
-        /// Milliseconds between two requests for offers.
+        /// Minimum time in milliseconds between two REVIVE calls.
         pub min_revive_offers_interval: Millis = "5000",
-        /// Whether new groups of the top level give their apps their name as role: off or top.
+        /// Whether new top-level groups enforce their name as the role of their apps: off or top.
         pub new_group_enforce_role: EnforceRole = "off",
-        /// Milliseconds after which masters are asked what has become of all tasks.
+        /// Interval in milliseconds between reconciliations of all tasks with the master.
         pub reconciliation_interval: Millis = "600000",
-        /// What masters keep for the principal of this scheduler: their own --state_quota. Changes beyond it are refused,
-        /// so that there is room for the instances of what is there.
+        /// Storage quota of this scheduler's principal; set it to the masters' --state_quota.
+        /// Changes that would exceed it are rejected, which leaves space for the instances of
+        /// existing apps.
         pub state_quota: ByteSize = "64MB",
-        /// Milliseconds in which something must be heard of a new task; then it is replaced.
+        /// Time in milliseconds within which a launched task must leave TASK_STAGING, or it is
+        /// replaced.
         pub task_launch_confirm_timeout: Millis = "300000",
-        /// Milliseconds in which a new task must run; then it is replaced.
+        /// Time in milliseconds within which a launched task must reach TASK_RUNNING, or it is
+        /// replaced.
         pub task_launch_timeout: Millis = "300000",
-        /// Milliseconds between two looks for lost tasks that are to be forgotten.
+        /// Time in milliseconds between checks for unreachable tasks to expunge.
         pub task_lost_expunge_interval: Millis = "30000",
-        /// Where people find this service; what --hostname and --http_port say without.
+        /// URL of the web UI to advertise. By default, derived from --hostname and --http_port.
         pub webui_url: Option<String>,
-        /// Versions of each app that are kept.
+        /// Number of versions to keep per app.
         pub zk_max_versions: u64 = "50" from "1",
     }
 }
 
 const NO_ACTORS: &str =
-    "there are no actors: nothing here waits for another part that could be late";
-const NO_DATADOG: &str = "metrics are fetched, from /metrics/prometheus";
-const NO_HISTOGRAMS: &str = "there are no histograms that could be set up";
+    "the scheduler has no actors, so it has no internal queues or timeouts to tune";
+const NO_DATADOG: &str = "Datadog reporting is not supported: scrape /metrics/prometheus";
+const NO_HISTOGRAMS: &str = "there are no configurable histograms";
 const NO_KEYSTORE: &str =
-    "Java's key stores are not read: give PEM files, --tls_cert_file and --tls_key_file";
-const NO_KILL_BATCHES: &str = "tasks are killed at once, all of them";
+    "Java keystores are not supported: use PEM files with --tls_cert_file and --tls_key_file";
+const NO_KILL_BATCHES: &str = "kills are sent immediately, up to 1000 at a time";
 const NO_LAUNCH_THROTTLING: &str = "launches are not throttled";
-const NO_OFFER_QUEUE: &str = "an offer is looked at when it comes";
+const NO_OFFER_QUEUE: &str = "offers are processed as they arrive";
 const NO_PLUGINS: &str =
-    "there are no plugins: accounts are in --credentials, secrets are built in";
-const NO_PROXY_SETTINGS: &str = "requests for the leader are passed on as they come";
-const NO_METRICS_PUSH: &str = "nothing is pushed: fetch /metrics/prometheus";
+    "plugins are not supported: use --credentials for authentication; secrets are built in";
+const NO_PROXY_SETTINGS: &str = "requests are forwarded to the leader as they arrive";
+const NO_METRICS_PUSH: &str = "pushing metrics is not supported: scrape /metrics/prometheus";
 const NO_ZOOKEEPER: &str =
-    "the masters keep the state: there is no ZooKeeper and nothing to set up";
-const NO_THREAD_POOLS: &str = "there are no pools of threads to be set up";
+    "state is stored by the masters, so there is no ZooKeeper storage to configure";
+const NO_THREAD_POOLS: &str = "there are no configurable thread pools";
 
 /// Flags of Marathon, from 1.1 to 1.11, that are not there; `docs/marathon-flags.md` has all of them.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected(
         "access_control_allow_origin",
-        "web pages of others can do nothing here: let a proxy serve both from one place",
+        "cross-origin requests are not allowed: serve the page and the API from one origin \
+         through a proxy",
     ),
     UnsupportedFlag::ignored("app_info_module_execution_context_size", NO_THREAD_POOLS),
     UnsupportedFlag::rejected(
         "artifact_store",
-        "artifacts are not kept here: any web server can have them",
+        "there is no artifact store: serve artifacts from any web server",
     ),
-    UnsupportedFlag::ignored("assets_path", "the pages are in the binary"),
+    UnsupportedFlag::ignored("assets_path", "the web UI is embedded in the binary"),
     UnsupportedFlag::rejected(
         "backup_location",
-        "the masters keep the state: `tepui master backup` saves it",
+        "state is stored by the masters: back it up with `tepui master backup`",
     ),
     UnsupportedFlag::allow_only(
         "checkpoint",
         &["true"],
-        "tasks always outlive a restart of their agent",
+        "tasks always survive an agent restart",
     ),
     UnsupportedFlag::ignored(
         "default_info_service_execution_context_size",
@@ -164,43 +171,49 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("deployment_manager_request_timeout", NO_ACTORS),
     UnsupportedFlag::ignored(
         "disable_http",
-        "with --tls_cert_file the one port speaks TLS alone",
+        "there is one port, which accepts only TLS when --tls_cert_file is set",
     ),
-    UnsupportedFlag::ignored("enable_metrics", "metrics are always counted"),
-    UnsupportedFlag::ignored("enable_tracing", "the log says what happens"),
+    UnsupportedFlag::ignored("enable_metrics", "metrics are always enabled"),
+    UnsupportedFlag::ignored("enable_tracing", "there is no tracing; see the log"),
     UnsupportedFlag::ignored(
         "event_stream_max_outstanding_messages",
-        "a reader of /v2/events is cut off when it is 8192 behind",
+        "a /v2/events subscriber is disconnected when it falls 8192 events behind",
     ),
     UnsupportedFlag::rejected(
         "event_subscriber",
-        "nobody is called back: follow /v2/events",
+        "HTTP callbacks are not supported: subscribe to /v2/events",
     ),
     UnsupportedFlag::allow_only(
         "executor",
         &["//cmd"],
-        "apps that need an executor of their own name it",
+        "set a custom executor in the app definition instead",
     ),
     UnsupportedFlag::ignored(
         "graceful_shutdown_timeout",
-        "it stops at once, and loses nothing",
+        "shutdown is immediate and loses no state",
     ),
     UnsupportedFlag::ignored("group_manager_execution_context_size", NO_THREAD_POOLS),
     UnsupportedFlag::ignored("group_manager_request_timeout", NO_ACTORS),
     UnsupportedFlag::ignored("group_versions_cache_size", NO_ZOOKEEPER),
-    UnsupportedFlag::ignored("ha", "several of them always elect one that leads"),
+    UnsupportedFlag::ignored("ha", "leader election is always enabled"),
     UnsupportedFlag::ignored(
         "http_compression",
-        "clients that want compressed answers get them",
+        "responses are compressed whenever the client accepts it",
     ),
-    UnsupportedFlag::rejected("http_endpoints", "nobody is called back: follow /v2/events"),
+    UnsupportedFlag::rejected(
+        "http_endpoints",
+        "HTTP callbacks are not supported: subscribe to /v2/events",
+    ),
     UnsupportedFlag::ignored(
         "http_event_callback_slow_consumer_timeout",
-        "nobody is called back",
+        "HTTP callbacks are not supported",
     ),
-    UnsupportedFlag::ignored("http_event_request_timeout", "nobody is called back"),
-    UnsupportedFlag::ignored("https_address", "TLS is spoken at --http_address"),
-    UnsupportedFlag::ignored("https_port", "TLS is spoken at --http_port"),
+    UnsupportedFlag::ignored(
+        "http_event_request_timeout",
+        "HTTP callbacks are not supported",
+    ),
+    UnsupportedFlag::ignored("https_address", "TLS is served on --http_address"),
+    UnsupportedFlag::ignored("https_port", "TLS is served on --http_port"),
     UnsupportedFlag::ignored("instance_tracker_num_parallel_loads", NO_ZOOKEEPER),
     UnsupportedFlag::ignored("instance_tracker_num_parallel_updates", NO_ZOOKEEPER),
     UnsupportedFlag::ignored("instance_tracker_update_queue_size", NO_ZOOKEEPER),
@@ -219,43 +232,46 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::allow_only(
         "leader_proxy_ssl_ignore_hostname",
         &["false"],
-        "certificates are always checked, with their names",
+        "certificates are always verified, including the host name",
     ),
     UnsupportedFlag::rejected(
         "logstash",
-        "the log goes to standard error and to --log_dir, as JSON with --log_format=json: let a \
-         shipper take it from there",
+        "logs go to standard error and --log_dir, as JSON with --log_format=json: collect them \
+         with a log shipper",
     ),
     UnsupportedFlag::ignored("marathon_store_timeout", NO_ZOOKEEPER),
     UnsupportedFlag::ignored("max_actor_startup_time", NO_ACTORS),
     UnsupportedFlag::ignored(
         "max_concurrent_marathon_health_checks",
-        "agents check their tasks",
+        "agents run the health checks of their tasks",
     ),
     UnsupportedFlag::ignored("max_parallel_offers", NO_OFFER_QUEUE),
     UnsupportedFlag::ignored("max_parallel_status_updates", NO_ACTORS),
     UnsupportedFlag::ignored("max_queued_offers", NO_OFFER_QUEUE),
     UnsupportedFlag::ignored("max_queued_root_group_updates", NO_ACTORS),
     UnsupportedFlag::ignored("max_queued_status_updates", NO_ACTORS),
-    UnsupportedFlag::ignored("max_running_deployments", "there may be any number of them"),
+    UnsupportedFlag::ignored(
+        "max_running_deployments",
+        "the number of deployments is not limited",
+    ),
     UnsupportedFlag::ignored("max_tasks_per_offer_cycle", NO_OFFER_QUEUE),
     UnsupportedFlag::ignored(
         "maybe-app-version",
-        "it is not of the server but of a tool beside it",
+        "this flag belongs to an auxiliary Marathon tool, not to the server",
     ),
     UnsupportedFlag::ignored(
         "mesos-status",
-        "it is not of the server but of a tool beside it",
+        "this flag belongs to an auxiliary Marathon tool, not to the server",
     ),
     UnsupportedFlag::ignored(
         "mesos_heartbeat_failure_threshold",
-        "masters say how often they are heard",
+        "the master sets the heartbeat interval",
     ),
     UnsupportedFlag::ignored(
         "mesos_heartbeat_interval",
-        "masters say how often they are heard",
+        "the master sets the heartbeat interval",
     ),
-    UnsupportedFlag::ignored("metrics", "metrics are always counted"),
+    UnsupportedFlag::ignored("metrics", "metrics are always enabled"),
     UnsupportedFlag::allow_only("metrics_datadog", &["false"], NO_DATADOG),
     UnsupportedFlag::ignored("metrics_datadog_api_key", NO_DATADOG),
     UnsupportedFlag::ignored("metrics_datadog_host", NO_DATADOG),
@@ -289,11 +305,14 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("offer_matching_timeout", NO_OFFER_QUEUE),
     UnsupportedFlag::ignored(
         "on_elected_prepare_timeout",
-        "who is elected leads within a second",
+        "a newly elected leader is ready within a second",
     ),
     UnsupportedFlag::rejected("plugin_conf", NO_PLUGINS),
     UnsupportedFlag::rejected("plugin_dir", NO_PLUGINS),
-    UnsupportedFlag::ignored("reconciliation_initial_delay", "masters are asked at once"),
+    UnsupportedFlag::ignored(
+        "reconciliation_initial_delay",
+        "reconciliation starts immediately",
+    ),
     UnsupportedFlag::rejected("reporter_datadog", NO_METRICS_PUSH),
     UnsupportedFlag::rejected("reporter_graphite", NO_METRICS_PUSH),
     UnsupportedFlag::ignored("revive_offers_for_new_apps", NO_OFFER_QUEUE),
@@ -301,15 +320,15 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("save_tasks_to_launch_timeout", NO_ZOOKEEPER),
     UnsupportedFlag::ignored(
         "scale_apps_initial_delay",
-        "apps are always as many as they should be",
+        "apps are scaled continuously, not periodically",
     ),
     UnsupportedFlag::ignored(
         "scale_apps_interval",
-        "apps are always as many as they should be",
+        "apps are scaled continuously, not periodically",
     ),
     UnsupportedFlag::ignored("scheduler_actions_execution_context_size", NO_THREAD_POOLS),
-    UnsupportedFlag::ignored("sentry", "what fails is in the log"),
-    UnsupportedFlag::ignored("sentry_tags", "what fails is in the log"),
+    UnsupportedFlag::ignored("sentry", "Sentry is not supported; errors are logged"),
+    UnsupportedFlag::ignored("sentry_tags", "Sentry is not supported; errors are logged"),
     UnsupportedFlag::rejected("ssl_keystore_password", NO_KEYSTORE),
     UnsupportedFlag::rejected("ssl_keystore_path", NO_KEYSTORE),
     UnsupportedFlag::ignored("storage_compaction_interval", NO_ZOOKEEPER),
@@ -318,11 +337,11 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("store_cache", NO_ZOOKEEPER),
     UnsupportedFlag::ignored(
         "suppress_offers",
-        "offers are only taken while there is use for them",
+        "offers are always suppressed while they are not needed",
     ),
     UnsupportedFlag::ignored(
         "task_lost_expunge_gc",
-        "apps say it, in unreachableStrategy",
+        "set unreachableStrategy in the app definition instead",
     ),
     UnsupportedFlag::ignored(
         "task_lost_expunge_initial_delay",
@@ -335,7 +354,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
     UnsupportedFlag::ignored("task_tracker_request_timeout", NO_ACTORS),
     UnsupportedFlag::ignored("task_update_request_timeout", NO_ACTORS),
-    UnsupportedFlag::ignored("tracing", "the log says what happens"),
+    UnsupportedFlag::ignored("tracing", "there is no tracing; see the log"),
     UnsupportedFlag::ignored("zk", NO_ZOOKEEPER),
     UnsupportedFlag::ignored("zk_compression", NO_ZOOKEEPER),
     UnsupportedFlag::ignored("zk_compression_threshold", NO_ZOOKEEPER),
@@ -351,8 +370,8 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
 /// The table of `tepui-marathon`.
 pub(crate) const FLAG_TABLE: FlagTable<Flags> = FlagTable {
     binary: "tepui-marathon",
-    about: "Runs services on a Tepui cluster, with Marathon's API. `tepui-marathon import URL` takes them over from a \
-            Marathon (`import --help`).",
+    about: "Runs long-running services on a Tepui cluster, with Marathon's API. `tepui-marathon \
+         import URL` imports apps from a running Marathon (see `import --help`).",
     flags: Flags::DECLARED,
     upstream: UpstreamProgram {
         name: "Marathon",
@@ -395,7 +414,7 @@ mod tests {
         let page = std::fs::read_to_string(page).unwrap();
         assert!(
             page.contains(&rows),
-            "docs/marathon-flags.md lacks:\n{rows}"
+            "docs/marathon-flags.md is out of date; expected table:\n{rows}"
         );
     }
 }

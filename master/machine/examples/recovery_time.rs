@@ -35,7 +35,7 @@ fn apply(state: &mut ClusterState, kind: Kind) {
     let operation = log::Operation { kind: Some(kind) };
     state
         .apply(&operation)
-        .expect("an operation of this release");
+        .expect("the operation is supported by this release");
 }
 
 fn put_agent(state: &mut ClusterState, index: usize) -> String {
@@ -141,17 +141,17 @@ fn main() {
         let elapsed_ns = start.elapsed();
         let ns_per_record = elapsed_ns / records as f64;
         println!(
-            "{label:<28} {:>9.1} ms {ns_per_record:>8.0} ns a row",
+            "{label:<28} {:>9.1} ms {ns_per_record:>8.0} ns per record",
             elapsed_ns / 1e6
         );
     };
-    println!("{records} rows of agents and tasks");
+    println!("{records} agent and task records");
     let start = CpuTime::now();
     state.hash();
-    report("hash of everything", start);
+    report("hash the state", start);
     let start = CpuTime::now();
     let copy = state.clone();
-    report("copy of the state", start);
+    report("clone the state", start);
     let start = CpuTime::now();
     let (machine, output) = Machine::recover(
         copy,
@@ -165,9 +165,9 @@ fn main() {
             ..MachineConfig::default()
         },
     );
-    report("birth of the machine", start);
+    report("recover the state machine", start);
     assert!(!output.operations.is_empty());
     let start = CpuTime::now();
     drop(machine);
-    report("its end", start);
+    report("drop the state machine", start);
 }

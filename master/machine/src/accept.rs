@@ -160,13 +160,15 @@ impl Machine {
             let (role, agent_id) = *first.get_or_insert((&offer.role, &offer.agent_id));
             if *role != offer.role {
                 return Err(format!(
-                    "Offers of different roles: '{role}', and '{}' of offer '{offer_id}'",
+                    "Offers belong to different roles: expected '{role}', found '{}' in offer \
+                     '{offer_id}'",
                     offer.role
                 ));
             }
             if *agent_id != offer.agent_id {
                 return Err(format!(
-                    "Offers of different agents: '{agent_id}', and '{}' of offer '{offer_id}'",
+                    "Offers belong to different agents: expected '{agent_id}', found '{}' in \
+                     offer '{offer_id}'",
                     offer.agent_id
                 ));
             }
@@ -246,7 +248,10 @@ impl Machine {
             let error = parse_error.clone().or_else(|| {
                 let kind = if group { "LAUNCH_GROUP" } else { "LAUNCH" };
                 operation.id.as_ref().map(|id| {
-                    format!("{kind} has the id '{id}': tasks are told by their own updates")
+                    format!(
+                        "{kind} must not have an operation ID ('{id}'): tasks are reported by \
+                         task status updates"
+                    )
                 })
             });
             match error {

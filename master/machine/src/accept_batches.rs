@@ -190,7 +190,7 @@ mod tests {
             framework_id: FrameworkId::from("f"),
             stream: StreamRef::Header(None),
             principal: None,
-            call: Call::from_wire(call, None).expect("an ACCEPT").1,
+            call: Call::from_wire(call, None).expect("valid ACCEPT call").1,
             batch: AcceptBatch::default(),
         });
         push(&mut queue, input, budget);

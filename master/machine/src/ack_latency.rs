@@ -105,12 +105,15 @@ mod tests {
         latency.record_sent(&uuid(1), at(0));
         latency.record_sent(&uuid(2), at(1));
         assert!(!latency.is_lagging(at(19)));
-        assert!(latency.is_lagging(at(20)), "it has not even said a word");
+        assert!(
+            latency.is_lagging(at(20)),
+            "lagging even before the first acknowledgement"
+        );
         latency.record_acknowledged(&uuid(1), at(30));
         assert!(latency.is_lagging(at(31)));
         latency.record_sent(&uuid(3), at(40));
         latency.record_acknowledged(&uuid(3), at(41));
-        assert!(!latency.is_lagging(at(41)), "it has caught up");
+        assert!(!latency.is_lagging(at(41)), "the framework has caught up");
     }
 
     #[test]

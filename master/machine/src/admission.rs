@@ -87,8 +87,8 @@ impl Machine {
         match self.is_agent_owner(agent_id, registration.principal.as_ref()) {
             true => Ok(()),
             false => Err(RegistrationRejection::retry(format!(
-                "agent '{agent_id}' was registered by another account: come as that one, or mark it gone and \
-                 begin with an empty work directory"
+                "agent '{agent_id}' was registered by another principal: authenticate as that \
+                 principal, or mark the agent gone and start with an empty work directory"
             ))),
         }
     }
@@ -104,7 +104,8 @@ impl Machine {
             return Ok(());
         }
         Err(RegistrationRejection::retry(format!(
-            "agent '{other}' is attached and has the address {}, too: give each agent its own --ip and --port",
+            "connected agent '{other}' already has the address {}: give each agent its own --ip \
+             and --port",
             registration.register.address
         )))
     }
@@ -257,7 +258,7 @@ impl Machine {
             || *hostname != *registration.info.hostname
         {
             return Err(RegistrationRejection::shutdown(format!(
-                "the agent was registered as {hostname} at {}, and now comes as {} at {}",
+                "the agent was registered as {hostname} at {}, but is re-registering as {} at {}",
                 record.address, registration.info.hostname, registration.register.address
             )));
         }
@@ -282,7 +283,7 @@ impl Machine {
             return Ok(());
         }
         Err(RegistrationRejection::shutdown(format!(
-            "the agent's resources are {total}, less than what its tasks use: {used}"
+            "the agent's total resources ({total}) do not cover what its tasks use ({used})"
         )))
     }
 
@@ -293,7 +294,7 @@ impl Machine {
             self.close_connection(
                 Destination::Agent(connection),
                 ResponseStatus::Conflict,
-                "the agent attached again on another link",
+                "the agent reconnected on another link",
             );
         }
     }
@@ -396,7 +397,9 @@ fn total_after_reregistration(
     registration: &ValidatedRegistration,
 ) -> Result<Resources, RegistrationRejection> {
     let mut total = Resources::from_wire(&record.total()).map_err(|error| {
-        RegistrationRejection::retry(format!("totals of the agent's row: {error}"))
+        RegistrationRejection::retry(format!(
+            "invalid total resources in the agent's record: {error}"
+        ))
     })?;
     let old_resources = AgentInfo::from_payload(record.info_payload.clone()).resources;
     let new_resources = &registration.info.resources;
@@ -406,7 +409,8 @@ fn total_after_reregistration(
     let removed = old_resources.difference(new_resources);
     if !total.try_sub(&removed) {
         return Err(RegistrationRejection::shutdown(format!(
-            "the agent's resources shrank by {removed}, of which some are reserved or volumes: {total}"
+            "cannot remove {removed} from the agent: some are reserved or persistent volumes \
+             (total: {total})"
         )));
     }
     total.add(&new_resources.difference(&old_resources));

@@ -57,7 +57,7 @@ impl Machine {
             agent_id: Some(record.agent_id.as_str()),
             state: TaskState::TaskLost,
             reason: Reason::AgentReregistered,
-            message: "Agent registered again",
+            message: "Agent reregistered",
             wall: self.wall,
         };
         let status = statuses::known_task_status(&record, state, &verdict);

@@ -30,7 +30,7 @@ impl Machine {
         {
             self.output.denials.push(AuditDenial {
                 principal,
-                action: "REGISTER of an agent".to_owned(),
+                action: "REGISTER agent".to_owned(),
                 reason: forbidden.to_string(),
             });
             self.reject_agent(
@@ -84,7 +84,7 @@ impl Machine {
                 self.close_connection(
                     Destination::Agent(connection),
                     ResponseStatus::Unavailable,
-                    "the agent obeys a newer leader",
+                    "the agent follows a newer leader",
                 );
             }
         }
@@ -127,7 +127,7 @@ impl Machine {
         let owner = self.state.agent(agent_id).map(|it| it.principal.as_str());
         self.output.denials.push(AuditDenial {
             principal: owner.filter(|it| !it.is_empty()).map(Principal::from),
-            action: format!("a frame of agent '{agent_id}'"),
+            action: format!("message from agent '{agent_id}'"),
             reason: reason.to_owned(),
         });
         self.detach_agent(agent_id);
@@ -141,5 +141,5 @@ impl Machine {
 
 /// Why a number of commands is refused.
 pub(crate) fn unissued_command_message(commands_done: u64) -> String {
-    format!("commands_done is {commands_done}: nobody has ordered that much")
+    format!("commands_done is {commands_done}: no command with that sequence number was issued")
 }

@@ -123,7 +123,7 @@ impl Machine {
             agent_id: Some(agent_id.as_str()),
             state: TaskState::TaskRunning,
             reason: Reason::AgentReregistered,
-            message: "Agent registered again",
+            message: "Agent reregistered",
             wall: self.wall,
         };
         let status = statuses::known_task_status(&record, task.state, &verdict);
@@ -219,7 +219,7 @@ impl Machine {
             agent_id: Some(record.agent_id.as_str()),
             state: TaskState::TaskStaging,
             reason: Reason::AgentReregistered,
-            message: "Agent registered again; the launch was sent again",
+            message: "Agent reregistered; the launch was resent",
             wall: self.wall,
         };
         let status = statuses::known_task_status(&record, TaskState::TaskStaging as i32, &verdict);
@@ -233,7 +233,7 @@ impl Machine {
             task_id,
             TaskState::TaskDropped,
             Reason::Reconciliation,
-            "The agent registered again without the task",
+            "Agent reregistered without the task",
             TaskDisposition::Completed,
         );
     }

@@ -349,35 +349,37 @@ impl AgentTable {
             assert_eq!(
                 agent.has_connected,
                 self.ping_timers.get(agent_id).is_some(),
-                "{agent_id}: pings"
+                "{agent_id}: a ping timer must exist exactly if the agent has connected in this \
+                 term"
             );
             assert_eq!(
                 agent.connection.is_none(),
                 self.reregistration_timers.get(agent_id).is_some(),
-                "{agent_id}: a clock runs exactly while it is away"
+                "{agent_id}: a re-registration timer must exist exactly while the agent is \
+                 disconnected"
             );
             if let Some(connection) = agent.connection {
                 connected += 1;
                 assert_eq!(self.by_connection.get(&connection), Some(agent_id));
                 assert!(
                     agent.has_connected,
-                    "{agent_id} is attached and was never seen"
+                    "{agent_id} has a connection but is not marked as having connected"
                 );
             }
         }
         assert_eq!(
             connected,
             self.by_connection.len(),
-            "agents: indexes differ"
+            "agent table: connection index is inconsistent"
         );
         assert_eq!(
             recovered, self.recovered_count,
-            "agents: count of those awaited"
+            "agent table: count of recovered agents is wrong"
         );
         for agent_id in self.by_address.values() {
             assert!(
                 self.entries.contains_key(agent_id),
-                "{agent_id} is at an address only"
+                "{agent_id} is in the address index but not in the table"
             );
         }
     }

@@ -234,14 +234,15 @@ impl Machine {
             && let Some(setting) = containers.find_map(find_privileged_setting)
         {
             return Err(format!(
-                "Task '{}' would be root of its agent by {setting}, and --root_submissions is off",
+                "Task '{}' would gain root privileges on the agent host through {setting}, but \
+                 --root_submissions is off",
                 task.task_id
             ));
         }
         for user in task_users(framework, task, executor) {
             if is_root(user) && !self.config.root_submissions {
                 return Err(format!(
-                    "Task '{}' would run as {}, and --root_submissions is off: name another user \
+                    "Task '{}' would run as {}, but --root_submissions is off: set another user \
                      in command.user or framework_info.user",
                     task.task_id,
                     match user {

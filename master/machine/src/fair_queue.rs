@@ -290,7 +290,7 @@ mod tests {
         for kind in [done(1), pong(), done(900), done(2), done(3), pong()] {
             fair_queue.push(ConnectionId(1), agent_input(kind));
         }
-        let turn = fair_queue.next_turn().expect("a turn");
+        let turn = fair_queue.next_turn().expect("inputs are queued");
         assert_eq!(turn.freed_slots, 6);
         let kinds = turn.inputs.into_iter().filter_map(|it| match it {
             MasterInput::AgentMessage { message, .. } => message.kind,
@@ -309,7 +309,7 @@ mod tests {
             ..Default::default()
         };
         let Ok((_, Call::Subscribe(subscribe))) = Call::from_wire(call, None) else {
-            panic!("it is a SUBSCRIBE")
+            panic!("expected a SUBSCRIBE call")
         };
         MasterInput::Subscribe(SubscribeInput {
             connection: ConnectionId(connection),
@@ -329,7 +329,7 @@ mod tests {
         fair_queue.push(ConnectionId(2), subscribe(2));
         fair_queue.close(ConnectionId(1));
         // What else it has sent counts.
-        let first = fair_queue.next_turn().expect("a turn");
+        let first = fair_queue.next_turn().expect("inputs are queued");
         assert!(matches!(first.inputs[..], [MasterInput::Tick]) && first.freed_slots == 2);
         assert_eq!(next_turn_summary(&mut fair_queue), Some((2, 1)));
     }

@@ -320,14 +320,14 @@ impl FrameworkTable {
     ) -> Result<(), String> {
         match stream {
             StreamRef::Header(None) => Err(
-                "'Mesos-Stream-Id' header is missing: send the one that came with the answer to SUBSCRIBE"
+                "'Mesos-Stream-Id' header is missing: send the value from the SUBSCRIBE response"
                     .to_owned(),
             ),
             StreamRef::Header(Some(id)) if *id != session.stream_id => Err(format!(
-                "'Mesos-Stream-Id' '{id}' is not that of the framework's current subscription"
+                "'Mesos-Stream-Id' '{id}' does not match the framework's current subscription"
             )),
             StreamRef::Connection(connection) if *connection != session.connection => {
-                Err("the framework subscribed again on another stream".to_owned())
+                Err("the framework resubscribed on another stream".to_owned())
             }
             StreamRef::Header(Some(_)) | StreamRef::Connection(_) => Ok(()),
         }
@@ -347,18 +347,18 @@ impl FrameworkTable {
         for framework_id in self.idle_since.keys() {
             assert!(
                 !self.is_connected(framework_id),
-                "{framework_id} is connected and counts as away"
+                "{framework_id} is connected but marked idle"
             );
         }
         assert_eq!(
             self.sessions.len(),
             self.by_connection.len(),
-            "frameworks: indexes differ"
+            "framework table: connection index is inconsistent"
         );
         for framework_id in self.reconciliations.keys() {
             assert!(
                 self.is_connected(framework_id),
-                "{framework_id} asked and is gone"
+                "{framework_id} has a reconciliation in progress but is not connected"
             );
         }
         for (framework_id, session) in &self.sessions {
@@ -368,11 +368,11 @@ impl FrameworkTable {
             );
             assert!(
                 self.heartbeat_timers.get(framework_id).is_some(),
-                "{framework_id} has no heartbeat"
+                "{framework_id} has no heartbeat timer"
             );
             assert!(
                 self.failover_timers.get(framework_id).is_none(),
-                "{framework_id} is connected and about to be removed"
+                "{framework_id} is connected but has a failover timer"
             );
         }
         let timed: BTreeSet<_> = self.sessions.keys().collect();

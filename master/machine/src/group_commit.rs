@@ -363,7 +363,10 @@ impl LeaderTerm {
 
     /// One step. Whoever catches a panic of it says so to [`Reign::survive`].
     pub fn step(&mut self, now: Instant, wall: WallTime, input: MasterInput) {
-        debug_assert!(!self.has_panicked(), "a machine that panicked is stepped");
+        debug_assert!(
+            !self.has_panicked(),
+            "stepped a state machine that has panicked"
+        );
         self.wall = wall;
         self.recovery_state.observe_input(&input);
         let mut output = self.machine.step(now, wall, input);
@@ -540,7 +543,7 @@ impl LeaderTerm {
         let encoded = &mut self.pending.encoded;
         header
             .encode(encoded)
-            .expect("a vector has room for everything");
+            .expect("encoding into a Vec cannot fail");
         // A copy: it waits in the log's tail, whose bounds count what it says, and the room serves the next one.
         let entry = Bytes::copy_from_slice(encoded);
         encoded.clear();

@@ -18,23 +18,32 @@ impl Machine {
         self.check_lease_invariants();
         self.update_buffer.check_invariants();
         for agent_id in self.update_buffer.agents() {
-            assert!(self.agents.is_connected(agent_id), "{agent_id} is gone");
+            assert!(
+                self.agents.is_connected(agent_id),
+                "{agent_id} has buffered status updates but is not connected"
+            );
         }
         self.allocator.check_invariants();
         for framework_id in self.frameworks.connected() {
             assert!(
                 self.is_framework_live(framework_id),
-                "{framework_id} is connected and not live"
+                "{framework_id} is connected but not live"
             );
         }
         let live: Vec<_> = self.state.frameworks().map(|(id, _)| id).collect();
         let parsed: Vec<_> = self.framework_infos.keys().collect();
-        assert_eq!(live, parsed, "live frameworks and those read differ");
+        assert_eq!(
+            live, parsed,
+            "live frameworks and cached FrameworkInfos differ"
+        );
         let admitted = self.state.agents();
         let admitted = admitted.filter(|(_, record)| record.state() == log::AgentState::Admitted);
         let admitted: Vec<_> = admitted.map(|(id, _)| id).collect();
         let in_table: Vec<_> = self.agents.iter().map(|(id, _)| id).collect();
-        assert_eq!(admitted, in_table, "admitted agents and those read differ");
+        assert_eq!(
+            admitted, in_table,
+            "admitted agents and the agent table differ"
+        );
         for agent_id in in_table {
             self.check_agent_tables(agent_id);
         }
@@ -55,26 +64,29 @@ impl Machine {
     fn check_agent_tables(&self, agent_id: &AgentId) {
         let record = self.state.agent(agent_id);
         let (Some(agent), Some(record)) = (self.agents.get(agent_id), record) else {
-            panic!("{agent_id}: only one of link and row is there");
+            panic!("{agent_id}: table entry or record is missing");
         };
-        let total = Resources::from_wire(&record.total()).expect("a row's total is valid");
+        let total = Resources::from_wire(&record.total()).expect("a stored total is valid");
         assert!(
             total.is_equivalent(&agent.total),
-            "{agent_id}: totals differ"
+            "{agent_id}: table entry and record have different totals"
         );
         assert!(
             !agent.has_connected
                 || agent.connection.is_some() == record.disconnected_at_ns.is_none(),
-            "{agent_id}: attached and row differ"
+            "{agent_id}: table entry and record disagree on the connection state"
         );
         let mut offered = Resources::default();
         for number in self.offers.numbers_for_agent(agent_id) {
             let offer = self.offers.get(number).expect("indexed");
             assert!(
                 self.frameworks.is_connected(&offer.framework_id),
-                "offer {number} of nobody"
+                "offer {number} belongs to a disconnected framework"
             );
-            assert!(agent.connection.is_some(), "offer {number} of no agent");
+            assert!(
+                agent.connection.is_some(),
+                "offer {number} belongs to a disconnected agent"
+            );
             offered.add(&offer.resources);
         }
         // No resource is used twice: what is offered and what tasks and executors use fits into
@@ -84,14 +96,14 @@ impl Machine {
         let free = agent.offerable_resources().difference(&used);
         assert!(
             free.contains(&offered.revocable()),
-            "{agent_id}: {offered} offered, {free} is free"
+            "{agent_id}: offered {offered}, but only {free} is free"
         );
         let mut all = used;
         all.add(&offered);
         let all = all.non_shared().non_revocable();
         assert!(
             agent.total.contains(&all),
-            "{agent_id}: {all} used and offered of {}",
+            "{agent_id}: used and offered resources {all} exceed the total {}",
             agent.total
         );
     }

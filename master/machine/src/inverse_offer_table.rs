@@ -107,13 +107,13 @@ impl InverseOfferTable {
         assert_eq!(
             self.by_number.len(),
             self.by_pair.len(),
-            "inverse offers: indexes differ"
+            "inverse offers: indexes are inconsistent"
         );
         for (number, pair) in &self.by_number {
             assert_eq!(self.by_pair.get(pair), Some(number));
             assert!(
                 !self.filters.contains_key(pair),
-                "an outstanding inverse offer is filtered"
+                "an outstanding inverse offer also has a filter"
             );
         }
     }

@@ -218,7 +218,8 @@ impl Machine {
         }
         if executor.is_some() && !self.agent_features(accept).custom_executor {
             return Err(format!(
-                "Task '{}' names an executor of its own, which agent '{}' cannot run yet: use a command task",
+                "Task '{}' specifies a custom executor, which agent '{}' does not support: use a \
+                 command task",
                 task.task_id, accept.agent_id
             ));
         }
@@ -296,7 +297,7 @@ impl Machine {
         let bytes = self.frameworks.unacknowledged_bytes(&accept.framework_id);
         match bytes > MAX_UNACKNOWLEDGED_BYTES {
             true => Err(format!(
-                "Tasks that have ended have descriptions of {bytes} bytes together; expected at most \
+                "Unacknowledged terminal tasks hold {bytes} bytes of TaskInfo, over the limit of \
                  {MAX_UNACKNOWLEDGED_BYTES}: acknowledge their last updates"
             )),
             false => Ok(()),
@@ -342,7 +343,7 @@ impl Machine {
         };
         if !is_supported {
             return Err(format!(
-                "Agent '{}' cannot run task groups yet: launch command tasks",
+                "Agent '{}' does not support task groups: launch command tasks",
                 accept.agent_id
             ));
         }

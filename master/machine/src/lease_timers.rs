@@ -41,10 +41,10 @@ impl LeaseTimers {
         for lease in leases {
             assert!(
                 self.0.get(&lease).is_some(),
-                "{lease:?} would live for ever"
+                "{lease:?} has no expiry timer"
             );
             count += 1;
         }
-        assert_eq!(self.0.len(), count, "a deadline of no lease");
+        assert_eq!(self.0.len(), count, "an expiry timer has no lease");
     }
 }

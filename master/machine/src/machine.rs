@@ -205,7 +205,7 @@ impl Machine {
             MasterInput::UpdateWhitelist(hosts) => self.set_whitelist(hosts),
             MasterInput::UpdateAcls(rules) => self.config.authorizer = rules,
             MasterInput::InjectPanic { connection } => {
-                panic!("a panic was injected for a test (connection {connection:?})")
+                panic!("injected test panic (connection {connection:?})")
             }
         }
         self.tick();
@@ -313,7 +313,7 @@ impl Machine {
             // There is nobody yet who has to be waited for.
             let newest = tepui_state::VERSION.min(self.state.supported_version());
             let raised = self.raise_cluster_version(newest);
-            debug_assert!(raised.is_ok(), "this release knows the version");
+            debug_assert!(raised.is_ok(), "this release supports the version");
         }
         let kind = Kind::BeginTerm(log::BeginTerm {
             term,

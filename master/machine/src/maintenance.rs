@@ -473,7 +473,7 @@ fn validate_machines(machines: &[wire::MachineId]) -> Result<BTreeSet<MachineKey
     for id in machines {
         let key = validate_machine(id)?;
         if !keys.insert(key.clone()) {
-            return Err(format!("machine '{}' ({}) is named twice", key.0, key.1));
+            return Err(format!("machine '{}' ({}) is listed twice", key.0, key.1));
         }
     }
     Ok(keys)
@@ -482,12 +482,12 @@ fn validate_machines(machines: &[wire::MachineId]) -> Result<BTreeSet<MachineKey
 fn validate_machine(id: &wire::MachineId) -> Result<MachineKey, String> {
     let key = machine_key(id);
     if key.0.is_empty() && key.1.is_empty() {
-        return Err("a machine has neither hostname nor ip: at least one is needed".to_owned());
+        return Err("a machine must have a hostname, an ip or both".to_owned());
     }
     if key.0.len() > MAX_HOSTNAME_BYTES {
         let length = key.0.len();
         return Err(format!(
-            "a machine's hostname has {length} bytes: at most {MAX_HOSTNAME_BYTES} are possible"
+            "machine hostname is {length} bytes long; the limit is {MAX_HOSTNAME_BYTES}"
         ));
     }
     let is_ipv4 = || {
@@ -495,7 +495,7 @@ fn validate_machine(id: &wire::MachineId) -> Result<MachineKey, String> {
         parts.len() == 4 && parts.iter().all(|part| part.parse::<u8>().is_ok())
     };
     if !key.1.is_empty() && !is_ipv4() {
-        return Err(format!("ip '{}' is no IPv4 address", key.1));
+        return Err(format!("ip '{}' is not a valid IPv4 address", key.1));
     }
     Ok(key)
 }
@@ -506,13 +506,13 @@ fn validate_schedule(
     let bytes = schedule.encoded_len();
     if bytes > MAX_SCHEDULE_BYTES {
         return Err(format!(
-            "the schedule has {bytes} bytes: at most {MAX_SCHEDULE_BYTES} are possible"
+            "the maintenance schedule is {bytes} bytes long; the limit is {MAX_SCHEDULE_BYTES}"
         ));
     }
     let mut keys = BTreeSet::new();
     for window in &schedule.windows {
         if window.machine_ids.is_empty() {
-            return Err("a window of the schedule has no machines".to_owned());
+            return Err("a maintenance window must list at least one machine".to_owned());
         }
         if window
             .unavailability

@@ -36,7 +36,7 @@ impl Machine {
         operation: &OfferOperation,
     ) -> Result<(), String> {
         let Some(info) = self.framework_infos.get(&accept.framework_id).cloned() else {
-            return Err("the framework is not known".to_owned());
+            return Err("unknown framework".to_owned());
         };
         self.validate_operation(
             &accept.agent_id,
@@ -49,7 +49,7 @@ impl Machine {
         let mut pool = accept.pool.clone();
         if !pool.try_sub(&conversion.consumed) {
             return Err(format!(
-                "{} are not in what is left of the offers: {}",
+                "insufficient resources: the operation needs {}, but the offers have only {} left",
                 conversion.consumed, accept.pool
             ));
         }
@@ -102,7 +102,7 @@ impl Machine {
         let operation = OfferOperation::from_wire(operation.clone(), None);
         if self.agents.get(agent_id).is_none() {
             return Err(bad_request(format!(
-                "agent_id: no agent '{agent_id}' is admitted"
+                "agent_id: agent '{agent_id}' is not registered"
             )));
         }
         self.validate_operation(agent_id, &operation, principal, None)
@@ -120,7 +120,10 @@ impl Machine {
         let conflict = || {
             OperatorRejection::new(
                 ResponseStatus::Conflict,
-                format!("{} are not free on agent '{agent_id}'", conversion.consumed),
+                format!(
+                    "resources {} are not available on agent '{agent_id}'",
+                    conversion.consumed
+                ),
             )
         };
         if !recoverable.contains(&conversion.consumed) {
@@ -172,7 +175,7 @@ impl Machine {
         conversion: &Conversion,
     ) -> Result<Resources, String> {
         let Some(agent) = self.agents.get(agent_id) else {
-            return Err(format!("agent '{agent_id}' is not known"));
+            return Err(format!("unknown agent '{agent_id}'"));
         };
         let mut total = Resources::clone(&agent.total);
         let conversion = Conversion {
@@ -202,8 +205,8 @@ impl Machine {
             || grows_past_limit(&bytes, MAX_TOTAL_BYTES)
         {
             return Err(format!(
-                "the agent's reservations and volumes would be more than {MAX_RESOURCES}, or have more than \
-                 {MAX_TOTAL_BYTES} bytes"
+                "the agent's reservations and volumes would exceed the limit of {MAX_RESOURCES} \
+                 resources or {MAX_TOTAL_BYTES} bytes"
             ));
         }
         Ok(())
@@ -285,7 +288,7 @@ impl Machine {
         framework: Option<(&FrameworkInfo, &Role)>,
     ) -> Result<(), String> {
         let Some(agent) = self.agents.get(agent_id) else {
-            return Err(format!("agent '{agent_id}' is not admitted"));
+            return Err(format!("agent '{agent_id}' is not registered"));
         };
         let context = OperationContext {
             principal,
@@ -302,7 +305,9 @@ impl Machine {
         match &operation.kind {
             OperationKind::Destroy { volumes } => {
                 match self.find_volume_user(agent_id, &volumes.unallocate()) {
-                    Some(user) => Err(format!("{volumes} are in use by framework '{user}'")),
+                    Some(user) => Err(format!(
+                        "volumes {volumes} are in use by framework '{user}'"
+                    )),
                     None => Ok(()),
                 }
             }
@@ -311,7 +316,7 @@ impl Machine {
                 operation.kind.kind().as_str_name()
             )),
             OperationKind::Launch { .. } | OperationKind::LaunchGroup { .. } => {
-                Err("tasks are launched by ACCEPT alone".to_owned())
+                Err("tasks can only be launched by ACCEPT".to_owned())
             }
             OperationKind::Reserve { .. }
             | OperationKind::Unreserve { .. }
@@ -331,7 +336,8 @@ pub(crate) fn check_range_and_item_limit(total: &Resources) -> Result<(), String
     match total.range_and_item_count() {
         0..=MAX_RANGES_AND_ITEMS => Ok(()),
         pieces => Err(format!(
-            "the agent's resources would have {pieces} ranges and items, and {MAX_RANGES_AND_ITEMS} are allowed"
+            "the agent's resources would have {pieces} ranges and items; the limit is \
+             {MAX_RANGES_AND_ITEMS}"
         )),
     }
 }

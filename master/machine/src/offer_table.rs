@@ -130,9 +130,17 @@ impl OfferTable {
 
     pub(crate) fn check_invariants(&self) {
         let indexed: usize = self.by_framework.values().map(BTreeSet::len).sum();
-        assert_eq!(indexed, self.by_number.len(), "offers: index by framework");
+        assert_eq!(
+            indexed,
+            self.by_number.len(),
+            "offer table: framework index is inconsistent"
+        );
         let indexed: usize = self.by_agent.values().map(BTreeSet::len).sum();
-        assert_eq!(indexed, self.by_number.len(), "offers: index by agent");
+        assert_eq!(
+            indexed,
+            self.by_number.len(),
+            "offer table: agent index is inconsistent"
+        );
         for (number, offer) in &self.by_number {
             assert!(self.by_framework[&offer.framework_id].contains(number));
             assert!(self.by_agent[&offer.agent_id].contains(number));
@@ -143,9 +151,12 @@ impl OfferTable {
         for (number, expires) in &self.expiries {
             assert!(
                 self.by_number.contains_key(number),
-                "offer {number} has an age only"
+                "offer {number} has an expiry time but is not in the table"
             );
-            assert!(*expires >= previous, "offers: a younger one expires first");
+            assert!(
+                *expires >= previous,
+                "offer table: a newer offer expires before an older one"
+            );
             previous = *expires;
         }
     }

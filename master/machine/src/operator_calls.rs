@@ -145,12 +145,13 @@ impl Machine {
         let (current, supported) = (self.state.cluster_version(), self.state.supported_version());
         if version < current {
             return Err(format!(
-                "version: the cluster is at version {current} already, and versions only rise"
+                "version: the cluster is already at version {current} and cannot be downgraded"
             ));
         }
         if version > supported {
             return Err(format!(
-                "version: this release knows versions up to {supported}: install the newer release first"
+                "version: this release supports cluster versions up to {supported}: install a \
+                 newer release first"
             ));
         }
         if version > current {
@@ -263,6 +264,6 @@ impl Machine {
 fn unknown_agent(agent_id: &AgentId) -> OperatorRejection {
     OperatorRejection::new(
         ResponseStatus::NotFound,
-        format!("agent_id: no agent '{agent_id}' is admitted"),
+        format!("agent_id: agent '{agent_id}' is not registered"),
     )
 }

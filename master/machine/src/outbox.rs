@@ -239,7 +239,9 @@ mod tests {
         );
         assert_eq!(bodies(sent), ["other"]);
         assert_eq!(outbox.len(), 2);
-        let round = outbox.start_read_index().expect("something waits");
+        let round = outbox
+            .start_read_index()
+            .expect("a message needs a read index");
         assert_eq!(outbox.start_read_index(), None);
         assert_eq!(bodies(outbox.on_read_index(round)), ["read", "behind"]);
         assert!(outbox.is_empty());
@@ -256,7 +258,9 @@ mod tests {
                 )
                 .is_empty()
         );
-        let earlier = outbox.start_read_index().expect("something waits");
+        let earlier = outbox
+            .start_read_index()
+            .expect("a message needs a read index");
         assert!(
             outbox
                 .push(
@@ -266,7 +270,9 @@ mod tests {
                 .is_empty()
         );
         assert_eq!(bodies(outbox.on_read_index(earlier)), ["first"]);
-        let later = outbox.start_read_index().expect("the second waits");
+        let later = outbox
+            .start_read_index()
+            .expect("the second message needs a read index");
         assert_eq!(bodies(outbox.on_read_index(later)), ["second"]);
     }
 
@@ -281,7 +287,9 @@ mod tests {
                 )
                 .is_empty()
         );
-        let round = outbox.start_read_index().expect("something waits");
+        let round = outbox
+            .start_read_index()
+            .expect("a message needs a read index");
         assert!(outbox.on_read_index(round).is_empty());
         assert_eq!(bodies(outbox.on_committed(4)), ["both"]);
     }

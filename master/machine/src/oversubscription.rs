@@ -86,7 +86,7 @@ fn parse_oversubscribed(report: &link::Oversubscribed) -> Result<Resources, Stri
     for resource in resources.iter() {
         if !resource.revocable || !resource.is_unreserved() || resource.disk.is_some() {
             return Err(format!(
-                "{resource} is not revocable, or is reserved or a volume"
+                "{resource} must be revocable, unreserved and not a volume"
             ));
         }
     }

@@ -21,7 +21,8 @@ use crate::machine::Machine;
 use crate::offer_table::{self, OutstandingOffer};
 use crate::output::{Destination, MasterOutput, ResponseStatus, ViewChange};
 
-const LINK_NOT_RESTORED: &str = "the master began anew without this connection";
+const LINK_NOT_RESTORED: &str =
+    "the master recovered from an internal error and could not restore this connection";
 
 /// What outlived a machine.
 #[derive(Clone, Debug, Default)]

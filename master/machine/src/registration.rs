@@ -129,11 +129,11 @@ impl Machine {
     ) -> Result<ValidatedRegistration, RegistrationRejection> {
         if self.agents.find_by_connection(connection).is_some() {
             return Err(RegistrationRejection::retry(
-                "another agent is registered on this link: open one for each",
+                "another agent is already registered on this connection: each agent needs its own",
             ));
         }
         let info = wire::AgentInfo::decode(register.info_payload.clone()).map_err(|error| {
-            RegistrationRejection::retry(format!("info_payload is no AgentInfo: {error}"))
+            RegistrationRejection::retry(format!("info_payload is not a valid AgentInfo: {error}"))
         })?;
         let info = AgentInfo::from_wire(info, Some(register.info_payload.clone()));
         info.validate()
@@ -148,7 +148,7 @@ impl Machine {
             && principal.is_some_and(|principal| principal.as_str() != register.principal)
         {
             return Err(RegistrationRejection::retry(
-                "principal differs from the one that authenticated",
+                "the principal in the registration differs from the authenticated principal",
             ));
         }
         if register.commands_done > MAX_COMMANDS_DONE {
@@ -197,12 +197,12 @@ impl Machine {
         let master_has_domain = self.config.master_info.domain.is_some();
         if info.domain.is_some() && !master_has_domain {
             return Err(RegistrationRejection::retry(
-                "the agent has a domain and the master has none",
+                "the agent has a fault domain, but the master has none",
             ));
         }
         if info.domain.is_none() && self.config.require_agent_domain {
             return Err(RegistrationRejection::retry(
-                "the agent has no domain and --require_agent_domain is set",
+                "the agent has no fault domain, but --require_agent_domain is set",
             ));
         }
         Ok(())
@@ -215,13 +215,14 @@ impl Machine {
         let cluster = self.state.cluster();
         if fence.cluster_id != cluster.cluster_id {
             return Err(RegistrationRejection::retry(format!(
-                "the agent belongs to cluster '{}' and this is '{}': clear its work directory to move it",
+                "the agent belongs to cluster '{}', but this is cluster '{}': clear the agent's \
+                 work directory to move it",
                 fence.cluster_id, cluster.cluster_id
             )));
         }
         if (fence.incarnation, fence.term) > (cluster.incarnation, cluster.term) {
             return Err(RegistrationRejection::retry(
-                "the agent obeys a newer leader",
+                "the agent follows a newer leader",
             ));
         }
         Ok(())

@@ -44,7 +44,7 @@ impl Machine {
         for (name, micro) in weights {
             role::validate(name).map_err(|error| format!("role '{name}': {error}"))?;
             if !seen.insert(name) {
-                return Err(format!("role '{name}' is named twice"));
+                return Err(format!("role '{name}' is listed more than once"));
             }
             if !(1..=MAX_WEIGHT_MICRO).contains(micro) {
                 return Err(format!(
@@ -83,13 +83,13 @@ impl Machine {
                 .map_err(|error| bad_request(format!("role '{}': {error}", config.role)))?;
             if config.role == "*" {
                 return Err(bad_request(
-                    "role '*': quota is set on named roles only".to_owned(),
+                    "role '*': quota cannot be set on the default role".to_owned(),
                 ));
             }
             let quota = parse_quota(config).map_err(bad_request)?;
             if quotas.insert(config.role.clone(), quota).is_some() {
                 return Err(bad_request(format!(
-                    "role '{}' is named twice",
+                    "role '{}' is listed more than once",
                     config.role
                 )));
             }
@@ -143,7 +143,8 @@ impl Machine {
                     && *parent_amount < limit
                 {
                     return Err(format!(
-                        "limits of '{role}': {name} is {limit}, and the limit of '{parent}' around it is {parent_amount}"
+                        "limits of '{role}': {name} is {limit}, but the limit of parent role \
+                         '{parent}' is {parent_amount}"
                     ));
                 }
             }
@@ -153,7 +154,8 @@ impl Machine {
                 let parent_amount = quotas[parent].guarantees.get(name);
                 if amount > parent_amount {
                     return Err(format!(
-                        "guarantees of '{}': {name} is {amount} together, and '{parent}' around them is guaranteed {parent_amount}",
+                        "guarantees of '{}': {name} is {amount} in total, but the guarantee of \
+                         parent role '{parent}' is {parent_amount}",
                         children.join("', '")
                     ));
                 }
@@ -189,7 +191,7 @@ impl Machine {
             for (name, limit) in quota.limits.iter() {
                 if consumed.get(name) > limit {
                     return Err(format!(
-                        "limits of '{role}': {name} is {limit}, and {} is consumed already",
+                        "limits of '{role}': {name} is {limit}, but {} is already consumed",
                         consumed.get(name)
                     ));
                 }
@@ -197,7 +199,8 @@ impl Machine {
         }
         if !capacity.contains(&guaranteed) {
             return Err(format!(
-                "guarantees of all roles are {guaranteed}, and the cluster has {capacity}"
+                "guarantees of all roles are {guaranteed}, but the cluster's capacity is \
+                 {capacity}"
             ));
         }
         Ok(())
@@ -308,7 +311,7 @@ fn parse_quota(config: &wire::quota::QuotaConfig) -> Result<Quota, String> {
     for (name, guarantee) in guarantees.iter() {
         if limits.0.get(name).is_some_and(|limit| *limit < guarantee) {
             return Err(format!(
-                "guarantees of '{}': {name} is more than its limit",
+                "guarantees of '{}': {name} exceeds the role's limit",
                 config.role
             ));
         }

@@ -66,7 +66,7 @@ impl Machine {
     ) -> Result<&FrameworkSession, (ResponseStatus, String)> {
         let bad_request = |message: String| Err((ResponseStatus::BadRequest, message));
         if matches!(call, Call::Subscribe(_)) {
-            return bad_request("SUBSCRIBE opens a stream of its own".to_owned());
+            return bad_request("SUBSCRIBE must be sent on a new stream".to_owned());
         }
         let record = self.state.framework(framework_id);
         let Some(record) = record.filter(|_| self.is_framework_live(framework_id)) else {
@@ -78,7 +78,8 @@ impl Machine {
             && principal.as_str() != record.principal
         {
             return bad_request(format!(
-                "Authenticated principal '{principal}' is not that of framework '{framework_id}'"
+                "Authenticated principal '{principal}' does not match the principal of framework \
+                 '{framework_id}'"
             ));
         }
         let Some(session) = self.frameworks.session(framework_id) else {
@@ -110,7 +111,7 @@ impl Machine {
             Call::Subscribe(_) => {
                 return (
                     ResponseStatus::BadRequest,
-                    "SUBSCRIBE opens a stream of its own".to_owned(),
+                    "SUBSCRIBE must be sent on a new stream".to_owned(),
                 );
             }
             Call::Teardown => self.remove_framework(framework_id),

@@ -82,7 +82,7 @@ impl Machine {
             .find_by_connection(input.connection)
             .is_some()
         {
-            return Err("this stream is subscribed already".to_owned());
+            return Err("this stream is already subscribed".to_owned());
         }
         let subscribe = input.subscribe;
         subscribe
@@ -95,7 +95,9 @@ impl Machine {
         let suppressed = subscribe.suppressed_roles;
         self.validate_framework(&info, &suppressed, subscribe.offer_constraints.as_deref())?;
         self.authorize(info.principal.as_ref(), &framework_authz_requests(&info))
-            .map_err(|forbidden| format!("Not authorized to use its roles: {forbidden}"))?;
+            .map_err(|forbidden| {
+                format!("Framework is not authorized to use its roles: {forbidden}")
+            })?;
         let constraints = subscribe.offer_constraints_payload;
         let session = FrameworkSession {
             connection: input.connection,
@@ -138,7 +140,7 @@ impl Machine {
         }
         if is_root(&info.user) && !self.config.root_submissions {
             return Err(format!(
-                "framework_info.user is '{}', which is root, and --root_submissions is off",
+                "framework_info.user is '{}', which means root, but --root_submissions is off",
                 info.user
             ));
         }
@@ -207,8 +209,9 @@ impl Machine {
             + size;
         match total > MAX_LARGE_BYTES_PER_PRINCIPAL {
             true => Err(format!(
-                "framework_info: large frameworks of this account would take {total} bytes; expected at most \
-                 {MAX_LARGE_BYTES_PER_PRINCIPAL}: one of less than {LARGE_FRAMEWORK_BYTES} bytes is not large"
+                "framework_info: large frameworks of this principal would total {total} bytes; \
+                 expected at most {MAX_LARGE_BYTES_PER_PRINCIPAL} (only frameworks larger than \
+                 {LARGE_FRAMEWORK_BYTES} bytes count)"
             )),
             false => Ok(()),
         }
@@ -405,7 +408,10 @@ impl Machine {
         let old_session = self
             .frameworks
             .open_session(framework_id, session, self.now, interval);
-        debug_assert!(old_session.is_none(), "an older session was not closed");
+        debug_assert!(
+            old_session.is_none(),
+            "the framework's previous session is still open"
+        );
         self.output.view_changes.push(ViewChange::Framework {
             framework_id: framework_id.clone(),
             connected: true,
@@ -441,7 +447,7 @@ impl Machine {
         update: Subscribe,
     ) -> Result<(), String> {
         let Some(known) = self.framework_infos.get(framework_id).cloned() else {
-            return Err(format!("framework '{framework_id}' is not known"));
+            return Err(format!("unknown framework '{framework_id}'"));
         };
         update
             .check_principal(principal)

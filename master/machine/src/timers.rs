@@ -92,12 +92,12 @@ impl<K: Ord + Clone, T: Ord + Copy> Timers<K, T> {
         assert_eq!(
             self.by_time.len(),
             self.by_key.len(),
-            "timers: indexes differ"
+            "timers: the indexes differ in length"
         );
         for (at, key) in &self.by_time {
             assert!(
                 self.by_key.get(key) == Some(at),
-                "timers: a key is indexed at another time"
+                "timers: the indexes disagree on a key's deadline"
             );
         }
     }

@@ -130,9 +130,16 @@ impl UpdateBuffer {
 
     pub(crate) fn check_invariants(&self) {
         let queues = self.agents.values().flat_map(BTreeMap::values);
-        assert!(queues.clone().all(|it| !it.is_empty()), "an empty queue");
+        assert!(
+            queues.clone().all(|it| !it.is_empty()),
+            "update buffer: empty queue was not removed"
+        );
         assert!(self.agents.values().all(|it| !it.is_empty()));
-        assert_eq!(self.bytes, total_bytes(queues), "bytes of early updates");
+        assert_eq!(
+            self.bytes,
+            total_bytes(queues),
+            "update buffer: byte count is wrong"
+        );
     }
 }
 

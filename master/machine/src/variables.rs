@@ -187,8 +187,8 @@ impl Machine {
             }
             if mark.is_retry && !self.state.remembers_writes_since(owner, mark.seen_revision) {
                 let message = format!(
-                    "mark: so much was written since revision {} that nobody knows any more \
-                     whether this write took effect when it was sent first; read what is there",
+                    "mark: too many writes have happened since revision {} to tell whether the \
+                     first attempt of this write took effect; read the current value to find out",
                     mark.seen_revision
                 );
                 return Err(rejection(StateRejection::OutcomeUnknown, message));
@@ -255,7 +255,8 @@ impl Machine {
                 && attached.take(MAX_VARIABLES_PER_LEASE).count() + added > MAX_VARIABLES_PER_LEASE
             {
                 let message = format!(
-                    "lease_id: lease {lease_id} would have more than {MAX_VARIABLES_PER_LEASE} variables: grant another one"
+                    "lease_id: lease {lease_id} would have more than {MAX_VARIABLES_PER_LEASE} \
+                     variables: grant another lease"
                 );
                 return Err(rejection(StateRejection::QuotaExceeded, message));
             }
@@ -315,8 +316,9 @@ impl Machine {
     fn find_lease(&self, owner: &str, lease_id: u64) -> Result<log::Lease, EarlyResponse> {
         let lease = self.state.lease(owner, lease_id);
         lease.map(|it| log::Lease::clone(it)).ok_or_else(|| {
-            let message =
-                format!("lease_id: there is no lease {lease_id}, or no more: grant a new one");
+            let message = format!(
+                "lease_id: lease {lease_id} does not exist or has expired: grant a new one"
+            );
             rejection(StateRejection::NotFound, message)
         })
     }
@@ -338,8 +340,8 @@ impl Machine {
             return Ok(());
         }
         let message = format!(
-            "{field}: {projected_bytes} bytes with this, and the quota of principal '{owner}' is {quota} \
-             bytes (--state_quota): expunge something"
+            "{field}: this write would bring usage to {projected_bytes} bytes, but the quota of \
+             principal '{owner}' is {quota} bytes: expunge variables or raise --state_quota"
         );
         Err(rejection(StateRejection::QuotaExceeded, message))
     }

@@ -28,11 +28,11 @@ impl Watches {
         prefix: Arc<str>,
     ) -> Result<(), &'static str> {
         if self.owners.len() >= MAX_WATCHES {
-            return Err("too many watches are open at this master");
+            return Err("too many open watches on this master");
         }
         let owner_count = self.by_owner.get(owner).map_or(0, BTreeMap::len);
         if owner_count >= MAX_WATCHES_PER_OWNER {
-            return Err("too many watches of this principal are open: at most 256");
+            return Err("too many open watches for this principal: the limit is 256");
         }
         // A connection is used for one watch; of two, the later one counts.
         self.remove(connection);
@@ -62,7 +62,11 @@ impl Watches {
 
     pub(crate) fn check_invariants(&self) {
         let count: usize = self.by_owner.values().map(BTreeMap::len).sum();
-        assert_eq!(count, self.owners.len(), "watches: tables differ");
+        assert_eq!(
+            count,
+            self.owners.len(),
+            "watches: the indexes differ in length"
+        );
         for (connection, owner) in &self.owners {
             let table = self.by_owner.get(owner);
             assert!(table.is_some_and(|it| it.contains_key(connection)));

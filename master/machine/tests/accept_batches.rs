@@ -18,7 +18,7 @@ const ACCEPT: &str = "accept c1 @m1-S0 refuse=30 \
     | launch t8 cpus:0.1;mem:32 volume=v1 role=a principal=p size=64 shared=1";
 
 fn parse_input(harness: &mut MasterHarness, line: &str) -> MasterInput {
-    command::parse_input(harness, line).unwrap_or_else(|| panic!("{line}: no input"))
+    command::parse_input(harness, line).unwrap_or_else(|| panic!("invalid command: {line}"))
 }
 
 /// What was logged and then what was sent, the state a minute later, and the turns that it took.
@@ -69,9 +69,9 @@ fn batch_size_does_not_change_the_result() {
         let (batched, batched_hash, turns) = run(budget);
         assert!(turns > 1);
         for (batched_item, whole) in batched.iter().zip(&whole) {
-            assert_eq!(batched_item, whole, "slices of {budget}");
+            assert_eq!(batched_item, whole, "batch budget {budget}");
         }
-        assert_eq!(batched.len(), whole.len(), "slices of {budget}");
-        assert_eq!(batched_hash, hash, "slices of {budget}");
+        assert_eq!(batched.len(), whole.len(), "batch budget {budget}");
+        assert_eq!(batched_hash, hash, "batch budget {budget}");
     }
 }

@@ -9,7 +9,7 @@ use tepui_master_machine::output::MasterOutput;
 const MAX_DISCONNECTED: usize = 1000;
 
 fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
-    let input = command::parse_input(harness, line).expect("a command");
+    let input = command::parse_input(harness, line).expect("valid command");
     harness.step(input)
 }
 
@@ -42,7 +42,7 @@ fn oldest_disconnected_framework_without_tasks_is_evicted() {
     assert_eq!(
         live_frameworks(&harness).len(),
         1 + MAX_DISCONNECTED,
-        "the first has a task"
+        "the first framework has a task and does not count toward the limit"
     );
 
     // The oldest comes back for a moment, so that the next one is.

@@ -24,16 +24,19 @@ fn begin_term(harness: &MasterHarness) -> LeaderTerm {
 
 /// Ends a drain, and has its entry committed: how many operations it has.
 fn commit(leader: &mut LeaderTerm, harness: &MasterHarness) -> usize {
-    let proposal = leader.flush(harness.now).proposal.expect("an entry");
+    let proposal = leader
+        .flush(harness.now)
+        .proposal
+        .expect("the flush proposes an entry");
     let _ = leader.on_committed(proposal.sequence);
     decode_entry(&proposal.entry)
-        .expect("an entry")
+        .expect("the entry decodes")
         .operations
         .len()
 }
 
 fn step(leader: &mut LeaderTerm, harness: &mut MasterHarness, line: &str) {
-    let input = command::parse_input(harness, line).expect("a command");
+    let input = command::parse_input(harness, line).expect("valid command");
     leader.step(harness.now, harness.wall(), input);
 }
 
@@ -60,19 +63,22 @@ fn steps_during_an_in_flight_entry_share_the_next_entry() {
     let mut harness = MasterHarness::new();
     let mut leader = begin_term(&harness);
     subscribe(&mut leader, &mut harness, "c1");
-    assert!(!leader.can_delay_flush(harness.now), "somebody waits");
-    let first = leader.flush(harness.now).proposal.expect("an entry");
+    assert!(!leader.can_delay_flush(harness.now), "a client is waiting");
+    let first = leader
+        .flush(harness.now)
+        .proposal
+        .expect("the flush proposes an entry");
     for connection in ["c2", "c3"] {
         subscribe(&mut leader, &mut harness, connection);
         assert!(
             leader.can_delay_flush(harness.now),
-            "{connection} waits for the disk anyway"
+            "{connection} would queue behind the in-flight entry anyway"
         );
     }
     let _ = leader.on_committed(first.sequence);
     assert!(!leader.can_delay_flush(harness.now));
     let operations_per_subscribe = decode_entry(&first.entry)
-        .expect("an entry")
+        .expect("the entry decodes")
         .operations
         .len();
     assert_eq!(commit(&mut leader, &harness), 2 * operations_per_subscribe);
@@ -86,7 +92,9 @@ fn stalled_entry_delays_a_flush_by_at_most_the_group_commit_delay() {
     let _stalled = leader.flush(harness.now);
     subscribe(&mut leader, &mut harness, "c2");
     let started_at = harness.now;
-    harness.now = leader.next_deadline().expect("the entry's");
+    harness.now = leader
+        .next_deadline()
+        .expect("the pending entry has a deadline");
     assert!(harness.now <= started_at + LeaderTermLimits::default().group_commit_delay);
     harness.now = started_at + LeaderTermLimits::default().group_commit_delay;
     assert!(!leader.can_delay_flush(harness.now));

@@ -16,7 +16,7 @@ const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Steps without the checks of [`World::step`], which look at everything each time.
 fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
-    let input = command::parse_input(harness, line).expect("a command");
+    let input = command::parse_input(harness, line).expect("valid command");
     step_input(harness, input)
 }
 
@@ -103,7 +103,7 @@ fn new_framework_waits_one_interval_even_during_a_long_cycle() {
         }
         assert!(
             offers_to_first < AGENTS as u32,
-            "it has waited for the end of the cycle"
+            "the new framework had to wait for the end of the allocation cycle"
         );
     }
     let waited = harness.now.saturating_since(start);
@@ -119,7 +119,10 @@ fn late_subscriber_gets_an_offer_within_two_intervals() {
     assert!(wait_for_offer(&mut harness, "nobody", Duration::from_secs(20)).is_none());
     let _ = step(&mut harness, "subscribe worker name=worker failover=60");
     let elapsed = wait_for_offer(&mut harness, "worker", 2 * ALLOCATION_INTERVAL);
-    assert!(elapsed.is_some(), "not within two intervals");
+    assert!(
+        elapsed.is_some(),
+        "no offer within two allocation intervals"
+    );
     harness.machine().check_invariants();
 }
 
@@ -128,7 +131,10 @@ fn simultaneous_subscriber_gets_an_offer_within_two_intervals() {
     let mut harness = cluster(IDLE_FRAMEWORKS);
     let _ = step(&mut harness, "subscribe worker name=worker failover=60");
     let elapsed = wait_for_offer(&mut harness, "worker", 2 * ALLOCATION_INTERVAL);
-    assert!(elapsed.is_some(), "not within two intervals");
+    assert!(
+        elapsed.is_some(),
+        "no offer within two allocation intervals"
+    );
     harness.machine().check_invariants();
 }
 

@@ -255,6 +255,6 @@ fn entry_size_is_independent_of_cluster_size() {
         for (a, b) in baseline.iter().zip(other) {
             assert!(a.abs_diff(*b) <= tolerance, "{baseline:?} and {other:?}");
         }
-        assert_eq!(other[4], 0, "somebody's life is in the log");
+        assert_eq!(other[4], 0, "liveness traffic was logged");
     }
 }

@@ -11,7 +11,7 @@ use tepui_master_machine::output::{MasterOutput, ViewChange};
 use tepui_model::wire::{TaskState, offer::operation, scheduler::call, scheduler::event};
 
 fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
-    let input = command::parse_input(harness, line).expect("a command");
+    let input = command::parse_input(harness, line).expect("valid command");
     harness.step(input)
 }
 
@@ -22,7 +22,9 @@ fn subscribe(harness: &mut MasterHarness, line: &str) -> Arc<FrameworkMetrics> {
         ViewChange::Framework { metrics, .. } => metrics.clone(),
         _ => None,
     });
-    all_metrics.next_back().expect("the framework's counts")
+    all_metrics
+        .next_back()
+        .expect("the view change has the framework's metrics")
 }
 
 /// A framework with one task for each name.

@@ -10,7 +10,7 @@ use tepui_master_machine::output::{MasterOutput, MessageBody, ResponseStatus};
 use tepui_model::wire::{quota::QuotaConfig, value::Scalar};
 
 fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
-    let input = command::parse_input(harness, line).expect("a command");
+    let input = command::parse_input(harness, line).expect("valid command");
     harness.step(input)
 }
 
@@ -42,7 +42,7 @@ fn set_cpu_limits<'a>(
             MessageBody::Response { status, message } => Some((status, message)),
             _ => None,
         });
-    responses.next().expect("an answer")
+    responses.next().expect("the request gets a response")
 }
 
 /// One task of a cpu each in `a` and in `a/b`.
@@ -70,10 +70,10 @@ fn cluster_with_tasks() -> MasterHarness {
 fn consumption_counts_toward_ancestor_roles() {
     let mut harness = cluster_with_tasks();
     for (limits, expected_error) in [
-        ([("a", 1.0), ("a/b", 1.0)], Some("'a': cpus is 1, and 2 is")),
+        ([("a", 1.0), ("a/b", 1.0)], Some("'a': cpus is 1, but 2 is")),
         (
             [("a", 2.0), ("a/b", 0.5)],
-            Some("'a/b': cpus is 0.5, and 1 is"),
+            Some("'a/b': cpus is 0.5, but 1 is"),
         ),
         ([("a", 2.0), ("a/b", 1.0)], None),
     ] {

@@ -38,7 +38,7 @@ fn random_histories_preserve_invariants() {
             let step = catch_unwind(AssertUnwindSafe(|| history.execute(&command)));
             if step.is_err() {
                 panic!(
-                    "seed {seed}, the last of these commands:\n> {}",
+                    "seed {seed}: the last of these commands panicked:\n> {}",
                     commands.join("\n> ")
                 );
             }
@@ -62,7 +62,7 @@ fn random_histories_preserve_invariants() {
         let unoffered = history.unoffered_resources();
         assert!(
             unoffered.is_empty(),
-            "seed {seed}: nobody is offered {unoffered:?} after\n> {}",
+            "seed {seed}: {unoffered:?} is not offered to any framework after\n> {}",
             commands.join("\n> ")
         );
         let mut replay = RandomHistory::new(seed);
@@ -71,7 +71,7 @@ fn random_histories_preserve_invariants() {
         }
         assert!(
             history.trace == replay.trace,
-            "seed {seed}: outputs differ when repeated"
+            "seed {seed}: outputs differ on replay"
         );
         launched += history.launched;
     }
@@ -161,7 +161,7 @@ impl RandomHistory {
                 outputs.into_iter().map(|(_, output)| output).collect()
             }
             _ => {
-                let input = command::parse_input(&mut self.harness, line).expect("a command");
+                let input = command::parse_input(&mut self.harness, line).expect("valid command");
                 vec![self.harness.step(input)]
             }
         };
@@ -213,7 +213,7 @@ impl RandomHistory {
                 for id in words.arg(1).split(',') {
                     assert!(
                         launched.contains(id) || updated.contains(id),
-                        "task {id} was neither launched nor answered"
+                        "task {id} was not launched and got no status update"
                     );
                 }
             }

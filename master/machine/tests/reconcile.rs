@@ -60,7 +60,10 @@ fn replies(output: &MasterOutput) -> (Vec<String>, bool) {
         if !matches!(it.to, Destination::Scheduler(_)) {
             continue;
         }
-        assert!(!awaits_reader, "something was sent behind the turn");
+        assert!(
+            !awaits_reader,
+            "a message was sent after the end-of-batch marker"
+        );
         match &it.message {
             MessageBody::CatchUpMarker => awaits_reader = true,
             MessageBody::Event { event, .. } => {
@@ -73,7 +76,7 @@ fn replies(output: &MasterOutput) -> (Vec<String>, bool) {
     }
     assert!(
         task_ids.len() <= BATCH_SIZE,
-        "{} answers in one step",
+        "{} replies in one step",
         task_ids.len()
     );
     (task_ids, awaits_reader)

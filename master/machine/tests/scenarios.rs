@@ -13,8 +13,8 @@ use support::{MasterHarness, trace};
 fn scenarios() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let mut files: Vec<_> = fs::read_dir(&directory)
-        .expect("the folder of scenarios")
-        .map(|entry| entry.expect("an entry").path())
+        .expect("the scenario directory is readable")
+        .map(|entry| entry.expect("the directory entry is readable").path())
         .filter(|path| path.extension().is_some_and(|it| it == "txt"))
         .collect();
     files.sort();
@@ -22,16 +22,19 @@ fn scenarios() {
     let update = env::var_os("UPDATE").is_some();
     let mut mismatches = Vec::new();
     for path in files {
-        let expected = fs::read_to_string(&path).expect("a scenario");
+        let expected = fs::read_to_string(&path).expect("the scenario file is readable");
         let actual = run_scenario(
-            &path.file_name().expect("a name").to_string_lossy(),
+            &path
+                .file_name()
+                .expect("the path has a file name")
+                .to_string_lossy(),
             &expected,
         );
         if expected == actual {
             continue;
         }
         if update {
-            fs::write(&path, actual).expect("a scenario can be written");
+            fs::write(&path, actual).expect("the scenario file is writable");
         } else {
             mismatches.push(format!(
                 "{}:\n{}",
@@ -117,7 +120,7 @@ fn execute(harness: &mut MasterHarness, text: &str) -> String {
         }
         _ => {
             let input = command::parse_input(harness, text)
-                .unwrap_or_else(|| panic!("no command '{text}'"));
+                .unwrap_or_else(|| panic!("unknown command '{text}'"));
             let output = harness.step(input);
             trace::format_output(harness, &output)
         }
@@ -131,7 +134,7 @@ fn first_difference(expected: &str, actual: &str) -> String {
             format!("  line {}\n  - {expected}\n  + {actual}", number + 1)
         }
         None => format!(
-            "  {} lines, and now {}",
+            "  expected {} lines, got {}",
             expected.lines().count(),
             actual.lines().count()
         ),

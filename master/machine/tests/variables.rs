@@ -114,8 +114,8 @@ impl TestMaster {
             }
             _ => None,
         });
-        let response = responses.next().expect("every request is answered");
-        assert!(responses.next().is_none(), "answered twice");
+        let response = responses.next().expect("every request gets a response");
+        assert!(responses.next().is_none(), "the request got two responses");
         drop(responses);
         (response, output)
     }
@@ -193,7 +193,9 @@ fn apply_watch_events(watches: &mut BTreeMap<u64, ModelWatch>, output: &MasterOu
         else {
             continue;
         };
-        let watch = watches.get_mut(&connection.0).expect("of a watch");
+        let watch = watches
+            .get_mut(&connection.0)
+            .expect("the event belongs to an open watch");
         let revision = match event {
             StateEvent::Snapshot {
                 variables,
@@ -215,9 +217,12 @@ fn apply_watch_events(watches: &mut BTreeMap<u64, ModelWatch>, output: &MasterOu
                 }
                 for name in expunged {
                     let removed = watch.known.remove(&**name);
-                    assert!(removed.is_some(), "{name} was not there");
+                    assert!(removed.is_some(), "expunged variable {name} did not exist");
                 }
-                assert!(*revision > watch.revision, "one change in two events");
+                assert!(
+                    *revision > watch.revision,
+                    "one revision was sent in two events"
+                );
                 *revision
             }
         };
@@ -313,7 +318,7 @@ fn run_history(seed: u64) -> [usize; 6] {
                     assert!(
                         matches!(response, StateResponse::Written { revision } if revision == known)
                     );
-                    assert!(output.operations.is_empty(), "done twice");
+                    assert!(output.operations.is_empty(), "the write was applied twice");
                     coverage[4] += 1;
                     continue;
                 }
@@ -525,7 +530,7 @@ fn execute_and_compare(
         }
         StateRequest::RenewLease { lease_id } => {
             let Some((ttl, at)) = account.leases.get_mut(&lease_id) else {
-                panic!("asked before");
+                panic!("a missing lease is handled by an earlier arm");
             };
             *at = master.now + *ttl;
             assert!(matches!(&response, StateResponse::Renewed { ttl: it, .. } if it == ttl));
@@ -694,13 +699,16 @@ fn new_leader_restarts_lease_ttls() {
     master.now = master.now + Duration::from_secs(9);
     let _ = master.step(MasterInput::Tick);
     assert!(master.get("", "leader").is_some());
-    let deadline = master.machine.next_deadline().expect("of the lease");
+    let deadline = master
+        .machine
+        .next_deadline()
+        .expect("the lease has a deadline");
     assert!(deadline <= master.now + Duration::from_secs(1));
     master.now = master.now + Duration::from_secs(1);
     let output = master.step(MasterInput::Tick);
     assert!(
         !output.operations.is_empty(),
-        "the end of a lease is decided"
+        "the lease's expiry must be logged"
     );
     assert_eq!(master.get("", "leader"), None);
 }

@@ -177,7 +177,7 @@ async fn authorize_read(
         return Ok(());
     }
     let reject = |forbidden| {
-        let kind = format_args!("READ of {path} of an agent");
+        let kind = format_args!("READ of {path} on an agent");
         deny(client, kind, &forbidden)
     };
     let authorize_object =

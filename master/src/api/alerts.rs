@@ -20,7 +20,7 @@ const LAG_THRESHOLD_ENTRIES: u64 = 5000;
 pub(super) fn collect_alerts(app: &AppContext) -> Vec<Alert> {
     let mut alerts = follower_alerts(&app.peers);
     if app.leadership.borrow().leader.is_none() {
-        let message = "no master leads: nothing can be changed until most of them are there again";
+        let message = "no leader elected: the cluster is read-only until a majority of the masters is available";
         alerts.push(master_alert(AlertLevel::Error, message.to_owned()));
     }
     alerts.extend(flapping_agent_alerts(app));
@@ -61,7 +61,7 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
             .client_address;
         let lag = lag.get(&id).copied().unwrap_or(0);
         let message = match (connected.contains_key(&id), lag) {
-            (false, _) => format!("master {address} is away"),
+            (false, _) => format!("master {address} is disconnected"),
             (true, LAG_THRESHOLD_ENTRIES..) => format!("master {address} is {lag} entries behind"),
             _ => return None,
         };
@@ -90,7 +90,7 @@ fn flapping_agent_alerts(app: &AppContext) -> Vec<Alert> {
     let alerts = flapping.map(|(id, (host, count, since))| Alert {
         level: AlertLevel::Warning,
         list: "events",
-        message: format!("{host} lost its connection {count} times within ten minutes"),
+        message: format!("{host} disconnected {count} times in the last 10 minutes"),
         filter: format!("agent={id} event=agent_disconnected"),
         count,
         since: Some(since),

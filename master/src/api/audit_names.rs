@@ -95,7 +95,7 @@ pub(crate) fn describe_scheduler_call(call: &SchedulerCall) -> Option<String> {
         | Call::Request { .. } => return None,
     };
     Some(format!(
-        "{action} of framework {} by itself",
+        "{action} of framework {} by its scheduler",
         call.framework_id
     ))
 }

@@ -118,7 +118,8 @@ pub(crate) struct AppContext {
 }
 
 /// What [`lost`] says.
-const LEADERSHIP_LOST_MESSAGE: &str = "this master stopped leading before the answer was known";
+const LEADERSHIP_LOST_MESSAGE: &str =
+    "this master lost leadership before the request completed; its outcome is unknown";
 
 /// The leadership ended while the request waited: whether it took effect is not known.
 pub(crate) fn leadership_lost() -> ApiError {
@@ -286,7 +287,7 @@ impl AppContext {
         self.view.snapshot().await.ok_or_else(|| {
             ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "no master leads at the moment",
+                "no leader is currently elected",
             )
         })
     }
@@ -481,7 +482,8 @@ impl Authenticator for AppContext {
         match self.is_quarantined(principal.as_ref()) {
             true => Err(Box::new(respond::text(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "a request of this principal caused a failure a moment ago: it has to wait",
+                "this principal is temporarily blocked because one of its requests caused an \
+                 internal error; retry later",
             ))),
             false => Ok(principal),
         }
@@ -533,7 +535,7 @@ pub(crate) fn mark_stale(mut response: Response) -> Response {
 pub(crate) fn no_leader_response() -> Response {
     respond::text(
         StatusCode::SERVICE_UNAVAILABLE,
-        "no master leads at the moment\n",
+        "no leader is currently elected\n",
     )
 }
 

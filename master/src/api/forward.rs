@@ -85,7 +85,7 @@ impl LeaderForwarder {
     async fn leader_channel(&self, app: &AppContext) -> anyhow::Result<Channel> {
         let cached = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let leader = app.peers.leader_raft_address();
-        let leader = leader.ok_or_else(|| anyhow::anyhow!("nobody leads"))?;
+        let leader = leader.ok_or_else(|| anyhow::anyhow!("no leader elected"))?;
         if let Some((address, channel)) = &*cached()
             && *address == leader
         {
@@ -148,7 +148,10 @@ async fn forward_read(
         match result {
             Ok(response) => return response,
             Err(error) => {
-                tracing::debug!(error = format!("{error:#}"), "the leader does not answer");
+                tracing::debug!(
+                    error = format!("{error:#}"),
+                    "failed to forward a read to the leader"
+                );
                 return respond_from_stale_state(app, admitted).await;
             }
         }
@@ -170,9 +173,11 @@ async fn forward_write(
             Ok(response) => return response,
             Err(error) => format!("{error:#}"),
         },
-        () = wait_for_leader_change(&app, &leader) => "another master leads, or none".to_owned(),
+        () = wait_for_leader_change(&app, &leader) => "the leader lost leadership".to_owned(),
     };
-    let reason = format!("the leader did not answer, and may have done it or not: {cause}\n");
+    let reason = format!(
+        "no response from the leader; the request may or may not have been applied: {cause}\n"
+    );
     respond::text(StatusCode::SERVICE_UNAVAILABLE, reason)
 }
 
@@ -270,7 +275,7 @@ pub(crate) async fn serve_forwarded(
             let result = http.serve_connection(TokioIo::new(connection), service);
             tokio::select! {
                 result = result => if let Err(error) = result {
-                    tracing::debug!(error, "a connection of a master's clients ended");
+                    tracing::debug!(error, "a request-forwarding connection from another master failed");
                 },
                 () = app.stop.stopped() => {}
             }

@@ -97,7 +97,8 @@ pub(crate) fn authenticate<T>(
         .map_err(Status::unauthenticated)?;
     match app.is_quarantined(principal.as_ref()) {
         true => Err(Status::unavailable(
-            "a request of this principal caused a failure a moment ago: it has to wait",
+            "this principal is temporarily blocked because one of its requests caused an \
+             internal error; retry later",
         )),
         false => Ok(ClientIdentity::new(principal, request.extensions())),
     }
@@ -113,10 +114,12 @@ pub(crate) async fn require_leader<T>(
         LeaderLocation::Local => return Ok(()),
         LeaderLocation::Remote(leader) => leader,
         LeaderLocation::Unknown => {
-            return Err(Status::unavailable("no master leads at the moment"));
+            return Err(Status::unavailable("no leader is currently elected"));
         }
     };
-    let mut status = Status::unavailable(format!("this master does not lead, {leader} does"));
+    let mut status = Status::unavailable(format!(
+        "this master is not the leader; the leader is {leader}"
+    ));
     if let Ok(leader) = leader.parse() {
         status.metadata_mut().insert(LEADER_METADATA_KEY, leader);
     }
@@ -180,7 +183,7 @@ impl Operator for OperatorService {
         let kind = operator::validate_call(&call).map_err(to_grpc_status)?;
         if kind == wire::master::call::Type::Subscribe {
             return Err(Status::invalid_argument(
-                "SUBSCRIBE needs a stream: use Watch",
+                "SUBSCRIBE is a streaming call: use Watch",
             ));
         }
         match operator::handle_call(&self.0, &client, kind, call)
@@ -201,7 +204,7 @@ impl Operator for OperatorService {
         let kind = operator::validate_call(request.get_ref()).map_err(to_grpc_status)?;
         if kind != wire::master::call::Type::Subscribe {
             return Err(Status::invalid_argument(
-                "expecting SUBSCRIBE: use Call for the others",
+                "Watch accepts only SUBSCRIBE: use Call for other calls",
             ));
         }
         let events = operator_stream::subscribe(&self.0, client, None);

@@ -200,7 +200,7 @@ pub(crate) async fn handle_list(
         let names = ListKind::ALL.map(|(name, _)| name).join(", ");
         ApiError::new(
             http::StatusCode::NOT_FOUND,
-            format!("there is no list {subpath:?}; expected one of {names}\n"),
+            format!("unknown list {subpath:?}; expected one of {names}\n"),
         )
     })?;
     let page_query = PageQuery::parse(parts.uri.query()).map_err(ApiError::from)?;

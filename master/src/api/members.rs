@@ -149,7 +149,7 @@ pub(crate) async fn handle_transfer(
 ) -> Result<Response, HttpRejection> {
     let membership_request = MembershipRequest::read(&app, request).await?;
     let result = transfer_leadership(&app.peers, &membership_request.body).await;
-    let leader = membership_request.audit("TRANSFER of the leadership", result)?;
+    let leader = membership_request.audit("TRANSFER of leadership", result)?;
     Ok(membership_request.options.json(leader.to_string()))
 }
 
@@ -167,7 +167,7 @@ pub(crate) async fn handle_upgrade(
 async fn replica_status(peers: &PeerContext) -> Result<ReplicaStatus, ApiError> {
     let membership = peers.local_member.get();
     let membership = membership.ok_or_else(|| {
-        unavailable("this master has no store yet: it waits for the others, or to be admitted")
+        unavailable("this master has no store yet: it is waiting to bootstrap a cluster or to be added to one")
     })?;
     let status = membership::replica_status(&membership.handle).await;
     status.ok_or_else(|| unavailable("the replicated log has stopped"))
@@ -248,10 +248,13 @@ fn resolve_member(
         [id] => Ok(Some(*id)),
         [] => Err(ApiError::new(
             StatusCode::NOT_FOUND,
-            format!("{selector:?} is none of the masters; `tepui master list` shows them"),
+            format!(
+                "{selector:?} is not a member of the cluster; run `tepui master list` to see the \
+                 members"
+            ),
         )),
         several => Err(ApiError::bad_request(format!(
-            "{field}: {selector:?} is the address of masters {several:?}; name one by its id"
+            "{field}: {selector:?} matches several masters, {several:?}; specify one by its id"
         ))),
     }
 }
@@ -318,7 +321,7 @@ async fn add_member(app: &AppContext, body: &Value) -> Result<Value, ApiError> {
     });
     let id = admitted.next();
     id.map(|id| member_json(id, &current_status))
-        .ok_or_else(|| unavailable("it was invited, but is not among the masters yet"))
+        .ok_or_else(|| unavailable("the master was invited, but has not joined the cluster yet"))
 }
 
 async fn remove_member(peers: &PeerContext, body: &Value) -> Result<Value, ApiError> {
@@ -328,7 +331,7 @@ async fn remove_member(peers: &PeerContext, body: &Value) -> Result<Value, ApiEr
     let own_id = peers.local_member.get().map(|it| it.identity.node_id);
     if Some(id) == own_id {
         return Err(conflict(
-            "it leads: hand leadership over first (`tepui master transfer`)",
+            "cannot remove the leader: transfer leadership first (`tepui master transfer`)",
         ));
     }
     let members = &status.members;
@@ -350,8 +353,9 @@ async fn remove_member(peers: &PeerContext, body: &Value) -> Result<Value, ApiEr
         let quorum = remaining_voters.len() / 2 + 1;
         if connected_count < quorum {
             return Err(conflict(format!(
-                "without it {connected_count} of {} voters answer, and {quorum} are needed: nothing could \
-                 be decided any more; bring others back first (or say --force)",
+                "removing this master would lose the quorum: {connected_count} of {} remaining \
+                 voters are connected, and {quorum} are required; restore the other masters \
+                 first, or use --force",
                 remaining_voters.len()
             )));
         }
@@ -391,12 +395,12 @@ async fn raise_cluster_version(
         let connected =
             tokio::time::timeout(GREETING_TIMEOUT, peers.security.connect(&address)).await;
         let channel = connected
-            .map_err(|_| peer_error("does not answer".to_owned()))?
+            .map_err(|_| peer_error("timed out connecting".to_owned()))?
             .map_err(|error| peer_error(format!("{error:#}")))?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
         let greeting = tokio::time::timeout(GREETING_TIMEOUT, client.greet(peers.greeting())).await;
         let remote_member = greeting
-            .map_err(|_| peer_error("does not answer".to_owned()))?
+            .map_err(|_| peer_error("timed out waiting for a response".to_owned()))?
             .map_err(|status| peer_error(status.message().to_owned()))?
             .into_inner()
             .member
@@ -404,8 +408,8 @@ async fn raise_cluster_version(
         let max_version = remote_member.cluster_version.max(1);
         if max_version < version {
             return Err(conflict(format!(
-                "master {id} at {address} is of release {} and knows versions up to {max_version}: \
-                 install the newer release there first",
+                "master {id} at {address} runs release {} and supports cluster versions up to \
+                 {max_version}: upgrade that master first",
                 remote_member.version
             )));
         }
@@ -431,12 +435,12 @@ async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value,
         Some(id) if id == own_id => return Ok(json!({ "leader": own_id })),
         Some(id) if !status.members.voters.contains(&id) => {
             return Err(conflict(format!(
-                "master {id} has no vote yet and cannot lead"
+                "master {id} is not a voter yet and cannot become leader"
             )));
         }
         Some(id) if !connected_peers.contains_key(&id) => {
             return Err(conflict(format!(
-                "master {id} does not answer and cannot lead"
+                "master {id} is disconnected and cannot become leader"
             )));
         }
         Some(id) => id,
@@ -448,7 +452,7 @@ async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value,
             });
             let most_current = voters.max_by_key(|it| it.matched);
             most_current
-                .ok_or_else(|| conflict("there is no other voter that answers"))?
+                .ok_or_else(|| conflict("no other voter is connected"))?
                 .id
         }
     };
@@ -470,9 +474,11 @@ async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value,
                 .map(|it| it.role);
             Err(unavailable(match role {
                 Some(RaftRole::Leader { .. }) => {
-                    format!("master {target} did not catch up in time; this one goes on leading")
+                    format!(
+                        "master {target} did not catch up in time; this master remains the leader"
+                    )
                 }
-                _ => "leadership was given up, and nobody has it yet".to_owned(),
+                _ => "this master stepped down, but no new leader has been elected yet".to_owned(),
             }))
         }
     }

@@ -85,10 +85,10 @@ pub(crate) fn validate_call(call: &Call) -> Result<Type, ApiError> {
         None => return Err(missing("type")),
         Some(number) => Type::try_from(number).map_err(|_| missing("type"))?,
     };
-    #[expect(deprecated, reason = "clients of Mesos still use the older calls")]
+    #[expect(deprecated, reason = "Mesos clients still use the deprecated calls")]
     let (field, present) = match kind {
         Type::Unknown => {
-            let reason = "a call of type UNKNOWN cannot be served";
+            let reason = "call type UNKNOWN is not supported";
             return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
         Type::GetMetrics => ("get_metrics", call.get_metrics.is_some()),
@@ -169,7 +169,7 @@ pub(crate) async fn handle_call(
 
 /// What a call needs as a whole. Of writes and of what shows objects one by one the machine and the
 /// view know more, and ask for it there.
-#[expect(deprecated, reason = "clients of Mesos still use the older calls")]
+#[expect(deprecated, reason = "Mesos clients still use the deprecated calls")]
 fn required_action(kind: Type) -> Option<Action> {
     match kind {
         Type::GetFlags => Some(Action::ViewFlags),
@@ -220,7 +220,7 @@ fn required_action(kind: Type) -> Option<Action> {
 }
 
 /// The write that a call means; nothing for reads.
-#[expect(deprecated, reason = "clients of Mesos still use the older calls")]
+#[expect(deprecated, reason = "Mesos clients still use the deprecated calls")]
 async fn to_write_request(
     app: &AppContext,
     client: &ClientIdentity,
@@ -306,7 +306,7 @@ fn grace_period_ns(duration: &prost_types::Duration) -> Result<u64, ApiError> {
     seconds
         .and_then(|it| it.checked_mul(1_000_000_000)?.checked_add(nanos?))
         .ok_or_else(|| {
-            ApiError::bad_request("'drain_agent.max_grace_period' is negative or too long")
+            ApiError::bad_request("'drain_agent.max_grace_period' is negative or too large")
         })
 }
 
@@ -319,7 +319,7 @@ pub(crate) fn update_weights_request(
         match crate::flag_values::weight_to_millionths(info.weight) {
             Some(micro) => Ok((role, micro)),
             None => Err(ApiError::bad_request(format!(
-                "the weight of role '{role}' is '{}': expected 0.000001 to 1000000000",
+                "invalid weight '{}' for role '{role}': expected 0.000001 to 1000000000",
                 info.weight
             ))),
         }
@@ -339,20 +339,20 @@ pub(crate) async fn set_quota_request(
     let role = role.ok_or_else(|| ApiError::bad_request("Expecting 'role' to be present"))?;
     if may_set_quota(app, client, &role) && app.snapshot().await?.state().quota(&role).is_some() {
         return Err(ApiError::bad_request(format!(
-            "there is quota for role '{role}' already: remove it first"
+            "role '{role}' already has a quota: remove it first"
         )));
     }
     let mut amounts = std::collections::BTreeMap::new();
     for resource in &request.guarantee {
         let Some(scalar) = resource.scalar else {
             return Err(ApiError::bad_request(format!(
-                "guarantee: '{}' is no scalar",
+                "guarantee: '{}' is not a scalar resource",
                 resource.name
             )));
         };
         if amounts.insert(resource.name.clone(), scalar).is_some() {
             return Err(ApiError::bad_request(format!(
-                "guarantee: '{}' is named twice",
+                "guarantee: '{}' is listed more than once",
                 resource.name
             )));
         }
@@ -379,9 +379,7 @@ pub(crate) async fn remove_quota_request(
     role: &str,
 ) -> Result<OperatorRequest, ApiError> {
     if may_set_quota(app, client, role) && app.snapshot().await?.state().quota(role).is_none() {
-        return Err(ApiError::bad_request(format!(
-            "there is no quota for role '{role}'"
-        )));
+        return Err(ApiError::bad_request(format!("role '{role}' has no quota")));
     }
     Ok(OperatorRequest::UpdateQuota {
         force: true,
@@ -556,7 +554,7 @@ async fn read_from_view(
             result.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
         }
         other => {
-            let reason = format!("a call of type {} cannot be served", other.as_str_name());
+            let reason = format!("call type {} is not supported", other.as_str_name());
             return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
     }

@@ -161,7 +161,7 @@ pub(crate) async fn quota(
         |error| match error.message.starts_with("guarantees of all") {
             true => ApiError::new(
                 StatusCode::CONFLICT,
-                format!("{}; 'force' skips this check", error.message),
+                format!("{}; set 'force' to skip this check", error.message),
             ),
             false => error,
         },
@@ -361,7 +361,7 @@ pub(crate) async fn inject_panic(
     respond::check_method(&parts.method, "POST")?;
     body::read(&parts.headers, body).await?;
     if !app.settings.flags.inject_panics {
-        let reason = "panics are not injected here\n";
+        let reason = "panic injection is disabled (see --inject_panics)\n";
         return Err(ApiError::new(StatusCode::NOT_FOUND, reason).into());
     }
     let stream_id = parts.headers.get("mesos-stream-id");

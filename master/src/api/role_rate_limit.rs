@@ -46,8 +46,9 @@ impl RoleRateLimiter {
         let admit_at = self.reserve(source.clone(), excess_roles, Instant::now());
         let admit_at = admit_at.ok_or_else(|| {
             let reason = format!(
-                "frameworks of more than {FREE_ROLES} roles, or 64 KB, change too quickly from this account or address: \
-                 2000 roles a second are taken, or 1 MB"
+                "rate limit exceeded: this account or address changes frameworks with more than \
+                 {FREE_ROLES} roles or 64 KB too quickly (limit: 2000 roles or 1 MB per second); \
+                 retry later"
             );
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })?;
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     fn source_key(address: &str) -> AccountingKey {
-        let address = address.parse().expect("an address");
+        let address = address.parse().expect("valid socket address");
         ClientIdentity {
             principal: None,
             address: Some(address),

@@ -57,7 +57,7 @@ impl RawCall {
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
             scheduler_http::validate_call(message, Some(raw)).map_err(to_grpc_status)
         };
-        let decode_error = || Status::invalid_argument("the call cannot be decoded");
+        let decode_error = || Status::invalid_argument("failed to decode the call");
         body::run_decoder(self.0, decode)
             .await
             .ok_or_else(decode_error)?
@@ -161,7 +161,7 @@ impl SchedulerService {
                     biased;
                     message = messages.recv() => message,
                     status = &mut rejection => {
-                        let call_stream_ended = || Status::cancelled("the stream of calls ended");
+                        let call_stream_ended = || Status::cancelled("the call stream ended");
                         return Some((Err(status.unwrap_or_else(|_| call_stream_ended())), None));
                     }
                 };
@@ -179,7 +179,11 @@ impl SchedulerService {
                     // Closed by the shell: a call was refused, the reader is too slow, or the
                     // leadership ended.
                     _ => {
-                        let resubscribe = || Status::unavailable("subscribe again");
+                        let resubscribe = || {
+                            Status::unavailable(
+                                "the master closed the subscription: subscribe again",
+                            )
+                        };
                         let status = rejection.try_recv().unwrap_or_else(|_| resubscribe());
                         Some((Err(status), None))
                     }
@@ -229,7 +233,7 @@ async fn parse_call(
     match &call {
         Call::Subscribe(_) => {
             return Err(Status::invalid_argument(
-                "SUBSCRIBE has to be the first call of a stream of its own: use Connect",
+                "SUBSCRIBE must be the first call on a new stream: use Connect",
             ));
         }
         Call::UpdateFramework(update) => update
@@ -283,7 +287,7 @@ async fn forward_calls(
                 if let Some(description) = audit_names::describe_scheduler_call(&call) {
                     let is_other_framework = subscription.session.is_for_other_framework(&call);
                     let outcome = match is_other_framework {
-                        true => Err("another framework subscribed"),
+                        true => Err("the stream belongs to another framework"),
                         false => Ok(()),
                     };
                     record(client, description, outcome);
@@ -349,7 +353,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for SchedulerService {
                 "/tepui.scheduler.v1.Scheduler/Call" => {
                     method_handler().unary(service, request).await
                 }
-                _ => Status::unimplemented("there is no such method").into_http(),
+                _ => Status::unimplemented("unknown method").into_http(),
             })
         })
     }

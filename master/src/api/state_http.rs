@@ -46,7 +46,7 @@ pub(crate) async fn handle_call(
         "commit" => serve_unary(request, |it| service.handle_commit(principal, it)).await,
         other => {
             let reason =
-                format!("there is no call {other:?}; expected get, list, set, expunge or commit\n");
+                format!("unknown call {other:?}; expected get, list, set, expunge or commit\n");
             Err(ApiError::new(StatusCode::NOT_FOUND, reason).into())
         }
     }

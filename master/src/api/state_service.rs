@@ -133,7 +133,9 @@ impl StateService {
         };
         queue.producer.send(MasterInput::State(input)).await;
         let response = response.await.map_err(|_| {
-            Status::unavailable("this master stopped leading before the answer was known")
+            Status::unavailable(
+                "this master lost leadership; the outcome of the request is unknown",
+            )
         })?;
         match response {
             StateResponse::Rejected { kind, message } => Err(match kind {
@@ -221,7 +223,8 @@ impl StateService {
     ) -> Result<wire::WriteResponse, Status> {
         if request.expected_version == Some(0) {
             return Err(Status::invalid_argument(
-                "expected_version: 0 stands for no variable; expected that of the variable",
+                "expected_version: 0 means that the variable does not exist; expected its \
+                 current version",
             ));
         }
         let name = validate_name("name", &request.name)?;
@@ -262,13 +265,14 @@ impl StateService {
 
 fn validate_name(field: &str, name: &str) -> Result<Arc<str>, Status> {
     let problem = match name {
-        "" => "it is empty".to_owned(),
-        _ if name.len() > MAX_NAME_BYTES => format!("it has {} bytes", name.len()),
-        _ if name.chars().any(char::is_control) => "it has control characters".to_owned(),
+        "" => "is empty".to_owned(),
+        _ if name.len() > MAX_NAME_BYTES => format!("is {} bytes long", name.len()),
+        _ if name.chars().any(char::is_control) => "contains control characters".to_owned(),
         _ => return Ok(name.into()),
     };
     Err(Status::invalid_argument(format!(
-        "{field}: {problem}; expected 1 to {MAX_NAME_BYTES} bytes of text without control characters"
+        "{field}: {problem}; expected 1 to {MAX_NAME_BYTES} bytes of UTF-8 without control \
+         characters"
     )))
 }
 
@@ -285,7 +289,7 @@ fn validate_value(field: &str, value: &Bytes) -> Result<Bytes, Status> {
     match value.len() {
         0..=MAX_VALUE_BYTES => Ok(Bytes::copy_from_slice(value)),
         length => Err(Status::invalid_argument(format!(
-            "{field}: it has {length} bytes; expected at most {MAX_VALUE_BYTES}"
+            "{field}: is {length} bytes long; expected at most {MAX_VALUE_BYTES}"
         ))),
     }
 }
@@ -322,7 +326,7 @@ fn parse_commit(request: wire::CommitRequest) -> Result<StateRequest, Status> {
     let mut names = BTreeSet::new();
     if let Some(duplicate) = writes.iter().find(|it| !names.insert(it.name().clone())) {
         return Err(Status::invalid_argument(format!(
-            "set, expunge: {} is written twice; expected each name once",
+            "set, expunge: {} is written twice; each name may appear only once",
             duplicate.name()
         )));
     }
@@ -334,7 +338,7 @@ fn parse_commit(request: wire::CommitRequest) -> Result<StateRequest, Status> {
     let bytes: u64 = condition_sizes.chain(write_sizes).sum();
     if bytes > MAX_COMMIT_BYTES {
         return Err(Status::invalid_argument(format!(
-            "commit: it has {bytes} bytes, {RECORD_OVERHEAD} for each condition and write included; \
+            "commit: is {bytes} bytes, including {RECORD_OVERHEAD} per condition and write; \
              expected at most {MAX_COMMIT_BYTES}"
         )));
     }
@@ -349,13 +353,13 @@ fn parse_idempotency_key(mark: Option<wire::WriteMark>) -> Result<IdempotencyKey
     let mark = mark.unwrap_or_default();
     if mark.id.len() > MAX_WRITE_ID_BYTES {
         return Err(Status::invalid_argument(format!(
-            "mark.id: it has {} bytes; expected at most {MAX_WRITE_ID_BYTES}",
+            "mark.id: is {} bytes long; expected at most {MAX_WRITE_ID_BYTES}",
             mark.id.len()
         )));
     }
     if mark.repeated && mark.id.is_empty() {
         return Err(Status::invalid_argument(
-            "mark.id: expected the one with which the write was sent before",
+            "mark.id: is empty; a retried write must have the ID of the original write",
         ));
     }
     Ok(IdempotencyKey {
@@ -369,7 +373,7 @@ fn parse_idempotency_key(mark: Option<wire::WriteMark>) -> Result<IdempotencyKey
 fn validate_lease_id(lease_id: u64) -> Result<u64, Status> {
     match lease_id {
         0 => Err(Status::invalid_argument(
-            "lease_id: expected that of GrantLease",
+            "lease_id: expected an ID returned by GrantLease",
         )),
         lease_id => Ok(lease_id),
     }
@@ -386,7 +390,7 @@ pub(super) fn to_wire_variable(record: &log::Variable) -> wire::Variable {
 
 /// The machine answered something else than what this request can get.
 fn unexpected_response(response: &StateResponse) -> Status {
-    Status::internal(format!("unexpected answer {response:?}"))
+    Status::internal(format!("unexpected state machine response: {response:?}"))
 }
 
 fn to_write_response(response: StateResponse) -> Result<wire::WriteResponse, Status> {
@@ -464,7 +468,7 @@ impl State for StateService {
         let prefix = validate_prefix(&request.get_ref().prefix)?;
         let snapshot_permits = self.queue_for(principal.as_ref()).snapshot_permits.clone();
         let permit = snapshot_permits.acquire_owned().await;
-        let permit = permit.map_err(|_| Status::unavailable("this master ends"))?;
+        let permit = permit.map_err(|_| Status::unavailable("this master is shutting down"))?;
         let (connection, events) = self.app.dispatcher.open_watch();
         let mut watch = WatchSession {
             app: self.app.clone(),
@@ -501,7 +505,7 @@ impl State for StateService {
         let request = request.into_inner();
         if !LEASE_TTL_SECONDS.contains(&request.ttl_seconds) {
             return Err(Status::invalid_argument(format!(
-                "ttl_seconds: it is {}; expected {} to {}",
+                "ttl_seconds: {} is out of range; expected {} to {}",
                 request.ttl_seconds,
                 LEASE_TTL_SECONDS.start(),
                 LEASE_TTL_SECONDS.end()
@@ -578,7 +582,7 @@ impl WatchSession {
             revision,
         } = first
         else {
-            return Err(Status::internal("a watch began without its snapshot"));
+            return Err(Status::internal("the watch did not start with a snapshot"));
         };
         self.snapshot = Some(state_snapshot::stream_parts(variables, revision, permit));
         Ok(())
@@ -604,7 +608,7 @@ impl WatchSession {
                 expunged: expunged.iter().map(|it| it.to_string()).collect(),
             })
         } else {
-            return Err(Status::internal("a watch has one snapshot"));
+            return Err(Status::internal("the watch received a second snapshot"));
         };
         Ok(wire::WatchEvent { kind: Some(kind) })
     }
@@ -613,19 +617,19 @@ impl WatchSession {
         match self.events.recv().await {
             Ok(WatchItem::Event(event)) => Ok(event),
             Ok(WatchItem::Close(status, reason)) => {
-                let ended = || Status::unavailable("the watch ended: watch again");
+                let ended = || Status::unavailable("the watch was closed: restart the watch");
                 Err(stream_close_status(status, &reason).unwrap_or_else(ended))
             }
             Err(true) => Err(slow_reader_error()),
             Err(false) => Err(Status::unavailable(
-                "this master does not lead any more: watch again",
+                "this master lost leadership: restart the watch",
             )),
         }
     }
 }
 
 fn slow_reader_error() -> Status {
-    Status::resource_exhausted("events were read too slowly: watch again")
+    Status::resource_exhausted("the client read events too slowly: restart the watch")
 }
 
 impl Drop for WatchSession {

@@ -99,7 +99,12 @@ mod tests {
         permits: &Arc<Semaphore>,
     ) -> mpsc::Receiver<SnapshotPart> {
         let permit = permits.clone().acquire_owned().await;
-        stream_parts_with_timeout(send_timeout, records, 5, permit.expect("nobody closes it"))
+        stream_parts_with_timeout(
+            send_timeout,
+            records,
+            5,
+            permit.expect("the semaphore is never closed"),
+        )
     }
 
     #[tokio::test]

@@ -34,7 +34,7 @@ pub(crate) async fn handle_usage(
     let RoutedRequest { parts, client, .. } = request;
     respond::check_method(&parts.method, "GET")?;
     let id = query_param(parts.uri.query(), "agent").filter(|it| !it.is_empty());
-    let id = id.ok_or_else(|| ApiError::bad_request("expecting 'agent=ID' in the query\n"))?;
+    let id = id.ok_or_else(|| ApiError::bad_request("missing query parameter 'agent=ID'\n"))?;
     let (tables, is_stale) = current_tables(&app).await?;
     let approver = app.approver(&client);
     let result = run_blocking(move || render_usage(&tables, &approver, &id)).await;
@@ -60,9 +60,10 @@ fn write_usage_fields(writer: &mut JsonWriter, usage: MeasuredUsage) {
 
 fn render_usage(tables: &ListingTables, approver: &Approver, id: &str) -> Result<String, String> {
     let agent = tables.agent(id);
-    let agent = agent.ok_or_else(|| format!("agent: there is no agent {id:?}\n"))?;
+    let agent = agent.ok_or_else(|| format!("agent: unknown agent {id:?}\n"))?;
     let usage = agent.usage.as_ref();
-    let usage = usage.ok_or_else(|| format!("agent {id} has not said yet what is used there\n"))?;
+    let usage =
+        usage.ok_or_else(|| format!("agent {id} has not reported its resource usage yet\n"))?;
     let tasks = tables.tasks();
     let tasks =
         tasks.filter(|it| it.record.agent_id.as_str() == id && it.is_visible(tables, approver));

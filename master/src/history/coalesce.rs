@@ -64,7 +64,7 @@ impl FailureCoalescer {
             };
             if window.suppressed > 1 {
                 let text = format!(
-                    "{name} did so {} more times within a minute; the last: {}",
+                    "{name} failed {} more times within a minute; latest: {}",
                     window.suppressed, event.text
                 );
                 event.text = text.into();

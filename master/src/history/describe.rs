@@ -67,8 +67,8 @@ pub(super) fn to_history_event(raw_event: RawEvent) -> HistoryEvent {
 fn task_count_suffix(tasks: usize) -> String {
     match tasks {
         0 => String::new(),
-        1 => ", with one task".to_owned(),
-        _ => format!(", with {tasks} tasks"),
+        1 => ", affecting 1 task".to_owned(),
+        _ => format!(", affecting {tasks} tasks"),
     }
 }
 
@@ -80,7 +80,11 @@ fn describe_kind(
     use EventLevel::{Error, Info, Warning};
     let (host, framework) = (&*event.host, &*event.framework_name);
     match kind {
-        RawEventKind::ClusterFormed => ("cluster_formed", Info, "the cluster was formed".into()),
+        RawEventKind::ClusterFormed => (
+            "cluster_formed",
+            Info,
+            "the cluster was bootstrapped".into(),
+        ),
         RawEventKind::LeaderChanged(address) => {
             // Of an older release.
             let master = if address.is_empty() {
@@ -88,10 +92,14 @@ fn describe_kind(
             } else {
                 address
             };
-            ("leader_changed", Warning, format!("{master} leads"))
+            (
+                "leader_changed",
+                Warning,
+                format!("{master} became the leader"),
+            )
         }
         RawEventKind::ClusterVersionRaised(version) => {
-            let text = format!("the cluster is at version {version}");
+            let text = format!("the cluster version was raised to {version}");
             ("version_raised", Info, text)
         }
         RawEventKind::MasterAdded(master) => {
@@ -102,13 +110,14 @@ fn describe_kind(
             ("master_removed", Warning, text)
         }
         RawEventKind::HistoryMissing => {
-            let text = "what happened before this is not known to this master: it got the state as it is now";
+            let text = "earlier events are missing: this master started from a snapshot or from state \
+                 without an event history";
             ("history_missing", Warning, text.into())
         }
         RawEventKind::AgentRegistered => ("agent_registered", Info, format!("{host} registered")),
-        RawEventKind::AgentReconnected => ("agent_back", Info, format!("{host} is back")),
+        RawEventKind::AgentReconnected => ("agent_back", Info, format!("{host} reconnected")),
         RawEventKind::AgentDisconnected => {
-            let text = format!("{host} lost its connection");
+            let text = format!("{host} disconnected");
             ("agent_disconnected", Warning, text)
         }
         RawEventKind::AgentUnreachable(tasks) => {
@@ -120,25 +129,28 @@ fn describe_kind(
             ("agent_gone", Warning, text)
         }
         RawEventKind::AgentRemoved(tasks) => {
-            let text = format!("{host} left the cluster{}", task_count_suffix(*tasks));
+            let text = format!(
+                "{host} was removed from the cluster{}",
+                task_count_suffix(*tasks)
+            );
             ("agent_removed", Warning, text)
         }
         RawEventKind::AgentDeactivated => {
-            let text = format!("{host} was deactivated: it gets no new tasks");
+            let text = format!("{host} was deactivated and accepts no new tasks");
             ("agent_deactivated", Info, text)
         }
         RawEventKind::AgentDraining => (
             "agent_draining",
             Info,
-            format!("{host} is drained: its tasks end"),
+            format!("{host} is draining: its tasks are being stopped"),
         ),
         RawEventKind::AgentDrained => (
             "agent_drained",
             Info,
-            format!("{host} is drained: nothing is left on it"),
+            format!("{host} is drained: no tasks remain"),
         ),
         RawEventKind::AgentReactivated => {
-            let text = format!("{host} was reactivated: it gets tasks again");
+            let text = format!("{host} was reactivated and accepts tasks again");
             ("agent_reactivated", Info, text)
         }
         RawEventKind::ResourceOperation(payload) => describe_operation(payload, event),
@@ -148,14 +160,14 @@ fn describe_kind(
             format!("{framework} subscribed"),
         ),
         RawEventKind::FrameworkReconnected => {
-            ("framework_back", Info, format!("{framework} is back"))
+            ("framework_back", Info, format!("{framework} reconnected"))
         }
         RawEventKind::FrameworkDisconnected => {
-            let text = format!("{framework} lost its connection");
+            let text = format!("{framework} disconnected");
             ("framework_disconnected", Warning, text)
         }
         RawEventKind::FrameworkUnregistered(tasks) => {
-            let text = format!("{framework} ended{}", task_count_suffix(*tasks));
+            let text = format!("{framework} unregistered{}", task_count_suffix(*tasks));
             ("framework_ended", Info, text)
         }
         RawEventKind::FrameworkTornDown(tasks) => {
@@ -164,22 +176,22 @@ fn describe_kind(
         }
         RawEventKind::FrameworkRemoved(tasks) => {
             let text = format!(
-                "{framework} stayed away and was removed{}",
+                "{framework} was removed: failover timeout expired{}",
                 task_count_suffix(*tasks)
             );
             ("framework_removed", Warning, text)
         }
         RawEventKind::TaskFailed(status) => describe_task_failure(status, event),
         RawEventKind::TaskKillRequested => {
-            let text = format!("{} of {framework} was to be killed", event.task);
+            let text = format!("kill requested for task {} of {framework}", event.task);
             ("task_killed", Info, text)
         }
         RawEventKind::WeightChanged(weight) => {
             event.role = weight.role.as_str().into();
             let text = match weight.micro {
-                0 => format!("the weight of role {} is 1 again", weight.role),
+                0 => format!("the weight of role {} was reset to 1", weight.role),
                 millionths => format!(
-                    "the weight of role {} is {}",
+                    "the weight of role {} was set to {}",
                     weight.role,
                     millionths as f64 / 1e6
                 ),
@@ -195,7 +207,11 @@ fn describe_kind(
                 .collect();
             let text = match parts.is_empty() {
                 true => format!("the quota of role {} was removed", quota.role),
-                false => format!("the quota of role {} has {}", quota.role, parts.join(", ")),
+                false => format!(
+                    "the quota of role {} was set to {}",
+                    quota.role,
+                    parts.join(", ")
+                ),
             };
             ("quota_changed", Info, text)
         }
@@ -219,9 +235,9 @@ fn describe_task_failure(
     event: &HistoryEvent,
 ) -> (&'static str, EventLevel, String) {
     let (kind, verb) = match TaskState::try_from(status.state) {
-        Ok(TaskState::TaskError) => ("task_error", "could not be run"),
+        Ok(TaskState::TaskError) => ("task_error", "was rejected"),
         Ok(TaskState::TaskLost) => ("task_lost", "was lost"),
-        Ok(TaskState::TaskDropped) => ("task_dropped", "never got there"),
+        Ok(TaskState::TaskDropped) => ("task_dropped", "was dropped before launch"),
         Ok(TaskState::TaskGone | TaskState::TaskGoneByOperator) => ("task_gone", "is gone"),
         _ => ("task_failed", "failed"),
     };
@@ -251,23 +267,39 @@ fn describe_operation(
         }
         Type::Unreserve => {
             let item = operation.unreserve.unwrap_or_default();
-            ("resources_unreserved", "no longer reserved", item.resources)
+            ("resources_unreserved", "unreserved", item.resources)
         }
         Type::Create => {
             let item = operation.create.unwrap_or_default();
-            ("volume_created", "made into volumes", item.volumes)
+            (
+                "volume_created",
+                "converted to persistent volumes",
+                item.volumes,
+            )
         }
         Type::Destroy => {
             let item = operation.destroy.unwrap_or_default();
-            ("volume_destroyed", "no volumes any more", item.volumes)
+            (
+                "volume_destroyed",
+                "released from persistent volumes",
+                item.volumes,
+            )
         }
         Type::GrowVolume => {
             let item = operation.grow_volume.unwrap_or_default();
-            ("volume_grown", "added to a volume", vec![item.addition])
+            (
+                "volume_grown",
+                "added to a persistent volume",
+                vec![item.addition],
+            )
         }
         Type::ShrinkVolume => {
             let item = operation.shrink_volume.unwrap_or_default();
-            ("volume_shrunk", "a smaller volume now", vec![item.volume])
+            (
+                "volume_shrunk",
+                "shrunk (persistent volume)",
+                vec![item.volume],
+            )
         }
         _ => ("resources_changed", "changed", Vec::new()),
     };
@@ -284,7 +316,7 @@ fn describe_operation(
     });
     let stripped: Vec<_> = stripped.collect();
     let amount = Resources::from_wire(&stripped).unwrap_or_default();
-    let mut text = format!("{amount} of {} is {verb}", event.host);
+    let mut text = format!("{amount} on {} was {verb}", event.host);
     if kind == "resources_reserved" {
         text += &format!(" for role {}", event.role);
     }

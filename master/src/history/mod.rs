@@ -163,7 +163,7 @@ fn remove_expired_other_clusters(
             && format::check_version(&entry.path()).is_ok()
         {
             let path: PathBuf = entry.path();
-            tracing::info!(path = %path.display(), "the history of another cluster is removed");
+            tracing::info!(path = %path.display(), "removing the expired event history of another cluster");
             fs::remove_dir_all(path)?;
         }
     }
@@ -250,7 +250,10 @@ impl HistoryWriter {
                 at: first.timestamp,
                 event: "history_missing".into(),
                 level: EventLevel::Warning,
-                text: format!("{dropped} events came too fast to be written down here").into(),
+                text: format!(
+                    "this master dropped {dropped} events because the history queue was full"
+                )
+                .into(),
                 ..HistoryEvent::default()
             });
         }
@@ -274,7 +277,7 @@ impl HistoryWriter {
         if let Err(error) = self.segments.append(&events)
             && let Some(times) = self.log_throttle.record("append")
         {
-            tracing::warn!(%error, times, "events are not kept: they cannot be written to --work_dir");
+            tracing::warn!(%error, times, "failed to write the event history to --work_dir; events were lost");
         }
         self.segments.apply_retention(system::now());
         let mut state = self.history.lock();

@@ -177,7 +177,7 @@ fn failures_and_operator_actions_are_recorded() {
     assert_eq!(&*failed.text, "web.2 failed on a7: exit status 1");
     assert_eq!((&*failed.host, &*failed.framework_name), ("a7", "shop"));
     assert_eq!(failed.framework_user.as_deref(), Some("alice"));
-    assert_eq!(&*events[3].text, "a7 was marked gone, with one task");
+    assert_eq!(&*events[3].text, "a7 was marked gone, affecting 1 task");
     assert_eq!(&*events[3].principal, "ops");
 }
 

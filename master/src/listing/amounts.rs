@@ -141,7 +141,10 @@ impl AllocationTotals {
             self.reserved += delta.reserved;
             return;
         }
-        debug_assert!(self.items >= delta.items, "it was not added before");
+        debug_assert!(
+            self.items >= delta.items,
+            "subtracted an item that was never added"
+        );
         self.items = self.items.saturating_sub(delta.items);
         self.tasks = self.tasks.saturating_sub(delta.tasks);
         self.offers = self.offers.saturating_sub(delta.offers);

@@ -31,7 +31,7 @@ impl FitQuery {
                 continue;
             };
             let (parsed, expected) = match name {
-                "mem" | "disk" => (parse_megabytes(&value), "megabytes, or such as 4G"),
+                "mem" | "disk" => (parse_megabytes(&value), "megabytes, or a size such as 4G"),
                 _ => (value.parse().ok(), "a number"),
             };
             let scalar = parsed.and_then(|it| Scalar::from_f64(name, it).ok());
@@ -41,7 +41,7 @@ impl FitQuery {
         if size == ColumnAmounts::default() {
             let names = RESOURCE_NAMES.join(", ");
             return Err(InvalidQuery(format!(
-                "expected an amount of one of {names}"
+                "expected an amount for at least one of {names}"
             )));
         }
         let filter = query_param(query, "where").unwrap_or_default();

@@ -119,7 +119,7 @@ fn add_agent_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
             level,
             list: "agents",
             message: match state {
-                "recovering" => format!("{subject} not back since the leader changed"),
+                "recovering" => format!("{subject} not yet reregistered after the leader change"),
                 state => format!("{subject} {state}"),
             },
             filter: format!("state={state}"),
@@ -165,7 +165,7 @@ fn add_task_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec
             level: AlertLevel::Error,
             list: "tasks",
             message: format!(
-                "{count} tasks of {} frameworks failed on {host} within ten minutes",
+                "{count} tasks of {} frameworks failed on {host} in the last 10 minutes",
                 frameworks.len()
             ),
             filter: format!("agent={agent} state=failed,error,lost since<10m"),
@@ -180,7 +180,7 @@ fn add_task_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec
         alerts.push(Alert {
             level: AlertLevel::Error,
             list: "tasks",
-            message: format!("{name} failed {} times within ten minutes", times.len()),
+            message: format!("{name} failed {} times in the last 10 minutes", times.len()),
             filter: format!(
                 "name={} framework={framework} state=failed,error,lost",
                 quote_filter_value(name)
@@ -211,9 +211,7 @@ fn add_framework_alerts(tables: &ListingTables, approver: &Approver, alerts: &mu
         alerts.push(Alert {
             level: AlertLevel::Warning,
             list: "frameworks",
-            message: format!(
-                "{name} is disconnected; its tasks end in {remaining} if it stays away"
-            ),
+            message: format!("{name} is disconnected; its tasks will be killed in {remaining} unless it reconnects"),
             filter: format!("id={}", framework.info.record.framework_id),
             count: 1,
             since: framework.info.record.wall_disconnected,
@@ -231,9 +229,13 @@ fn add_quota_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Ve
                 level: AlertLevel::Warning,
                 list: "roles",
                 message: format!(
-                    "role {} has all the {resource} that its quota allows, and {} for more",
+                    "role {} has reached its {resource} quota limit, and {} for offers",
                     role.name,
-                    pluralize(role.waiting, "a framework waits", "frameworks wait"),
+                    pluralize(
+                        role.waiting,
+                        "one framework is waiting",
+                        "frameworks are waiting"
+                    ),
                 ),
                 filter: format!("name={}", quote_filter_value(&role.name)),
                 count: role.waiting,

@@ -84,19 +84,21 @@ impl PageQuery {
         let number = |name, default| match param(name) {
             empty if empty.is_empty() => Ok(default),
             value => value.parse::<usize>().map_err(|_| {
-                InvalidQuery(format!("{name} is {value:?}: expected a number, 0 or more"))
+                InvalidQuery(format!(
+                    "{name} is {value:?}: expected a non-negative integer"
+                ))
             }),
         };
         let limit = number("limit", DEFAULT_LIMIT)?;
         if limit > MAX_LIMIT {
             return Err(InvalidQuery(format!(
-                "limit is {limit}: expected at most {MAX_LIMIT}; 'after' has the next page"
+                "limit is {limit}: expected at most {MAX_LIMIT}; use 'after' to get the next page"
             )));
         }
         let offset = number("offset", 0)?;
         if offset > MAX_OFFSET {
             return Err(InvalidQuery(format!(
-                "offset is {offset}: expected at most {MAX_OFFSET}; 'after' leads further"
+                "offset is {offset}: expected at most {MAX_OFFSET}; use 'after' to page further"
             )));
         }
         Ok(PageQuery {
@@ -227,8 +229,11 @@ struct PageCursor {
 
 impl PageCursor {
     fn decode(encoded: &str) -> Result<PageCursor, InvalidQuery> {
-        let invalid_cursor =
-            || InvalidQuery("after is not what 'next' of a page before said".into());
+        let invalid_cursor = || {
+            InvalidQuery(
+                "after is not a valid cursor: expected the 'next' value of a previous page".into(),
+            )
+        };
         let parts: (Vec<serde_json::Value>, [String; 3]) =
             serde_json::from_str(encoded).map_err(|_| invalid_cursor())?;
         let (values, key) = parts;
@@ -363,7 +368,7 @@ fn build_grouped_page<'a, R: ListRow>(
         "-since" => groups.sort_by(|(_, left), (_, other)| other.since.total_cmp(&left.since)),
         other => {
             return Err(InvalidQuery(format!(
-                "sort is {other:?}: expected count, -count, since or -since beside 'group'"
+                "sort is {other:?}: expected count, -count, since or -since when 'group' is set"
             )));
         }
     }
@@ -526,10 +531,10 @@ mod tests {
             ("limit=1001", "at most 1000"),
             ("offset=100001", "at most 100000"),
             ("sort=id,name,state,since,mem", "at most 4"),
-            ("where=colour=red", "where: there is no field \"colour\""),
-            ("sort=-colour", "sort: there is no field \"colour\""),
-            ("columns=colour", "columns: there is no field"),
-            ("group=name&sort=mem", "beside 'group'"),
+            ("where=colour=red", "where: unknown field \"colour\""),
+            ("sort=-colour", "sort: unknown field \"colour\""),
+            ("columns=colour", "columns: unknown field"),
+            ("group=name&sort=mem", "when 'group' is set"),
             ("after=x", "after is not"),
         ] {
             let error = query_tasks(&tables, query).unwrap_err().0;

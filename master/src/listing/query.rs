@@ -75,7 +75,7 @@ fn tokenize(text: &str) -> Result<Vec<FilterTerm>, InvalidQuery> {
         match (rest.next(), operator) {
             (None, _) if in_quotes => {
                 return Err(InvalidQuery(
-                    "where ends within quotes: expected another \"".into(),
+                    "where has unbalanced quotes: expected a closing \"".into(),
                 ));
             }
             (None, _) => break,
@@ -226,7 +226,7 @@ impl<R: ListRow> FieldPath<R> {
             let names = R::FIELDS.iter().map(|it| it.name);
             let names = names.collect::<Vec<_>>().join(", ");
             InvalidQuery(format!(
-                "{parameter}: there is no field {name:?}; expected one of {names}"
+                "{parameter}: unknown field {name:?}; expected one of {names}"
             ))
         })
     }
@@ -293,7 +293,7 @@ fn parse_predicate(
 ) -> Result<ValuePredicate, InvalidQuery> {
     let invalid_value = |expected: &str| {
         InvalidQuery(format!(
-            "where: {name} is compared with {value:?}: expected {expected}"
+            "where: invalid value {value:?} for {name}: expected {expected}"
         ))
     };
     let number = match kind {
@@ -314,14 +314,13 @@ fn parse_predicate(
                     Ok(ValuePredicate::Substring(value.to_owned(), false))
                 }
                 _ => Err(InvalidQuery(format!(
-                    "where: {name} is a text: expected '=', '!=', '~' or '!~' behind it"
+                    "where: {name} is a string field: expected the operator '=', '!=', '~' or '!~'"
                 ))),
             };
         }
         FieldType::Number => value.parse().map_err(|_| invalid_value("a number"))?,
-        FieldType::Megabytes => {
-            parse_megabytes(value).ok_or_else(|| invalid_value("megabytes, or such as 4G"))?
-        }
+        FieldType::Megabytes => parse_megabytes(value)
+            .ok_or_else(|| invalid_value("megabytes, or a size such as 4G"))?,
         FieldType::Time => {
             let age = parse_age_secs(value)
                 .ok_or_else(|| invalid_value("an age such as 10m, 2h or 3d"))?;
@@ -338,7 +337,8 @@ fn parse_predicate(
     };
     match operator {
         FilterOperator::Contains | FilterOperator::NotContains => Err(InvalidQuery(format!(
-            "where: {name} is a number: expected '=', '!=', '<', '<=', '>' or '>=' behind it"
+            "where: {name} is a numeric field: expected the operator '=', '!=', '<', '<=', '>' \
+             or '>='"
         ))),
         operator => Ok(ValuePredicate::Compare(operator, number)),
     }
@@ -401,7 +401,7 @@ impl<R: ListRow> SortOrder<R> {
         if names.len() > MAX_SORT_FIELDS {
             let count = names.len();
             return Err(InvalidQuery(format!(
-                "sort names {count} fields: expected at most {MAX_SORT_FIELDS}"
+                "sort has {count} fields: expected at most {MAX_SORT_FIELDS}"
             )));
         }
         let names = names.into_iter();
@@ -477,7 +477,7 @@ fn split_names<'a>(parameter: &str, text: &'a str) -> Result<Vec<&'a str>, Inval
     if names.len() > MAX_TERMS {
         let count = names.len();
         return Err(InvalidQuery(format!(
-            "{parameter} names {count} fields: expected at most {MAX_TERMS}"
+            "{parameter} has {count} fields: expected at most {MAX_TERMS}"
         )));
     }
     Ok(names.into_iter().filter(|it| !it.is_empty()).collect())
@@ -608,7 +608,7 @@ mod tests {
             parse(FieldType::Text, Less, "a")
                 .unwrap_err()
                 .0
-                .contains("x is a text")
+                .contains("x is a string field")
         );
         assert!(
             parse(FieldType::Number, Equal, "a")

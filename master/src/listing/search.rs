@@ -109,7 +109,7 @@ pub(crate) fn render_search(tables: &ListingTables, approver: &Approver, query: 
             query,
             |it| [it.record.task_id.as_str(), it.record.name()],
             |tables, it| {
-                let host = tables.host_of(it).unwrap_or("an agent that is gone");
+                let host = tables.host_of(it).unwrap_or("a removed agent");
                 format!("{} on {host}", task_state_name(it))
             },
         ));

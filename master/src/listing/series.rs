@@ -139,7 +139,7 @@ impl ClusterTimeSeries {
             || step > SECS_PER_MINUTE * RETENTION_MINUTES as u64
         {
             return Err(InvalidQuery(format!(
-                "step is {step}: expected 60, or a multiple of it up to a day"
+                "step is {step}: expected a multiple of 60 between 60 and 86400"
             )));
         }
         let columns = names.split(',').map(str::trim).filter(|it| !it.is_empty());
@@ -148,7 +148,7 @@ impl ClusterTimeSeries {
             found.ok_or_else(|| {
                 let names = SERIES_NAMES.join(", ");
                 InvalidQuery(format!(
-                    "columns: there is no figure {name:?}; expected one of {names}"
+                    "columns: unknown series {name:?}; expected one of {names}"
                 ))
             })
         });
@@ -228,7 +228,11 @@ mod tests {
         record(7, f64::NAN);
         record(7 + RETENTION_MINUTES as u64, 1.0);
         assert!(render(0.0, 60).starts_with(r#"{"from":86820,"#));
-        for (step, names, expected) in [(0, "", "step"), (61, "", "step"), (60, "x", "no figure")] {
+        for (step, names, expected) in [
+            (0, "", "step"),
+            (61, "", "step"),
+            (60, "x", "unknown series"),
+        ] {
             assert!(
                 series
                     .render(0.0, step, names)

@@ -139,7 +139,7 @@ pub(crate) fn get_roles(visible: &AuthorizedView) -> wire::master::response::Get
 }
 
 /// The quotas as a message, in the old form (`infos`) and the new one (`configs`).
-#[expect(deprecated, reason = "clients of Mesos still read the old form")]
+#[expect(deprecated, reason = "Mesos clients still read the deprecated format")]
 pub(crate) fn quota_status(visible: &AuthorizedView) -> wire::quota::QuotaStatus {
     let mut status = wire::quota::QuotaStatus::default();
     let quotas = visible.unfiltered().state().quotas();

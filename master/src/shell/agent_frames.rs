@@ -53,7 +53,7 @@ impl MessageReassembler {
         reassembled.unwrap_or_else(|_| {
             let seconds = REASSEMBLY_TIMEOUT.as_secs();
             Err(format!(
-                "a message in pieces was not whole within {seconds} s"
+                "a chunked message was not completed within {seconds} s"
             ))
         })
     }
@@ -80,7 +80,11 @@ async fn reassemble(
         }
         chunk = match read_frame(frames).await?.map(|it| it.kind) {
             Some(Some(Kind::Piece(chunk))) => chunk,
-            Some(_) => return Err("a message began within another one".to_owned()),
+            Some(_) => {
+                return Err(
+                    "a new message started before the chunked message was complete".to_owned(),
+                );
+            }
             None => return Ok(None),
         };
     }

@@ -131,7 +131,7 @@ impl LinkPacer {
     /// An agent that is refused comes again, and others are refused for the same reason.
     fn log_rejection(&self, reason: &str) {
         if let Some(times) = self.rejection_log.record(reason) {
-            tracing::warn!(reason, times, "agents are refused");
+            tracing::warn!(reason, times, "rejected an agent");
         }
     }
 
@@ -274,7 +274,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for AgentLinkService {
                     Ok(grpc.client_streaming(answer, request).await.map(Body::new))
                 });
             }
-            _ => Err(Status::unimplemented("there is no such method")),
+            _ => Err(Status::unimplemented("unknown method")),
         };
         let response = attached.unwrap_or_else(Status::into_http);
         Box::pin(std::future::ready(Ok(response)))
@@ -333,7 +333,7 @@ impl AgentLinkService {
         // Until then the agent goes on sending.
         match consumed.await {
             Ok(()) => Ok(Response::new(Answered {})),
-            Err(_) => Err(Status::cancelled("nobody reads it any more")),
+            Err(_) => Err(Status::cancelled("the client stopped reading the response")),
         }
     }
 }

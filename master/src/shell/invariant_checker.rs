@@ -54,8 +54,8 @@ impl InvariantChecker {
             tracing::error!(
                 %agent,
                 text,
-                "the machine's tables contradict each other: please report this; another leader \
-                 (tepui master transfer) builds them anew"
+                "state machine invariant violated: please report this bug; transferring \
+                 leadership (tepui master transfer) rebuilds the in-memory state"
             );
         }
         self.last_agent = Some(agent);
@@ -117,7 +117,7 @@ mod tests {
             })),
         ] {
             let operation = log::Operation { kind: Some(kind) };
-            state.apply(&operation).expect("a known operation");
+            state.apply(&operation).expect("operation is valid");
         }
         let (now, wall) = (time::Instant(1), time::WallTime(1.0));
         Machine::recover(state, 1, now, wall, 7, "master", MachineConfig::default()).0
@@ -132,7 +132,10 @@ mod tests {
         checker.next_check_at = Instant::now();
         assert!(!checker.check_next_agent(&machine));
         assert_eq!(checker.last_agent.as_ref().map(AgentId::as_str), Some("b"));
-        assert!(checker.check_next_agent(&machine), "it rests");
+        assert!(
+            checker.check_next_agent(&machine),
+            "no check is due right after a violation"
+        );
         assert_eq!(checker.last_agent.as_ref().map(AgentId::as_str), Some("b"));
     }
 }

@@ -327,7 +327,10 @@ impl MachineThread {
         if self.consecutive_tick_panics >= MAX_CONSECUTIVE_TICK_PANICS {
             // Nobody is to blame, and a machine born again fails again.
             let failed = self.consecutive_tick_panics;
-            tracing::error!(failed, "the machine's clockwork panics: the process ends");
+            tracing::error!(
+                failed,
+                "the state machine panics repeatedly on timer ticks; aborting the process"
+            );
             std::process::abort();
         }
     }
@@ -381,7 +384,7 @@ impl MachineThread {
     }
 
     fn begin_term(&mut self, term: u64) -> LeaderTerm {
-        tracing::info!(term, "this master leads");
+        tracing::info!(term, "this master is now the leader");
         let (now, wall) = (self.clock.now(), wall_now());
         let term_start = TermStart {
             term,
@@ -415,7 +418,7 @@ impl MachineThread {
         if let Some(leader_term) = slot.take() {
             tracing::warn!(
                 term = leader_term.term(),
-                "this master does not lead any more"
+                "this master is no longer the leader"
             );
         }
         self.filter_count_schedule.1 = false;
@@ -478,7 +481,11 @@ impl MachineThread {
         panic: &(dyn Any + Send),
     ) {
         let text = panic_message(panic);
-        tracing::error!(?source, text, "a step panicked; its connection is closed");
+        tracing::error!(
+            ?source,
+            text,
+            "a step panicked in the state machine; closing the connection that caused it"
+        );
         self.dump_panic_input(source, input, &text);
         for input in self.deps.input_queue.discard(source) {
             self.reject_input(source, &input);
@@ -513,7 +520,9 @@ impl MachineThread {
     fn dump_panic_input(&self, source: ConnectionId, input: &MasterInput, text: &str) {
         let dir = &self.deps.panic_dump_dir;
         if std::fs::read_dir(dir).is_ok_and(|it| it.count() >= MAX_PANIC_DUMPS) {
-            tracing::error!("the panics folder is full: the input is not written");
+            tracing::error!(
+                "not dumping the input that caused the panic: the panics directory is full"
+            );
             return;
         }
         let name = format!("{:.6}-{}.txt", wall_now().0, source.0);
@@ -521,8 +530,11 @@ impl MachineThread {
         let written =
             ensure_private_dir(dir).and_then(|()| std::fs::write(dir.join(&name), content));
         match written {
-            Ok(()) => tracing::error!(file = name, "the input was written to the panics folder"),
-            Err(error) => tracing::error!(%error, "the input could not be written"),
+            Ok(()) => tracing::error!(
+                file = name,
+                "dumped the input that caused the panic to the panics directory"
+            ),
+            Err(error) => tracing::error!(%error, "cannot dump the input that caused the panic"),
         }
     }
 
@@ -580,7 +592,10 @@ impl MachineThread {
                 }
                 Destination::Reply(_) => continue,
             };
-            tracing::warn!(?slow, "a reader is too slow and is disconnected");
+            tracing::warn!(
+                ?slow,
+                "disconnecting a client that reads its stream too slowly"
+            );
             leader_term.forget_connection(connection);
             self.deps.input_queue.push_internal(connection, input);
         }
@@ -616,5 +631,5 @@ pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
         .downcast_ref::<&str>()
         .map(|it| (*it).to_owned())
         .or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without a text".to_owned())
+        .unwrap_or_else(|| "panic without a message".to_owned())
 }

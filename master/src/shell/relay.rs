@@ -87,7 +87,8 @@ impl AgentRelay {
         let api_error = |status, error_message: String| ApiError::new(status, error_message);
         let permit = self.permits.clone().try_acquire_owned().map_err(|_| {
             let error_message = format!(
-                "{MAX_CONCURRENT_REQUESTS} readers of agents are served already: try again\n"
+                "{MAX_CONCURRENT_REQUESTS} requests to agents are already in progress: try again \
+                 later\n"
             );
             api_error(StatusCode::SERVICE_UNAVAILABLE, error_message)
         })?;
@@ -116,7 +117,7 @@ impl AgentRelay {
                 ..response
             }),
             _ => {
-                let error_message = format!("agent {agent} does not answer\n");
+                let error_message = format!("request to agent {agent} timed out\n");
                 Err(api_error(StatusCode::GATEWAY_TIMEOUT, error_message))
             }
         }
@@ -129,7 +130,7 @@ impl AgentRelay {
     pub(crate) fn deliver_response(&self, response: RelayedResponse) -> Result<(), Status> {
         let sender = lock(&self.pending).remove(&response.head.token);
         let delivered = sender.and_then(|it| it.send(response).ok());
-        delivered.ok_or_else(|| Status::not_found("nobody waits for this answer"))
+        delivered.ok_or_else(|| Status::not_found("no pending request for this response"))
     }
 }
 
@@ -164,7 +165,11 @@ impl RelayedResponse {
         let first = timeout(FIRST_PART_TIMEOUT, parts.next()).await;
         let head = match first.ok().flatten().transpose()?.and_then(|it| it.kind) {
             Some(Kind::Head(head)) => head,
-            _ => return Err(Status::invalid_argument("expected the head of an answer")),
+            _ => {
+                return Err(Status::invalid_argument(
+                    "expected a response head as the first part",
+                ));
+            }
         };
         let (done, done_receiver) = oneshot::channel();
         let response = RelayedResponse {

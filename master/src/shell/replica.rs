@@ -101,12 +101,12 @@ impl ReplicaHandle {
             Ok(position) => assert_eq!(
                 (position.term, position.sequence),
                 (term, sequence),
-                "the log and the machine's thread count proposals alike"
+                "proposal position differs between the log and the state machine thread"
             ),
             Err(error) => {
                 // What the machine decided is not in the log: the leadership is over, and
                 // nothing of it has left.
-                tracing::error!(%error, "a proposal was refused, this leadership ends");
+                tracing::error!(%error, "a log proposal was rejected; giving up leadership");
                 let deposed = ReplicaEvent::Deposed { term };
                 self.input_queue
                     .send_control(ControlMessage::Replica(deposed));
@@ -238,7 +238,7 @@ impl ReplicaListener for MasterReplicaListener {
         prepared: PreparedState,
     ) -> Result<(), BoxError> {
         let prepared = prepared.and_then(|it| it.downcast::<ClusterState>().ok());
-        let state = prepared.ok_or("the state of the rows was not prepared")?;
+        let state = prepared.ok_or("the snapshot was installed without a loaded state")?;
         // What a machine of before may still share is older than these rows.
         let old = std::mem::replace(&mut *self.committed.lock(), CommittedState::new(*state));
         drop_in_background(Some(old));
@@ -282,7 +282,7 @@ impl ReplicaListener for MasterReplicaListener {
             voters = ?members.voters,
             learners = ?members.learners,
             members = names.join(","),
-            "members"
+            "cluster membership"
         );
         let before = self.peers.members.send_replace(members.clone());
         if let Some(event_collector) = &mut self.event_collector {
@@ -344,8 +344,9 @@ fn warn_about_unknown_peers(
         tracing::warn!(
             cluster_id = identity.cluster_id,
             members = member_addresses.join(","),
-            "{flag} is not used, since --work_dir holds the state of a cluster already, of which {} \
-             is no member; `tepui master list` shows who is, `tepui master add` adds others",
+            "{flag} is ignored because --work_dir already holds the state of a cluster, whose \
+             members do not include {}; list the members with `tepui master list`, add one with \
+             `tepui master add`",
             unknown_peers.join(", ")
         );
     }
@@ -361,7 +362,8 @@ pub(crate) fn check_free_disk_space(work_dir: &Path) -> Result<()> {
     let free_bytes = stats.f_bavail.saturating_mul(stats.f_frsize);
     ensure!(
         free_bytes >= MIN_FREE_DISK_BYTES,
-        "the disk of --work_dir={} has {} KiB left, and a master needs {} at least: make room",
+        "the disk of --work_dir={} has {} KiB free, but a master needs at least {} KiB: free \
+         some disk space",
         work_dir.display(),
         free_bytes >> 10,
         MIN_FREE_DISK_BYTES >> 10
@@ -398,7 +400,7 @@ pub(crate) fn start(
         node_id = identity.node_id,
         incarnation = identity.incarnation,
         applied = store.applied(),
-        "the store is open"
+        "opened the Raft store"
     );
     if let Some(members) = store.members()? {
         warn_about_unknown_peers(settings, &identity, &members);

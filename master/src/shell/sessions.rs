@@ -193,7 +193,7 @@ mod tests {
         let ack = acknowledgement;
         assert!(
             !session.is_own_call(&ack("f", Some("alice"))),
-            "nobody was told"
+            "SUBSCRIBED has not been sent yet"
         );
         session.set_framework_id(&"f".into());
         assert!(session.is_own_call(&ack("f", Some("alice"))));

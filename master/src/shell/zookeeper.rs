@@ -39,12 +39,15 @@ pub(crate) async fn claim_zookeeper_path(
         Ok(Ok(())) => Ok(()),
         Ok(Err(error)) => Err(add_remedy(error, &claim).into()),
         Err(_) if claim.is_explicit => {
-            tracing::warn!("ZooKeeper does not answer: the cluster is founded without asking it");
+            tracing::warn!(
+                "ZooKeeper did not respond; bootstrapping the cluster without claiming the --zk path"
+            );
             Ok(())
         }
         Err(_) => Err(anyhow!(
-            "a master that is started alone founds no cluster before ZooKeeper has said that there \
-             is none ({}); with --peers={} it does",
+            "ZooKeeper ({}) did not respond, and a master without --peers does not bootstrap \
+             until ZooKeeper confirms that no other cluster uses the path; to bootstrap anyway, \
+             set --peers={}",
             settings.url,
             local_info.raft_address
         )),
@@ -77,23 +80,27 @@ pub(crate) async fn check_zookeeper_path(
 fn add_remedy(mut claimed: PathClaimedError, claim: &PathClaim) -> PathClaimedError {
     let (own, other) = (&claim.raft_address, &claimed.raft_address);
     let mut message = format!(
-        "--zk: {}. This master does not lead, or clients would be sent to either of two clusters. ",
+        "--zk: {}. This master will not become a leader, because clients would be split between \
+         two clusters. ",
         claimed.problem
     );
     message.push_str(&match claim.is_explicit {
-        _ if own == other => "That was this one, with the state that --work_dir had: start it with \
-                              that"
-            .to_owned(),
-        true => "Name all masters of one cluster in --peers, the same on each".to_owned(),
+        _ if own == other => {
+            "That cluster was created by this master from an earlier --work_dir: start it with \
+             that directory"
+                .to_owned()
+        }
+        true => "List all masters of the cluster in --peers, identically on each".to_owned(),
         false => format!(
-            "To make them one cluster, start each with the same --peers (such as \
-             --peers={other},{own}) and the same --cluster_key_file, or this one with --join={other}"
+            "To form a single cluster, start each with the same --peers (such as \
+             --peers={other},{own}) and the same --cluster_key_file, or this one with \
+             --join={other}"
         ),
     });
-    message.push_str("; for another cluster give --zk a path of its own");
+    message.push_str("; to run a separate cluster, use a different path in --zk");
     if !claimed.is_live && !claim.is_explicit {
         message.push_str(&format!(
-            "; if that cluster is gone for good, --peers={own} founds one in its place"
+            "; if that cluster is permanently gone, --peers={own} bootstraps a replacement"
         ));
     }
     claimed.problem = message;
@@ -188,10 +195,10 @@ fn handle_path_conflict(app: &AppContext, problem: &str) {
         return;
     }
     app.peers.stop_with_error(format!(
-        "--zk: {problem}, and this master is a cluster of its own: it does not lead, or clients \
-         would be sent to either. To make it one of the other cluster's, move {} away and start it \
-         with --join=HOST:RAFT_PORT of a master there; to keep its cluster, give --zk a path of its \
-         own",
+        "--zk: {problem}, and this master is a separate single-master cluster: it is stopping, \
+         because clients would be split between the two. To join the other cluster, move {} away \
+         and start this master with --join=HOST:RAFT_PORT of one of its masters; to keep this \
+         cluster, use a different path in --zk",
         app.peers.store_dir.display()
     ));
 }
@@ -221,6 +228,9 @@ mod tests {
             remedy.contains("--work_dir") && !remedy.contains("--join"),
             "{remedy}"
         );
-        assert!(remedy.contains("--peers=a:5052 founds one"), "{remedy}");
+        assert!(
+            remedy.contains("--peers=a:5052 bootstraps a replacement"),
+            "{remedy}"
+        );
     }
 }

@@ -22,7 +22,7 @@ pub enum Error {
     DuplicateItem { name: String, item: String },
     #[error("resource {name:?} has type {kind}; expected SCALAR, RANGES or SET")]
     Kind { name: String, kind: String },
-    #[error("resource {name:?} has type {kind} but not exactly the field {kind:?} for its value")]
+    #[error("resource {name:?} has type {kind} and must set only the field {kind:?} for its value")]
     ValueField { name: String, kind: &'static str },
     #[error("resource {name:?}: {source}")]
     Role {
@@ -45,17 +45,18 @@ pub enum Error {
     Shared { name: String },
     #[error("resource {name:?} is revocable; {fault}")]
     Revocable { name: String, fault: &'static str },
-    #[error("more than {max} resources in one list")]
+    #[error("the list has more than {max} resources")]
     TooMany { max: usize },
-    #[error("the resources of one list have more than {max} ranges and items together")]
+    #[error("the resource list has more than {max} ranges and items in total")]
     TooManyPieces { max: usize },
     #[error(
-        "cannot read {text:?}: {fault}; expected name(role):value;..., such as cpus:4;ports:[31000-32000]"
+        "cannot parse {text:?}: {fault}; expected name(role):value;..., such as \
+         cpus:4;ports:[31000-32000]"
     )]
     Text { text: String, fault: &'static str },
-    #[error("cannot read {text:?}: {fault}; expected name:value;..., such as rack:r1;cores:8")]
+    #[error("cannot parse {text:?}: {fault}; expected name:value;..., such as rack:r1;cores:8")]
     Attribute { text: String, fault: &'static str },
-    #[error("cannot read the JSON array of resources: {0}")]
+    #[error("cannot parse the JSON array of resources: {0}")]
     Json(String),
     #[error("{missing} is not contained in {available}")]
     NotContained { missing: String, available: String },

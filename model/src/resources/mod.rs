@@ -190,7 +190,7 @@ impl Resources {
     }
 
     /// Takes `other` away if all of it is there; says whether it was. When not, nothing changes.
-    #[must_use = "false means that nothing was taken away"]
+    #[must_use = "false means that nothing was subtracted"]
     pub fn try_sub(&mut self, other: &Resources) -> bool {
         if !self.contains(other) {
             return false;

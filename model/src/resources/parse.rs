@@ -39,7 +39,9 @@ fn parse_resource(part: &str, default_role: &str) -> Result<Resource, Error> {
         text: part.to_owned(),
         fault,
     };
-    let (name_and_role, value) = part.split_once(':').ok_or_else(|| syntax_error("no ':'"))?;
+    let (name_and_role, value) = part
+        .split_once(':')
+        .ok_or_else(|| syntax_error("missing ':'"))?;
     let name_and_role = name_and_role.trim();
     let (name, role) = match name_and_role.split_once('(') {
         None => (name_and_role, default_role),
@@ -47,12 +49,12 @@ fn parse_resource(part: &str, default_role: &str) -> Result<Resource, Error> {
             let role = rest.strip_suffix(')');
             (
                 name.trim(),
-                role.ok_or_else(|| syntax_error("no ')'"))?.trim(),
+                role.ok_or_else(|| syntax_error("missing ')'"))?.trim(),
             )
         }
     };
     if name.is_empty() {
-        return Err(syntax_error("no name before the value"));
+        return Err(syntax_error("missing name"));
     }
     let value = parse_value(name, value).map_err(|it| match it {
         ValueParseError::Syntax(fault) => syntax_error(fault),
@@ -89,7 +91,7 @@ pub(crate) fn parse_value(name: &str, text: &str) -> Result<Value, ValueParseErr
     if let Some(rest) = text.strip_prefix('[') {
         let inner = rest
             .strip_suffix(']')
-            .ok_or(ValueParseError::Syntax("no ']'"))?;
+            .ok_or(ValueParseError::Syntax("missing ']'"))?;
         let mut intervals = Vec::new();
         for part in split_list(inner) {
             let bounds = part.split_once('-').and_then(|(begin, end)| {
@@ -104,7 +106,7 @@ pub(crate) fn parse_value(name: &str, text: &str) -> Result<Value, ValueParseErr
     if let Some(rest) = text.strip_prefix('{') {
         let inner = rest
             .strip_suffix('}')
-            .ok_or(ValueParseError::Syntax("no '}'"))?;
+            .ok_or(ValueParseError::Syntax("missing '}'"))?;
         return Ok(Set::new(name, split_list(inner))?.into());
     }
     let amount = text.parse().map_err(|_| {
@@ -166,19 +168,19 @@ mod tests {
     #[test]
     fn parse_errors_name_the_cause() {
         for (bad, expected) in [
-            ("cpus", "no ':'"),
-            (":4", "no name"),
-            ("cpus(a:4", "no ')'"),
+            ("cpus", "missing ':'"),
+            (":4", "missing name"),
+            ("cpus(a:4", "missing ')'"),
             ("cpus(a b):4", "white space"),
             ("cpus:four", "neither"),
             ("cpus:-1", "at least 0"),
             ("cpus:NaN", "finite"),
             ("cpus:inf", "finite"),
             ("cpus:1e300", "1e12"),
-            ("ports:[1-2", "no ']'"),
+            ("ports:[1-2", "missing ']'"),
             ("ports:[1]", "first-last"),
             ("ports:[2-1]", "before it begins"),
-            ("set:{a", "no '}'"),
+            ("set:{a", "missing '}'"),
             ("set:{a,a}", "twice"),
         ] {
             let message = Resources::parse(bad, "*").unwrap_err().to_string();

@@ -134,19 +134,19 @@ impl Resource {
             if &*self.name != "disk" {
                 return Err(disk_error(
                     "disk",
-                    "is set, which only resources named \"disk\" have",
+                    "is only allowed on resources named \"disk\"",
                 ));
             }
             if disk.persistence.is_none() && disk.volume.is_some() {
                 return Err(disk_error(
                     "disk.volume",
-                    "is set without disk.persistence; only persistent volumes have one",
+                    "is set without disk.persistence; it is only allowed for persistent volumes",
                 ));
             }
             if self.revocable && disk.persistence.is_some() {
                 return Err(Error::Revocable {
                     name: name(),
-                    fault: "persistent volumes are never revocable",
+                    fault: "persistent volumes cannot be revocable",
                 });
             }
         }
@@ -306,18 +306,22 @@ fn parse_reservations(resource: &wire::Resource) -> Result<Vec<Reservation>, Err
             Some("*") => {
                 return Err(reservation_error(
                     "reservations.role",
-                    "is *, which nothing is reserved to",
+                    "is *; resources cannot be reserved for role *",
                 ));
             }
             Some(role) => parse_role(&resource.name, role)?,
         };
         if let Some(outer) = stack.last() {
             if kind == ReservationKind::Static {
-                let fault = "is STATIC inside another reservation; a refinement is DYNAMIC";
+                let fault =
+                    "is STATIC inside another reservation; a refined reservation must be DYNAMIC";
                 return Err(reservation_error("reservations.type", fault));
             }
             if !role.is_strict_subrole_of(&outer.role) {
-                let fault = format!("{role} does not lie below {}, which it refines", outer.role);
+                let fault = format!(
+                    "{role} is not a descendant of {}, which it refines",
+                    outer.role
+                );
                 return Err(reservation_error("reservations.role", &fault));
             }
         }
@@ -343,17 +347,17 @@ fn parse_legacy_reservation(resource: &wire::Resource) -> Result<Vec<Reservation
         return Ok(static_reservation.into_iter().collect());
     };
     if info.r#type.is_some() {
-        let fault = "is set; it belongs into an element of reservations";
+        let fault = "is set; it is only allowed in elements of reservations";
         return Err(reservation_error("reservation.type", fault));
     }
     if info.role.is_some() {
-        let fault = "is set; it belongs into an element of reservations, or into role";
+        let fault = "is set; set role on the resource or in an element of reservations instead";
         return Err(reservation_error("reservation.role", fault));
     }
     if role == "*" {
         return Err(reservation_error(
             "role",
-            "is * with reservation set; nothing is reserved to *",
+            "is * with reservation set; resources cannot be reserved for role *",
         ));
     }
     Ok(vec![reservation_from_wire(

@@ -45,7 +45,9 @@ fn validate_variable(variable: &wire::environment::Variable) -> Violation {
             }
             let data = secret.value.as_ref().map(|it| &it.data);
             if data.is_some_and(|it| it.contains(&0)) {
-                return reject("has a secret with a NUL byte, which no environment can hold");
+                return reject(
+                    "has a secret with a NUL byte, which is not allowed in an environment variable",
+                );
             }
             None
         }
@@ -81,8 +83,9 @@ pub(super) fn validate_container_info(container: &wire::ContainerInfo) -> Violat
         return Some("a container of type DOCKER must have 'docker'".to_owned());
     };
     let has_name_parameter = docker.parameters.iter().any(|it| it.key == "name");
-    has_name_parameter
-        .then(|| "the docker parameter 'name' is not allowed; the agent names containers".into())
+    has_name_parameter.then(|| {
+        "the docker parameter 'name' is not allowed; the agent assigns container names".into()
+    })
 }
 
 fn validate_list_lengths(container: &wire::ContainerInfo) -> Violation {
@@ -91,7 +94,7 @@ fn validate_list_lengths(container: &wire::ContainerInfo) -> Violation {
     let docker = container.docker.as_ref();
     let lists = [
         ("volumes", container.volumes.len()),
-        ("port mappings of networks", mappings),
+        ("network port mappings", mappings),
         (
             "docker port mappings",
             docker.map_or(0, |it| it.port_mappings.len()),
@@ -132,7 +135,7 @@ fn validate_volume(volume: &wire::Volume) -> Violation {
         SourceType::SandboxPath => (source.sandbox_path.is_some(), "sandbox_path"),
         SourceType::Secret => (source.secret.is_some(), "secret"),
         SourceType::CsiVolume => (source.csi_volume.is_some(), "csi_volume"),
-        SourceType::Unknown => return reject("has no known 'source.type'".into()),
+        SourceType::Unknown => return reject("has a missing or unknown 'source.type'".into()),
     };
     if !present {
         return reject(format!("must have 'source.{name}'"));
@@ -143,7 +146,7 @@ fn validate_volume(volume: &wire::Volume) -> Violation {
     let sandbox = source.sandbox_path.as_ref()?;
     let unknown = sandbox.r#type() == source::sandbox_path::Type::Unknown;
     match unknown {
-        true => reject("has no known 'source.sandbox_path.type'".into()),
+        true => reject("has a missing or unknown 'source.sandbox_path.type'".into()),
         false => None,
     }
 }
@@ -224,7 +227,7 @@ mod tests {
                 };
                 it.volumes = vec![volume; count];
             }),
-            ("port mappings of networks", |it, count| {
+            ("network port mappings", |it, count| {
                 let network = wire::NetworkInfo {
                     port_mappings: vec![Default::default(); count - 1],
                     ..Default::default()

@@ -88,7 +88,7 @@ fn validate_health_check_reachable(info: &TaskInfo) -> Violation {
 fn validate_limits_have_own_cgroups(info: &TaskInfo) -> Violation {
     let has_own_cgroups = container::share_cgroups(info.wire.container.as_ref()) == Some(false);
     (!info.wire.limits.is_empty() && !has_own_cgroups).then(|| {
-        "'limits' needs 'container.linux_info.share_cgroups' to be false in a group".to_owned()
+        "'limits' requires 'container.linux_info.share_cgroups' to be false in a group".to_owned()
     })
 }
 
@@ -130,10 +130,9 @@ fn validate_group_executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -
             ));
         }
     }
-    resources
-        .disk()
-        .is_none()
-        .then(|| "the executor has no 'disk'; expected some".to_owned())
+    resources.disk().is_none().then(|| {
+        "the executor has no 'disk' resource; a task group's executor requires one".to_owned()
+    })
 }
 
 fn validate_disjoint_resources(executor: &ExecutorInfo, tasks: &[Arc<TaskInfo>]) -> Violation {
@@ -142,7 +141,7 @@ fn validate_disjoint_resources(executor: &ExecutorInfo, tasks: &[Arc<TaskInfo>])
         if let Some(name) = resource::find_overlap(&it.resources, &used) {
             let id: &id::TaskId = &it.task_id;
             return Some(format!(
-                "task {id:?} uses some of the '{name}' of its executor or of another task"
+                "task {id:?} overlaps with the '{name}' of its executor or of another task"
             ));
         }
         used.add(&it.resources.non_scalars());

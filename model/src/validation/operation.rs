@@ -105,7 +105,7 @@ fn validate_non_empty(resources: &Resources, description: &str) -> Violation {
 
 fn validate_single_provider(resources: &Resources) -> Violation {
     let providers: BTreeSet<_> = resources.iter().map(|it| &it.provider_id).collect();
-    (providers.len() > 1).then(|| "resources are of several resource providers".to_owned())
+    (providers.len() > 1).then(|| "resources belong to more than one resource provider".to_owned())
 }
 
 fn validate_reserve(
@@ -114,7 +114,7 @@ fn validate_reserve(
     context: &OperationContext<'_>,
 ) -> Violation {
     if context.roles.is_some() && !source.is_empty() {
-        return Some("'reserve.source' is set, which only operators can do".to_owned());
+        return Some("'reserve.source' can only be set by operators".to_owned());
     }
     validate_non_empty(resources, "resources to reserve")
         .or_else(|| {
@@ -134,7 +134,8 @@ fn validate_reserve_source(source: &Resources, resources: &Resources) -> Violati
     };
     let differs = |left: &Resource, right: &Resource| left.reservations != right.reservations;
     if source.iter().any(|it| differs(it, old)) || resources.iter().any(|it| differs(it, new)) {
-        let message = "'reserve.source' or 'reserve.resources' has different reservations: each needs an operation";
+        let message = "'reserve.source' or 'reserve.resources' has different reservations: use a separate \
+             operation for each";
         return Some(message.to_owned());
     }
     let first_dynamic = |it: &Resource| it.reservations.iter().position(Reservation::is_dynamic);
@@ -145,13 +146,18 @@ fn validate_reserve_source(source: &Resources, resources: &Resources) -> Violati
     );
     if before[..old_static_len] != after[..new_static_len] {
         let message = "'reserve.resources' differs from 'reserve.source' in a static reservation";
-        return Some(format!("{message}, which only the agent's flags change"));
+        return Some(format!(
+            "{message}, which can only be changed through the agent's flags"
+        ));
     }
     let is_same = source
         .to_unreserved()
         .is_equivalent(&resources.to_unreserved());
     (!is_same).then(|| {
-        format!("{source} cannot become {resources}: 'reserve.source' and 'reserve.resources' may differ in their reservations alone")
+        format!(
+            "{source} cannot be converted to {resources}: 'reserve.source' and \
+             'reserve.resources' may differ only in their reservations"
+        )
     })
 }
 
@@ -160,7 +166,7 @@ fn validate_reservation(resource: &Resource, context: &OperationContext<'_>) -> 
         return Some(format!("{resource} is not dynamically reserved"));
     };
     if resource.revocable {
-        return Some(format!("{resource} is revocable; that cannot be reserved"));
+        return Some(format!("{resource} is revocable and cannot be reserved"));
     }
     if resource.is_persistent_volume() {
         return Some(format!(
@@ -196,7 +202,7 @@ fn validate_unreserve(resources: &Resources) -> Violation {
                     return Some(format!("{it} is not dynamically reserved"));
                 }
                 it.is_persistent_volume()
-                    .then(|| format!("{it} is a persistent volume; it must be destroyed before"))
+                    .then(|| format!("{it} is a persistent volume; it must be destroyed first"))
             })
         })
         .or_else(|| validate_single_provider(resources))
@@ -207,7 +213,7 @@ fn validate_create(volumes: &Resources, context: &OperationContext<'_>) -> Viola
     let find_duplicate = || {
         let mut counted = volumes.iter_counted();
         let (volume, copies) = counted.find(|(_, copies)| *copies > 1)?;
-        Some(format!("{volume} is named {copies} times"))
+        Some(format!("{volume} is listed {copies} times"))
     };
     validate_non_empty(volumes, "volumes to create")
         .or_else(find_duplicate)
@@ -305,21 +311,21 @@ fn validate_resizable(volume: &Resource, context: &OperationContext<'_>) -> Viol
         return Some(format!("{volume} is not a persistent volume"));
     }
     if volume.shared {
-        return Some(format!("{volume} is shared; its size cannot change"));
+        return Some(format!("{volume} is shared; it cannot be resized"));
     }
     if volume.provider_id.is_some() {
         return Some(format!(
-            "{volume} is of a resource provider; its size cannot change"
+            "{volume} belongs to a resource provider; it cannot be resized"
         ));
     }
     if volume.is_whole_disk() {
-        return Some(format!("{volume} is a whole disk; its size cannot change"));
+        return Some(format!("{volume} is a whole disk; it cannot be resized"));
     }
     let mount_of = |it: &Resource| it.disk.as_ref()?.volume.clone();
     let is_moved =
         find_agent_volume(volume, context).is_some_and(|it| mount_of(it) != mount_of(volume));
     is_moved
-        .then(|| format!("{volume}: expecting 'disk.volume' as it was offered"))
+        .then(|| format!("{volume}: expecting 'disk.volume' to match the offered volume"))
         .or_else(|| validate_volume_principal(volume, context))
 }
 
@@ -334,8 +340,9 @@ fn validate_grow_volume(
         }
         let mut plain_disk = volume.clone();
         plain_disk.strip_volume();
-        (!plain_disk.is_same_kind(addition))
-            .then(|| format!("{addition} is not of the disk and reservation of {volume}"))
+        (!plain_disk.is_same_kind(addition)).then(|| {
+            format!("{addition} does not match the disk source and reservation of {volume}")
+        })
     })
 }
 
@@ -357,7 +364,7 @@ fn validate_provider_resource(source: &Resource, context: &OperationContext<'_>)
     source
         .provider_id
         .is_none()
-        .then(|| format!("{source} is not of a resource provider"))
+        .then(|| format!("{source} does not belong to a resource provider"))
 }
 
 fn validate_create_disk(
@@ -384,7 +391,7 @@ fn validate_destroy_disk(source: &Resource, context: &OperationContext<'_>) -> V
     validate_provider_resource(source, context).or_else(|| {
         if source.is_persistent_volume() {
             return Some(format!(
-                "{source} is a persistent volume; it must be destroyed before"
+                "{source} is a persistent volume; it must be destroyed first"
             ));
         }
         let disk = source.disk.as_ref().and_then(|it| it.source.as_ref());
@@ -523,14 +530,18 @@ mod tests {
         );
         let reserved_cpus = reserve_for(cpus.clone(), "a");
         for (source, resources, expected) in [
-            (&[plain(1)][..], &[reserved(1000)][..], "alone"),
-            (&[plain(1)], &[reserved(1), reserved_cpus.clone()], "alone"),
+            (&[plain(1)][..], &[reserved(1000)][..], "differ only in"),
+            (
+                &[plain(1)],
+                &[reserved(1), reserved_cpus.clone()],
+                "differ only in",
+            ),
             (
                 &[plain(1), reserve_for(cpus, "b")],
                 &[reserved(1), reserved_cpus],
                 "different",
             ),
-            (&[volume("old", 10)], &[reserved(10)], "alone"),
+            (&[volume("old", 10)], &[reserved(10)], "differ only in"),
             (&[reserve_static(plain(1))], &[reserved(1)], "static"),
             (
                 &[plain(1)],
@@ -639,7 +650,7 @@ mod tests {
         };
         assert_eq!(grow(volume("v", 1), reserved(1)), "");
         let unreserved = modified(reserved(1), |it| it.reservations.clear());
-        assert!(grow(volume("v", 1), unreserved).contains("is not of"));
+        assert!(grow(volume("v", 1), unreserved).contains("does not match"));
         assert!(grow(volume("v", 1), reserved(0)).contains("above 0"));
         assert!(grow(reserved(1), reserved(1)).contains("not a persistent"));
         let provided = modified(volume("v", 1), |it| it.provider_id = Some("r".into()));

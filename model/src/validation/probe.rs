@@ -54,7 +54,7 @@ fn validate_command(command: &probe::Command) -> Violation {
         return Some("'command.value' is empty".to_owned());
     }
     let arguments_ignored = command.shell() && !command.arguments.is_empty();
-    arguments_ignored.then(|| "'command.arguments' need 'command.shell' to be false".to_owned())
+    arguments_ignored.then(|| "'command.arguments' requires 'command.shell' to be false".to_owned())
 }
 
 fn validate_http(http: &probe::Http) -> Violation {

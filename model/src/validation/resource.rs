@@ -34,7 +34,7 @@ fn validate_persistent_volume(resource: &Resource) -> Violation {
     };
     if resource.is_unreserved() {
         return Some(format!(
-            "{resource}: a persistent volume is made of reserved disk only"
+            "{resource}: a persistent volume can only be created from reserved disk"
         ));
     }
     if let Err(error) = id::validate("disk.persistence.id", persistence.id.as_str()) {
@@ -76,7 +76,9 @@ fn validate_no_mixed_revocability(resources: &Resources) -> Violation {
     resources.iter().filter(|it| it.revocable).find_map(|it| {
         let name = &it.name;
         let is_mixed = resources.iter().any(|it| !it.revocable && it.name == *name);
-        is_mixed.then(|| format!("'{name}' is used both revocable and not; expected one of them"))
+        is_mixed.then(|| {
+            format!("'{name}' mixes revocable and non-revocable resources; use only one kind")
+        })
     })
 }
 

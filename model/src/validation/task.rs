@@ -159,12 +159,12 @@ fn validate_limits(task: &TaskInfo, context: &TaskContext<'_>) -> Violation {
         };
         let Some(request) = task.resources.scalar(name) else {
             return Some(format!(
-                "'limits' has {name:?}, of which the task requests nothing"
+                "'limits' has {name:?}, but the task does not request that resource"
             ));
         };
         match limit {
             Limit::Amount(it) if it < request => Some(format!(
-                "the limit of {name:?} is {it}; expected at least what is requested, {request}"
+                "the limit of {name:?} is {it}; expected at least the requested amount, {request}"
             )),
             _ => None,
         }
@@ -186,7 +186,8 @@ fn validate_task_executor(task: &TaskInfo, context: &TaskContext<'_>) -> Violati
     }
     let shared = container::share_cgroups(executor.wire.container.as_ref());
     (shared == Some(true)).then(|| {
-        "'executor.container.linux_info.share_cgroups' is true; an executor has its own cgroups"
+        "'executor.container.linux_info.share_cgroups' is true; an executor must have its own \
+         cgroups"
             .to_owned()
     })
 }
@@ -248,7 +249,7 @@ fn validate_executor_resources(executor: &ExecutorInfo) -> Violation {
     }
     if let Some(it) = executor.resources.iter().find(|it| it.shared) {
         return Some(format!(
-            "the executor uses the shared resource {it}; only tasks can"
+            "the executor uses the shared resource {it}; only tasks can use shared resources"
         ));
     }
     let violation = resource::validate_resources(&executor.resources)?;
@@ -269,14 +270,15 @@ fn validate_no_executor_overlap(task: &TaskInfo, _: &TaskContext<'_>) -> Violati
     let executor = task.executor.as_ref()?;
     let name = resource::find_overlap(&task.resources, &executor.resources)?;
     Some(format!(
-        "the task and its executor use some of the same '{name}'"
+        "the task and its executor use overlapping '{name}'"
     ))
 }
 
 fn validate_share_cgroups(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     let shared = container::share_cgroups(task.wire.container.as_ref());
     (shared == Some(false)).then(|| {
-        "'container.linux_info.share_cgroups' is false, which only tasks of a group can say"
+        "'container.linux_info.share_cgroups' is false, which is only allowed for tasks in a \
+         task group"
             .to_owned()
     })
 }
@@ -461,7 +463,7 @@ mod tests {
             ("shutdown_grace_period", |it| {
                 it.shutdown_grace_period = Some(wire::DurationInfo { nanoseconds: -1 });
             }),
-            ("same 'ports'", |it| {
+            ("overlapping 'ports'", |it| {
                 it.resources = Resources::parse("ports:[2-3]", "*").unwrap().to_wire();
             }),
         ];

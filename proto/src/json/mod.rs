@@ -37,7 +37,7 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// No JSON at all; the text says where.
-    #[error("not JSON: {0}")]
+    #[error("invalid JSON: {0}")]
     Syntax(String),
     /// JSON, but a value does not fit.
     #[error("{}", PathMessage { path, reason: problem })]
@@ -48,7 +48,7 @@ pub enum Error {
         problem: String,
     },
     /// The message has no descriptor in this crate.
-    #[error("there is no message {0:?}")]
+    #[error("unknown message type {0:?}")]
     UnknownMessage(String),
     /// The bytes are not a message.
     #[error(transparent)]

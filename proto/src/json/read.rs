@@ -214,7 +214,7 @@ enum WireValue<'a> {
 #[expect(
     clippy::cast_sign_loss,
     clippy::cast_possible_truncation,
-    reason = "this is how protobuf stores them; what does not fit is refused before"
+    reason = "protobuf's integer encoding; the range has already been checked"
 )]
 fn read_scalar<'a>(field: &Field, value: &'a Value) -> Result<Option<WireValue<'a>>, Error> {
     let signed =
@@ -247,7 +247,7 @@ fn read_scalar<'a>(field: &Field, value: &'a Value) -> Result<Option<WireValue<'
                     .decode(&*normalize_base64(text))
                     .map_err(|error| Error::invalid(format!("expected base64: {error}")))?,
             ),
-            _ => return Err(type_mismatch("a string in base64", value)),
+            _ => return Err(type_mismatch("a base64 string", value)),
         },
         Kind::Enum(id) => {
             let enumeration = registry().enum_at(id);
@@ -306,7 +306,7 @@ fn parse_integer(value: &Value, min: i128, max: i128) -> Result<i128, Error> {
     } else {
         #[expect(
             clippy::cast_possible_truncation,
-            reason = "saturates beyond every bound; there are no infinite numbers in JSON"
+            reason = "the cast saturates outside every allowed range, and JSON has no infinities"
         )]
         number.as_f64().map_or(i128::MAX, |it| it.trunc() as i128)
     };

@@ -132,7 +132,7 @@ fn write_double(value: f64, text: &mut String) {
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
-            reason = "a whole number below 10^15"
+            reason = "the value is an integer below 10^15"
         )]
         write_integer(value.abs() as u64, text);
         text.push_str(".0");

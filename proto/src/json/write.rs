@@ -182,7 +182,7 @@ fn write_value<'a>(
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,
-    reason = "this is how protobuf stores them"
+    reason = "protobuf's integer encoding"
 )]
 fn decode_scalar(kind: Kind, raw: Raw<'_>) -> Result<JsonScalar<'_>, Error> {
     let bits = raw.bits();

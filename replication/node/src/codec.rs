@@ -155,7 +155,7 @@ struct ConfChangeSingleProto {
 /// Bytes that are not what they should be.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeError {
-    #[error("not a message of this protocol")]
+    #[error("invalid protobuf message")]
     Protobuf(#[from] prost::DecodeError),
     #[error("unknown {enum_name} {number}")]
     UnknownEnumValue {
@@ -255,7 +255,7 @@ fn entry_from_proto(proto: EntryProto) -> Result<eraftpb::Entry, DecodeError> {
         0 => eraftpb::EntryType::EntryNormal,
         2 => eraftpb::EntryType::EntryConfChangeV2,
         number => {
-            let enum_name = "kind of entry";
+            let enum_name = "entry type";
             return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     };
@@ -353,7 +353,7 @@ fn message_type_from_number(number: u32) -> Result<eraftpb::MessageType, DecodeE
         18 => MsgRequestPreVoteResponse,
         // 0, 1, 10, 11 and 12 never leave a node.
         number => {
-            let enum_name = "kind of message";
+            let enum_name = "message type";
             return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     })
@@ -497,7 +497,7 @@ pub(crate) fn decode_conf_change(
         1 => eraftpb::ConfChangeTransition::Implicit,
         2 => eraftpb::ConfChangeTransition::Explicit,
         number => {
-            let (enum_name, number) = ("transition of members", number.cast_unsigned());
+            let (enum_name, number) = ("membership transition", number.cast_unsigned());
             return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     };
@@ -519,7 +519,7 @@ fn single_change_from_proto(
         1 => eraftpb::ConfChangeType::RemoveNode,
         2 => eraftpb::ConfChangeType::AddLearnerNode,
         number => {
-            let (enum_name, number) = ("change of a member", number.cast_unsigned());
+            let (enum_name, number) = ("member change type", number.cast_unsigned());
             return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     };
@@ -574,7 +574,7 @@ mod tests {
                 members.metadata.insert(3, to_bytes(&context));
                 message.set_snapshot(build_snapshot(numbers[0], numbers[1], &members));
             }
-            prop_assert_eq!(decode_message(encode_message(&message)).expect("own bytes"), message);
+            prop_assert_eq!(decode_message(encode_message(&message)).expect("round trip"), message);
         }
 
         #[test]
@@ -603,13 +603,13 @@ mod tests {
         ];
         let metadata = BTreeMap::from([(3, to_bytes(b"where it is"))]);
         let bytes = encode_conf_change(&changes, &metadata);
-        let (change, decoded_metadata) = decode_conf_change(&bytes).expect("own bytes");
+        let (change, decoded_metadata) = decode_conf_change(&bytes).expect("round trip");
         let ids: Vec<_> = change.changes.iter().map(|it| it.node_id).collect();
         assert_eq!(ids, [1, 2, 3]);
         assert_eq!(decoded_metadata, metadata);
         // Consensus reads the same bytes with a decoder of its own, and must find the same.
         let bytes = encode_conf_change(&changes, &BTreeMap::new());
-        assert_eq!(decode_conf_change(&bytes).expect("own bytes").0, change);
+        assert_eq!(decode_conf_change(&bytes).expect("round trip").0, change);
         let (leave, _) = decode_conf_change(&[]).expect("leave joint");
         assert!(leave.changes.is_empty());
     }
@@ -624,7 +624,7 @@ mod tests {
             members,
         };
         let bytes = encode_origin(&origin);
-        assert_eq!(decode_origin(&bytes).expect("own bytes"), origin);
+        assert_eq!(decode_origin(&bytes).expect("round trip"), origin);
         let legacy = MembershipProto {
             voters: vec![1, 4],
             ..MembershipProto::default()
@@ -644,7 +644,7 @@ mod tests {
             compacted_term: 6,
         };
         assert_eq!(
-            PersistentState::decode(&state.encode()).expect("own bytes"),
+            PersistentState::decode(&state.encode()).expect("round trip"),
             state
         );
     }

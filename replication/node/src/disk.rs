@@ -24,7 +24,7 @@ impl<D: LogReader> LogReader for &D {
 
 /// Why the log could not be read.
 #[derive(Debug, thiserror::Error)]
-#[error("log cannot be read: {0}")]
+#[error("cannot read the Raft log: {0}")]
 pub struct LogReadError(pub String);
 
 /// What a disk holds when a node starts.

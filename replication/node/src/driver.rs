@@ -214,9 +214,9 @@ pub struct RaftDriver<D: LogReader> {
 
 impl<D: LogReader> fmt::Debug for RaftDriver<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Driver")
+        f.debug_struct("RaftDriver")
             .field("node", &self.node)
-            .field("leads", &self.leader_term)
+            .field("leader_term", &self.leader_term)
             .finish_non_exhaustive()
     }
 }
@@ -367,7 +367,7 @@ impl<D: LogReader> RaftDriver<D> {
         metadata: &BTreeMap<NodeId, Bytes>,
     ) -> Result<ProposedMemberChange, String> {
         if self.node.is_changing_members() {
-            return Err("a change of the masters is under way".to_owned());
+            return Err("another membership change is in progress".to_owned());
         }
         let members = self.node.members();
         for change in changes {
@@ -589,7 +589,10 @@ impl<D: LogReader> RaftDriver<D> {
 
     fn install_snapshot(&mut self, snapshot_meta: SnapshotMeta, output: &mut DriverOutput) {
         let snapshot_pending = std::mem::take(&mut self.snapshot_pending);
-        assert!(snapshot_pending, "a log begins anew with its rows alone");
+        assert!(
+            snapshot_pending,
+            "the log can only be reset to a fetched snapshot"
+        );
         self.snapshot_index = snapshot_meta.index;
         self.flushed_index = snapshot_meta.index;
         self.flushing_index = snapshot_meta.index;

@@ -6,15 +6,15 @@ use crate::NodeId;
 #[derive(Debug, thiserror::Error)]
 pub enum NodeStartError {
     /// The settings contradict each other.
-    #[error("settings of the replicated log are not valid: {0}")]
+    #[error("invalid Raft configuration: {0}")]
     InvalidConfig(String),
     /// The record beside the entries is damaged.
-    #[error("stored state of the replicated log cannot be read: {0}")]
+    #[error("cannot read the persistent Raft state: {0}")]
     CorruptState(String),
     /// The log lacks entries which its owner has seen committed.
     #[error(
-        "the log ends at entry {last_index}, but effects of entry {applied} are stored: \
-         the log has lost its end"
+        "the Raft log ends at entry {last_index}, but entry {applied} was already applied: the \
+         log is truncated"
     )]
     LogTooShort {
         /// Last entry of the log.
@@ -24,8 +24,8 @@ pub enum NodeStartError {
     },
     /// Entries whose effects the owner lacks are not in the log any more.
     #[error(
-        "the log begins after entry {compacted_index}, but effects are stored up to entry {applied} \
-         only: the stored rows are too old for this log"
+        "the Raft log is compacted up to entry {compacted_index}, but the state database is at \
+         entry {applied}: the state database is too old for this log"
     )]
     SnapshotTooOld {
         /// Last entry that is not in the log any more.
@@ -39,10 +39,10 @@ pub enum NodeStartError {
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
     /// Not a message of this protocol.
-    #[error("message of a peer cannot be decoded: {0}")]
+    #[error("malformed Raft message from a peer: {0}")]
     Malformed(String),
     /// It is addressed to another node.
-    #[error("message is for node {to}, this is node {id}")]
+    #[error("message is addressed to node {to}, but this is node {id}")]
     WrongRecipient {
         /// The node it names.
         to: NodeId,
@@ -50,20 +50,21 @@ pub enum StepError {
         id: NodeId,
     },
     /// Only the leader's own machine proposes.
-    #[error("node {from} forwarded a proposal; proposals are made by the leader alone")]
+    #[error("node {from} forwarded a proposal; only the leader may propose")]
     ForwardedProposal {
         /// The sender.
         from: NodeId,
     },
     /// A ticket without its rows.
-    #[error("node {from} sent a ticket without the rows that it promises")]
+    #[error("node {from} sent a snapshot message without the snapshot data")]
     SnapshotDataMissing {
         /// The sender.
         from: NodeId,
     },
     /// What this node has confirmed is not on its disk.
     #[error(
-        "the leader has entry {committed} from this node, whose log ends at {last_index}: its disk is one of before"
+        "this node acknowledged entry {committed} to the leader, but its log ends at entry \
+         {last_index}: its disk was rolled back to an older state"
     )]
     LogRolledBack {
         /// An entry that it has had.
@@ -72,7 +73,7 @@ pub enum StepError {
         last_index: u64,
     },
     /// The sender is no member (any more).
-    #[error("message comes from node {from}, which is no member")]
+    #[error("message is from node {from}, which is not a member")]
     UnknownPeer {
         /// The sender.
         from: NodeId,
@@ -83,12 +84,12 @@ pub enum StepError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node does not lead the term named, or its leadership is not announced yet.
-    #[error("this master does not lead term {term}")]
+    #[error("this master is not the leader of term {term}")]
     NotLeader {
         /// The term of the proposal.
         term: u64,
     },
     /// Leadership is being handed over.
-    #[error("the proposal was dropped: leadership is being handed over")]
+    #[error("the proposal was dropped: a leadership transfer is in progress")]
     Dropped,
 }

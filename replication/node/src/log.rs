@@ -53,7 +53,7 @@ impl<D: LogReader> LogStorage<D> {
         let old_last_index = self.last_index;
         assert!(
             self.state.compacted_index < first && first <= old_last_index + 1,
-            "entry {first} appended to a log of {}..={old_last_index}",
+            "entry {first} cannot be appended to a log with entries {}..={old_last_index}",
             self.state.compacted_index + 1,
         );
         while self.last_index >= first {
@@ -115,7 +115,7 @@ impl<D: LogReader> LogStorage<D> {
             let expected = low + entries.len() as u64;
             if entry.index != expected {
                 let actual = entry.index;
-                let message = format!("entry {expected} is missing; found {actual} in its place");
+                let message = format!("entry {expected} is missing; found entry {actual} instead");
                 return Err(LogReadError(message));
             }
             entries.push(entry);
@@ -153,7 +153,10 @@ impl<D: LogReader> Storage for LogStorage<D> {
         if low <= self.state.compacted_index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        assert!(high <= self.last_index + 1, "{high} is behind the log");
+        assert!(
+            high <= self.last_index + 1,
+            "index {high} is past the end of the log"
+        );
         let max_bytes = max_size.into().unwrap_or(u64::MAX);
         let first_cached = self.first_cached_index();
         let mut entries = Vec::new();
@@ -281,7 +284,7 @@ mod tests {
 
         log.compact(2, 1);
         assert_eq!(log.first_index().expect("first"), 3);
-        assert_eq!(log.term(2).expect("of the cut"), 1);
+        assert_eq!(log.term(2).expect("term of the last compacted entry"), 1);
         assert!(log.term(1).is_err());
         assert!(
             log.entries(2, 4, None, GetEntriesContext::empty(false))

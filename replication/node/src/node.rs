@@ -230,7 +230,7 @@ pub struct RaftNode<D: LogReader> {
 
 impl<D: LogReader> fmt::Debug for RaftNode<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node")
+        f.debug_struct("RaftNode")
             .field("id", &self.config.id)
             .field("role", &self.role)
             .field("applied", &self.applied)
@@ -258,12 +258,12 @@ impl<D: LogReader> RaftNode<D> {
                 .map_err(|it| NodeStartError::CorruptState(it.to_string()))?,
         };
         if state.members.voters.is_empty() {
-            let reason = "no voters: name the founding masters".to_owned();
+            let reason = "no voters: specify the masters that bootstrap the cluster".to_owned();
             return Err(NodeStartError::InvalidConfig(reason));
         }
         if config.id == 0 {
             return Err(NodeStartError::InvalidConfig(
-                "a node's id must not be 0".to_owned(),
+                "the node ID must not be 0".to_owned(),
             ));
         }
         let applied = config.applied;
@@ -563,7 +563,8 @@ impl<D: LogReader> RaftNode<D> {
             return Err(StepError::WrongRecipient { to, id });
         }
         if message.msg_type != MessageType::MsgSnapshot {
-            let reason = "rows came with a message that is no ticket".to_owned();
+            let reason =
+                "snapshot data arrived with a message that is not a snapshot message".to_owned();
             return Err(StepError::Malformed(reason));
         }
         let snapshot = codec::build_snapshot(origin.index, origin.term, &origin.members);
@@ -702,7 +703,7 @@ impl<D: LogReader> RaftNode<D> {
         if index <= log.state.compacted_index {
             return;
         }
-        let term = raft::Storage::term(log, index).expect("an entry inside the log");
+        let term = raft::Storage::term(log, index).expect("the compaction index is within the log");
         log.compact(index, term);
         self.pending_compaction = Some(index);
         self.state_changed = true;

@@ -331,7 +331,7 @@ impl SimCluster {
                     .expect("hosts");
                 assert!(
                     newest.applied >= snapshot_meta.index,
-                    "rows older than the ticket"
+                    "the snapshot is older than announced"
                 );
                 let host = self.hosts.get_mut(&id).expect("host");
                 host.state = AppState {
@@ -412,7 +412,7 @@ impl SimCluster {
 
     fn await_leader(&mut self) -> (NodeId, u64) {
         self.run_until("a leader", |cluster| cluster.leader().is_some());
-        self.leader().expect("just seen")
+        self.leader().expect("a leader was elected")
     }
 
     fn run_until(&mut self, description: &str, mut done: impl FnMut(&SimCluster) -> bool) {
@@ -444,7 +444,9 @@ impl SimCluster {
         for id in down {
             self.start(id);
         }
-        self.run_until("settled group", |cluster| cluster.leader().is_some());
+        self.run_until("leader after recovery", |cluster| {
+            cluster.leader().is_some()
+        });
         self.propose();
         let members: BTreeSet<_> = {
             let (leader, _) = self.leader().expect("leader");
@@ -471,7 +473,7 @@ impl SimCluster {
             assert_eq!(
                 applied_commands.get(index),
                 Some(data),
-                "seed {}: lost",
+                "seed {}: an acknowledged entry was lost",
                 self.seed
             );
         }
@@ -532,7 +534,10 @@ fn run_with_faults(seed: u64, voters: u64) -> u64 {
     }
     cluster.converge_and_verify();
     let acknowledged = cluster.acknowledged.len();
-    assert!(acknowledged > 20, "seed {seed}: only {acknowledged}");
+    assert!(
+        acknowledged > 20,
+        "seed {seed}: only {acknowledged} entries were acknowledged"
+    );
     cluster.digest
 }
 
@@ -575,7 +580,7 @@ fn leader_election_follows_leader_crash() {
     });
     let (_, later) = cluster.leader().expect("leader");
     assert!(later > term);
-    cluster.propose().expect("a leader accepts");
+    cluster.propose().expect("the leader accepts proposals");
     cluster.converge_and_verify();
     assert!(cluster.acknowledged.len() >= 50);
 }
@@ -588,7 +593,7 @@ fn leader_survives_pauses_with_one_node_down() {
         let cause_count = cluster.election_causes.len();
         for ticks in [20, 50, 200] {
             cluster.pause_nodes(&[follower], ticks);
-            assert_eq!(cluster.leader(), before, "the follower stood still");
+            assert_eq!(cluster.leader(), before, "after pausing the follower");
             assert_eq!(
                 cluster.election_causes.len(),
                 cause_count,
@@ -596,10 +601,10 @@ fn leader_survives_pauses_with_one_node_down() {
                 cluster.election_causes
             );
             cluster.pause_nodes(&[leader], ticks);
-            assert_eq!(cluster.leader(), before, "the leader stood still");
+            assert_eq!(cluster.leader(), before, "after pausing the leader");
             cluster.election_causes.truncate(cause_count);
         }
-        cluster.propose().expect("it leads");
+        cluster.propose().expect("the leader accepts proposals");
         cluster.converge_and_verify();
     }
 }
@@ -633,7 +638,7 @@ fn leader_steps_down_after_quorum_timeout() {
         cluster.tick();
         assert_eq!(cluster.leader().map(|it| it.0), Some(leader));
     }
-    cluster.run_until("it gives up", |cluster| cluster.leader().is_none());
+    cluster.run_until("step-down", |cluster| cluster.leader().is_none());
     assert!(cluster.now < until + 40);
     assert_eq!(
         cluster.election_causes.last(),
@@ -676,7 +681,7 @@ fn every_leader_election_reports_one_cause() {
     );
     let causes = causes_after(&mut cluster, &|cluster| node(cluster, next).step_down());
     assert_eq!(causes[0], (next, LeaderElectionCause::SteppedDown));
-    let (third, _) = cluster.leader().expect("it was awaited");
+    let (third, _) = cluster.leader().expect("a leader was elected");
     let causes = causes_after(&mut cluster, &|cluster| {
         cluster.crash(third);
         for id in (1..=3).filter(|id| *id != third) {
@@ -688,7 +693,7 @@ fn every_leader_election_reports_one_cause() {
     for _ in 0..50 {
         cluster.tick();
     }
-    let (fourth, _) = cluster.leader().expect("it stays");
+    let (fourth, _) = cluster.leader().expect("the leader is unchanged");
     let causes = causes_after(&mut cluster, &|cluster| cluster.crash(fourth));
     assert!(
         causes
@@ -704,7 +709,7 @@ fn slow_follower_disks_do_not_depose_leader() {
     let (leader, term) = cluster.await_leader();
     // Many election time-outs long.
     let until = cluster.now + 500;
-    cluster.propose().expect("a leader accepts");
+    cluster.propose().expect("the leader accepts proposals");
     while cluster.now < until {
         cluster.tick();
         for (_, host) in cluster.hosts.iter_mut().filter(|it| *it.0 != leader) {
@@ -763,7 +768,7 @@ fn node_does_not_campaign_while_installing_snapshot() {
     // Its disk is so slow that elections pass before the new log is durable.
     cluster.faults.max_write_delay = 200;
     cluster.start(lagging);
-    cluster.run_until("rows", |cluster| {
+    cluster.run_until("installed snapshot", |cluster| {
         cluster.hosts[&lagging].state.from_snapshot
     });
     assert!(!cluster.hosts[&lagging].writes.is_empty());
@@ -836,7 +841,7 @@ fn read_index_requires_quorum() {
         request_read(&mut cluster, id, b"follower");
     }
     request_read(&mut cluster, leader, b"first");
-    cluster.run_until("answer", |cluster| !cluster.reads.is_empty());
+    cluster.run_until("read-index response", |cluster| !cluster.reads.is_empty());
     let (_, context, index) = cluster.reads.pop().expect("read");
     assert_eq!((context, index > 0), (Bytes::from_static(b"first"), true));
     // Alone, a leader learns nothing and gives up.
@@ -847,7 +852,7 @@ fn read_index_requires_quorum() {
     }
     assert!(cluster.reads.is_empty());
     request_read(&mut cluster, leader, b"second");
-    cluster.run_until("resignation", |cluster| cluster.leader().is_none());
+    cluster.run_until("step-down", |cluster| cluster.leader().is_none());
     assert!(cluster.reads.is_empty());
 }
 
@@ -921,12 +926,12 @@ fn inconsistent_storage_is_rejected() {
         RaftNode::new(config, SimDisk::default(), stored).map(|_| ())
     };
     let error = |applied, stored| start(applied, stored).expect_err("refused").to_string();
-    assert!(error(5, StoredLog::default()).contains("has lost its end"));
+    assert!(error(5, StoredLog::default()).contains("the log is truncated"));
     let garbage = StoredLog {
         state: Some(Bytes::from_static(&[0xff])),
         ..StoredLog::default()
     };
-    assert!(error(0, garbage).contains("cannot be read"));
+    assert!(error(0, garbage).contains("cannot read"));
 
     let mut cluster = SimCluster::new(1, 1);
     cluster.log_retention = Some(0);

@@ -18,7 +18,7 @@ struct NoDisk;
 
 impl LogReader for NoDisk {
     fn entries(&self, low: u64, _high: u64, _max_bytes: u64) -> Result<Vec<Bytes>, LogReadError> {
-        Err(LogReadError(format!("entry {low} is asked for")))
+        Err(LogReadError(format!("unexpected disk read of entry {low}")))
     }
 }
 
@@ -126,7 +126,7 @@ impl TestCluster {
             | DriverEffect::TermChanged(_)
             | DriverEffect::MembershipChanged(_) => {}
             DriverEffect::InstallSnapshot(_) | DriverEffect::DiscardSnapshot => {
-                panic!("nobody lags behind")
+                panic!("no node needs a snapshot in these tests")
             }
         }
         None
@@ -153,9 +153,9 @@ impl TestCluster {
 
     fn propose(&mut self, id: NodeId, entry: &'static str) {
         let host = self.host(id);
-        let term = host.guard.term().expect("it leads");
+        let term = host.guard.term().expect("the node is the leader");
         let next = host.guard.next_sequence(term, entry.len(), usize::MAX);
-        let sequence = next.expect("there is room");
+        let sequence = next.expect("the proposal is admitted");
         host.guard.record_proposal(entry.len());
         host.inputs.push(DriverInput::Propose {
             term,
@@ -169,13 +169,17 @@ impl TestCluster {
 fn apply_waits_for_log_write_and_log_compaction_waits_for_flush() {
     let mut cluster = TestCluster::new(1);
     cluster.run_until_idle();
-    assert_eq!(cluster.leader(), Some(1), "one that is alone leads at once");
+    assert_eq!(
+        cluster.leader(),
+        Some(1),
+        "a sole voter is elected immediately"
+    );
     cluster.host(1).is_disk_stalled = true;
     cluster.propose(1, "entry");
     cluster.advance_time(Duration::from_secs(5));
     assert_eq!(cluster.host(1).applied, Vec::<Bytes>::new());
     assert_eq!(cluster.host(1).guard.bytes_in_flight(), 5);
-    assert_eq!(cluster.leader(), Some(1), "nobody else has a better disk");
+    assert_eq!(cluster.leader(), Some(1), "there is no transfer target");
 
     cluster.host(1).is_disk_stalled = false;
     cluster.run_until_idle();
@@ -247,7 +251,7 @@ fn leader_with_stalled_disk_transfers_to_healthy_peer() {
     assert_eq!(
         cluster.leader(),
         Some(leader),
-        "a follower's disk is no reason"
+        "a stalled follower disk causes no transfer"
     );
     assert_eq!(cluster.host(leader).applied, ["one"]);
 
@@ -257,7 +261,7 @@ fn leader_with_stalled_disk_transfers_to_healthy_peer() {
     assert_eq!(
         cluster.host(leader).transfer_target,
         None,
-        "it may come back"
+        "the stall timeout has not expired"
     );
     cluster.advance_time(Duration::from_secs(2));
     assert_eq!(cluster.host(leader).transfer_target, Some(healthy));
@@ -268,7 +272,7 @@ fn leadership_confirmations_are_coalesced() {
     let mut cluster = TestCluster::new(3);
     cluster.advance_time(Duration::from_secs(1));
     let leader = cluster.leader().expect("a leader");
-    let term = cluster.host(leader).guard.term().expect("its term");
+    let term = cluster.host(leader).guard.term().expect("the leader term");
     let others: Vec<NodeId> = (1..=3).filter(|it| *it != leader).collect();
     others
         .iter()
@@ -289,13 +293,13 @@ fn leadership_confirmations_are_coalesced() {
 fn removed_member_cannot_be_added_again() {
     let mut cluster = TestCluster::new(3);
     cluster.advance_time(Duration::from_secs(3));
-    let leader = cluster.leader().expect("somebody leads");
+    let leader = cluster.leader().expect("a leader");
     let other = leader % 3 + 1;
     let change = |cluster: &mut TestCluster, change| {
         let driver = &mut cluster.host(leader).driver;
         driver.change_members(&[change], &Default::default())
     };
-    change(&mut cluster, MemberChange::Remove(other)).expect("it leads");
+    change(&mut cluster, MemberChange::Remove(other)).expect("the leader accepts the change");
     cluster.advance_time(Duration::from_secs(1));
     for stale_change in [
         MemberChange::AddVoter(other),
@@ -304,5 +308,5 @@ fn removed_member_cannot_be_added_again() {
         let error = change(&mut cluster, stale_change).unwrap_err();
         assert!(error.contains("was removed"), "{error}");
     }
-    change(&mut cluster, MemberChange::AddLearner(4)).expect("it is new");
+    change(&mut cluster, MemberChange::AddLearner(4)).expect("a new ID is accepted");
 }

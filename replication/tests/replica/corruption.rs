@@ -19,7 +19,7 @@ fn fill_store(options: &ReplicaOptions, entries: u32) {
 
 fn newest_wal(dir: &Path) -> PathBuf {
     fs::read_dir(dir.join("log"))
-        .expect("folder")
+        .expect("log directory")
         .map(|it| it.expect("entry").path())
         .filter(|it| it.extension().is_some_and(|it| it == "log"))
         .filter(|it| fs::metadata(it).expect("file").len() > 0)
@@ -29,18 +29,18 @@ fn newest_wal(dir: &Path) -> PathBuf {
 
 #[test]
 fn locked_store_is_rejected() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     let running = TestReplica::start(&options).expect("start");
     let error = RaftStore::open(&options).expect_err("in use");
     assert!(matches!(error, StoreOpenError::Locked { .. }), "{error}");
     drop(running);
-    RaftStore::open(&options).expect("free again");
+    RaftStore::open(&options).expect("the lock is released");
 }
 
 #[test]
 fn store_of_another_cluster_is_rejected() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     let store = RaftStore::open(&options).expect("new");
     assert!(store.is_new());
@@ -65,7 +65,7 @@ fn store_of_another_cluster_is_rejected() {
 
 #[test]
 fn mixed_log_and_state_db_are_rejected() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let first = options(&dir.path().join("first"));
     let second = ReplicaOptions {
         identity: StoreIdentity::for_first_member("second", "cluster"),
@@ -76,12 +76,15 @@ fn mixed_log_and_state_db_are_rejected() {
     fs::remove_dir_all(second.dir.join("rows")).expect("remove");
     fs::rename(first.dir.join("rows"), second.dir.join("rows")).expect("rename");
     let error = RaftStore::open(&second).expect_err("mixed");
-    assert!(error.to_string().contains("of two stores"), "{error}");
+    assert!(
+        error.to_string().contains("belong to different stores"),
+        "{error}"
+    );
 }
 
 #[test]
 fn truncated_log_is_rejected() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     let mut running = TestReplica::start(&options).expect("start");
     for n in 0..20_u8 {
@@ -94,12 +97,15 @@ fn truncated_log_is_rejected() {
     let file = OpenOptions::new().write(true).open(&wal).expect("file");
     file.set_len(length / 2).expect("cut");
     let error = TestReplica::start(&options).err().expect("refused");
-    assert!(error.to_string().contains("has lost its end"), "{error}");
+    assert!(
+        error.to_string().contains("the log is truncated"),
+        "{error}"
+    );
 }
 
 #[test]
 fn torn_wal_tail_is_dropped() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     fill_store(&options, 20);
     // As a crash amid a write leaves it: the last record lacks its end.
@@ -117,7 +123,7 @@ fn torn_wal_tail_is_dropped() {
 
 #[test]
 fn wal_corruption_is_reported() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     fill_store(&options, 50);
     // In the middle, where no crash writes.
@@ -136,12 +142,12 @@ fn wal_corruption_is_reported() {
         matches!(error, StoreOpenError::Corrupted { .. }),
         "{error:?}"
     );
-    assert!(error.to_string().contains("is damaged"), "{error}");
+    assert!(error.to_string().contains("is corrupted"), "{error}");
 }
 
 #[test]
 fn interrupted_store_creation_is_resumed() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     drop(RaftStore::open(&options).expect("new"));
     // Rows are made first, then the log.
@@ -153,5 +159,8 @@ fn interrupted_store_creation_is_resumed() {
     TestReplica::start(&options).expect("start").replica.stop();
     fs::remove_dir_all(dir.path().join("log")).expect("remove");
     let error = RaftStore::open(&options).expect_err("log is gone");
-    assert!(error.to_string().contains("log is missing"), "{error}");
+    assert!(
+        error.to_string().contains("`log` directory is missing"),
+        "{error}"
+    );
 }

@@ -143,7 +143,7 @@ impl TestReplica {
         let mut records = BTreeMap::new();
         let mut entries = BTreeMap::new();
         for value in store.records() {
-            let (key, value) = value.expect("readable row");
+            let (key, value) = value.expect("readable record");
             let index = u64::from_be_bytes(key.as_ref().try_into().expect("index"));
             entries.insert(index, value.clone());
             records.insert(key, value);
@@ -184,7 +184,7 @@ impl TestReplica {
     pub fn await_leadership(&mut self) {
         loop {
             if let ListenerEvent::Leader(term) = self.next_event() {
-                assert!(term > self.term, "terms rise");
+                assert!(term > self.term, "the term must increase");
                 self.term = term;
                 return;
             }

@@ -30,7 +30,7 @@ fn child_options(dir: &Path) -> ReplicaOptions {
 /// The child: proposes without end and tells what was committed. Does nothing when it is not
 /// started by one of the tests below.
 #[test]
-#[ignore = "a process that the other tests start"]
+#[ignore = "child process started by the other tests"]
 fn child() {
     let (Ok(dir), Ok(round)) = (std::env::var(DIR_ENV), std::env::var(ROUND_ENV)) else {
         return;
@@ -62,7 +62,7 @@ fn child() {
 
 #[test]
 fn acknowledged_entries_survive_kill() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let mut acknowledged = BTreeSet::new();
     for round in 0..5 {
         let mut child = Command::new(std::env::current_exe().expect("this test"))
@@ -105,17 +105,21 @@ fn assert_acknowledged_entries_present(dir: &Path, acknowledged: &BTreeSet<Strin
         .map(|it| it.rsplit_once(':').expect("padded").0.to_owned())
         .collect();
     let lost: Vec<_> = acknowledged.difference(&recovered).collect();
-    assert!(lost.is_empty(), "of {}: {lost:?}", acknowledged.len());
+    assert!(
+        lost.is_empty(),
+        "lost entries out of {} acknowledged: {lost:?}",
+        acknowledged.len()
+    );
     assert_eq!(
         recovered.len(),
         running.entries.len(),
-        "an entry is there twice"
+        "an entry is duplicated"
     );
 }
 
 #[test]
 fn disk_write_failure_aborts_the_process() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     // No file may grow beyond a few hundred kilobytes: soon a write to the log fails.
     let limited = r#"ulimit -f 512; trap "" XFSZ; exec "$0" "$@""#;
     let output = Command::new("sh")

@@ -9,7 +9,7 @@ use crate::harness::{ListenerEvent, REMOVE, TestReplica, options};
 
 #[test]
 fn committed_entries_survive_crash() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     let mut all = Vec::new();
     for run in 0..3 {
@@ -27,7 +27,7 @@ fn committed_entries_survive_crash() {
 
 #[test]
 fn stop_flushes_records() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     let mut running = TestReplica::start(&options).expect("start");
     let data = |n: u8| match n % 10 {
@@ -51,7 +51,7 @@ fn stop_flushes_records() {
 
 #[test]
 fn flush_by_size_enables_log_compaction() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = ReplicaOptions {
         flush_bytes: 100_000,
         log_retention_bytes: 0,
@@ -81,13 +81,18 @@ fn flush_by_size_enables_log_compaction() {
 
     // Without its rows, the log is of no use any more.
     std::fs::remove_dir_all(dir.path().join("rows")).expect("remove");
-    let error = RaftStore::open(&options).expect_err("rows are gone");
-    assert!(error.to_string().contains("rows is missing"), "{error}");
+    let error = RaftStore::open(&options).expect_err("the state database is missing");
+    assert!(
+        error
+            .to_string()
+            .contains("(the state database) is missing"),
+        "{error}"
+    );
 }
 
 #[test]
 fn records_are_flushed_after_interval() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = ReplicaOptions {
         flush_interval: Duration::from_millis(1),
         ..options(dir.path())
@@ -96,7 +101,7 @@ fn records_are_flushed_after_interval() {
     running.commit(b"early");
     // Commits go on until a start finds rows: each life is long enough for a flush or it is not.
     for run in 0.. {
-        assert!(run < 1000, "rows are never written");
+        assert!(run < 1000, "records are never flushed");
         running.commit(b"more");
         drop(running);
         running = TestReplica::start(&options).expect("start");
@@ -108,7 +113,7 @@ fn records_are_flushed_after_interval() {
 
 #[test]
 fn step_down_is_followed_by_leader_election() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let mut running = TestReplica::start(&options(dir.path())).expect("start");
     running.commit(b"first");
     let old_term = running.term;
@@ -134,7 +139,7 @@ fn step_down_is_followed_by_leader_election() {
 
 #[test]
 fn ended_leader_term_rejects_proposals() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let running = TestReplica::start(&options(dir.path())).expect("start");
     let (handle, term) = (running.handle.clone(), running.term);
     // Of another term: nothing happens.
@@ -148,7 +153,7 @@ fn ended_leader_term_rejects_proposals() {
 
 #[test]
 fn leadership_is_confirmed() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let mut running = TestReplica::start(&options(dir.path())).expect("start");
     running.propose(b"before");
     running.handle.confirm_leadership(running.term, 42);
@@ -157,7 +162,7 @@ fn leadership_is_confirmed() {
 
 #[test]
 fn in_flight_limit_rejects_proposals() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let options = ReplicaOptions {
         max_bytes_in_flight: 1000,
         ..options(dir.path())
@@ -189,14 +194,14 @@ fn in_flight_limit_rejects_proposals() {
 
 #[test]
 fn apply_error_is_fatal() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let mut running = TestReplica::start(&options(dir.path())).expect("start");
     running.commit(b"fine");
     running.propose(b"poison");
     let ListenerEvent::Fatal(message) = running.next_event() else {
-        panic!("expected the end");
+        panic!("expected a fatal error");
     };
-    assert!(message.contains("cannot be applied"), "{message}");
+    assert!(message.contains("cannot apply"), "{message}");
     // The log goes on to hold it: the next start ends the same way, before it leads.
     let handle = running.handle.clone();
     drop(running);

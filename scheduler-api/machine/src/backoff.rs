@@ -58,7 +58,7 @@ mod tests {
             let delay = backoff.next();
             assert!(
                 delay <= Duration::from_millis(limit),
-                "{delay:?} of {limit}"
+                "{delay:?} exceeds {limit} ms"
             );
             delays.push(delay);
         }

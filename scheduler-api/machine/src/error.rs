@@ -5,14 +5,14 @@
 #[non_exhaustive]
 pub enum Error {
     /// The list of masters is empty or one of them is not `host:port`.
-    #[error("master address {0:?} is not of the form host:port")]
+    #[error("invalid master address {0:?}: expected host:port")]
     InvalidMaster(String),
     /// The master refused the subscription or removed the framework, for good. Trying
     /// again with the same framework info will not help.
-    #[error("the master refused the framework: {0}")]
+    #[error("the master rejected the framework: {0}")]
     Refused(String),
     /// The master answered a call with an error; nothing of the call took effect.
-    #[error("the master answered {status}: {message}")]
+    #[error("the master returned {status}: {message}")]
     Rejected {
         /// HTTP status, also for gRPC (mapped from its code).
         status: u16,
@@ -26,7 +26,7 @@ pub enum Error {
     Disconnected(String),
     /// A write of the state service was sent again after its answer was lost, and the masters do
     /// not remember any more whether it took effect. Reading tells what is there.
-    #[error("whether the write took effect is not known: {0}")]
+    #[error("the outcome of the write is unknown: {0}")]
     Unknown(String),
     /// The session has ended.
     #[error("the session has ended")]
@@ -36,7 +36,7 @@ pub enum Error {
 impl Error {
     /// An answer without anything that this release knows.
     pub fn unknown_response() -> Error {
-        Error::Unknown("the answer has no outcome: the master is of a newer release".into())
+        Error::Unknown("unrecognized response: the master runs a newer release".into())
     }
 }
 

@@ -132,7 +132,10 @@ mod tests {
         assert_eq!(masters.current(), "a:1");
         assert!(masters.follow_redirect("c:3"));
         assert_eq!(masters.current(), "c:3");
-        assert!(!masters.follow_redirect("a:1"), "one hop, then wait");
+        assert!(
+            !masters.follow_redirect("a:1"),
+            "only one redirect is followed"
+        );
         masters.advance(false);
         assert_eq!(masters.current(), "a:1");
         masters.advance(false);

@@ -362,16 +362,16 @@ impl<T> Session<T> {
                 self.try_next_master(now, true, false, out);
             }
             SessionPhase::Open { .. } if has_passed(self.heartbeat_deadline()) => {
-                self.handle_disconnect(now, "the master has been silent for too long", out);
+                self.handle_disconnect(now, "the master missed three heartbeats", out);
             }
             SessionPhase::Open { .. } if has_passed(self.call_deadline()) => {
-                self.handle_disconnect(now, "the master did not answer a call", out);
+                self.handle_disconnect(now, "a call to the master timed out", out);
             }
             SessionPhase::AwaitingTeardown {
                 requested_at,
                 until,
             } if now >= until => {
-                self.resubscribe(now, requested_at, "the master did not answer a call", out);
+                self.resubscribe(now, requested_at, "a call to the master timed out", out);
             }
             _ => {}
         }
@@ -508,7 +508,8 @@ impl<T> Session<T> {
     /// What is on its way takes effect before the next subscription or never.
     fn fail_in_flight_calls(&mut self, out: &mut SessionOutput<T>) {
         for call in self.in_flight.drain(..) {
-            let error = Error::Disconnected("the subscription ended before the answer".into());
+            let error =
+                Error::Disconnected("the subscription ended before the response arrived".into());
             out.answer
                 .extend(call.caller.map(|caller| (caller, Err(error))));
         }

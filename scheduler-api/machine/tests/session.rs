@@ -232,7 +232,10 @@ fn slow_framework_does_not_block_resubscription() {
     }
     harness.advance(Duration::from_secs(2));
     let output = harness.step(SessionInput::Ended(Ok(())));
-    assert!(output.deliver.is_empty(), "there is no room");
+    assert!(
+        output.deliver.is_empty(),
+        "the framework is at its event limit"
+    );
     assert_eq!(harness.take_subscribe_request().master, "b:2");
     assert!(harness.session.wants_events());
 }
@@ -261,7 +264,7 @@ fn leader_is_found_from_any_master() {
     harness.advance_to_deadline();
     assert!(
         matches!(harness.last_output.link, Some(SubscriptionAction::Close)),
-        "no answer in time"
+        "the attempt should time out"
     );
 }
 
@@ -285,7 +288,7 @@ fn teardown_ends_the_session_once_confirmed() {
     harness.step(SessionInput::Call(Box::new(call::teardown()), "teardown"));
     assert!(
         harness.complete_last_call(Ok(())).over.is_none(),
-        "it was only written"
+        "the teardown is written but not confirmed"
     );
     harness.step(SessionInput::Ended(Err(Error::Disconnected(
         "broken".into(),
@@ -294,7 +297,7 @@ fn teardown_ends_the_session_once_confirmed() {
     assert_eq!(
         sent_call_types(harness.subscribe()),
         [Type::Teardown],
-        "it was lost"
+        "the lost teardown is sent again"
     );
     harness.complete_last_call(Ok(()));
     let output = harness.step(SessionInput::Ended(Ok(())));

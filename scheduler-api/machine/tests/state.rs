@@ -69,11 +69,15 @@ fn retried_write_keeps_its_mark_and_sets_repeated() {
     assert_eq!(
         second.mark.as_ref(),
         Some(&mark),
-        "it was not done at the first"
+        "a redirected write is not a repeat"
     );
 
     let third = harness.send(&mut write, attempt_failed(second.way, false));
-    assert_eq!(third.mark.as_ref(), Some(&mark), "nobody was asked");
+    assert_eq!(
+        third.mark.as_ref(),
+        Some(&mark),
+        "an unsent write is not a repeat"
+    );
     let fourth = harness
         .send(&mut write, attempt_failed(third.way, true))
         .mark

@@ -34,13 +34,17 @@ impl ClockSkewMonitor {
         match (is_skewed, is_ahead) {
             (true, true) => tracing::error!(
                 seconds,
-                "the clock of this machine is far ahead of the leading master's: one of them is wrong"
+                "clock skew: this host's clock is far ahead of the leading master's; check time \
+                 synchronization on both hosts"
             ),
             (true, false) => tracing::error!(
                 seconds,
-                "the clock of this machine is far behind the leading master's: one of them is wrong"
+                "clock skew: this host's clock is far behind the leading master's; check time \
+                 synchronization on both hosts"
             ),
-            (false, _) => tracing::info!("the clocks here and at the leading master agree again"),
+            (false, _) => {
+                tracing::info!("this host's clock is in sync with the leading master's again")
+            }
         }
     }
 }
@@ -69,7 +73,10 @@ mod tests {
             };
             let mut response = MetadataMap::new();
             let date = httpdate::fmt_http_date(master_time);
-            response.insert("date", date.parse().expect("a date"));
+            response.insert(
+                "date",
+                date.parse().expect("an HTTP date is a valid header value"),
+            );
             response
         };
         let monitor = ClockSkewMonitor::default();

@@ -90,7 +90,7 @@ async fn renew_until_lost(state: State, status: watch::Sender<LeaseStatus>) {
         let request = wire::RenewLeaseRequest { lease_id };
         let response = state.call_until(request, lease.held_until()).await;
         if let Err(error) = &response {
-            tracing::warn!(lease = lease_id, %error, "the lease was not renewed");
+            tracing::warn!(lease = lease_id, %error, "lease renewal failed");
         }
         let result = response.map(|_| ());
         status.send_modify(|it| it.handle_renewal(state.now(), requested_at, &result));

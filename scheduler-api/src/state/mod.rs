@@ -479,7 +479,13 @@ impl State {
             Ok(Some(Ok(channel))) => channel,
             Ok(Some(Err(cause))) => return Err(failed(cause, false, true)),
             Ok(None) => return Err(RequestInput::Due),
-            Err(_) => return Err(failed("no connection was open in time".into(), false, true)),
+            Err(_) => {
+                return Err(failed(
+                    "timed out while connecting to the master".into(),
+                    false,
+                    true,
+                ));
+            }
         };
         if let Some(mark) = call.mark() {
             *mark = attempt.mark;
@@ -505,7 +511,13 @@ impl State {
                 return Ok(response.into_inner());
             }
             Ok(Err(status)) => status,
-            Err(_) => return Err(failed("the master did not answer".into(), true, true)),
+            Err(_) => {
+                return Err(failed(
+                    "the master did not respond in time".into(),
+                    true,
+                    true,
+                ));
+            }
         };
         if let Some(leader) = status.metadata().get(LEADER_HEADER) {
             let leader = leader.to_str().unwrap_or_default().to_owned();
@@ -541,7 +553,7 @@ impl State {
                 let opening = tepui_tls::grpc::connect(endpoint, self.0.tls.as_ref());
                 match timeout(CONNECT_TIMEOUT, opening).await {
                     Ok(opened) => opened.map_err(|error| tepui_errors::chain(&error)),
-                    Err(_) => Err("it does not take connections".to_owned()),
+                    Err(_) => Err("connection timed out".to_owned()),
                 }
             }
             Err(error) => Err(error.to_string()),

@@ -93,7 +93,7 @@ impl WatchTask {
                     }
                 }
                 Err(Error::Disconnected(cause)) => {
-                    tracing::info!(cause, "a watch of variables is not open");
+                    tracing::info!(cause, "cannot open the state service watch; retrying");
                 }
                 Err(error) => {
                     // The receiver may be gone, too.
@@ -117,7 +117,7 @@ impl WatchTask {
                 Ok(Some(event)) => event,
                 Ok(None) => return Ok(complete),
                 Err(status) => {
-                    tracing::debug!(status = status.message(), "a watch begins anew");
+                    tracing::debug!(status = status.message(), "watch stream failed; restarting");
                     return Ok(complete);
                 }
             };

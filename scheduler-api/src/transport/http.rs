@@ -103,7 +103,7 @@ pub(crate) async fn open(
         StatusCode::SERVICE_UNAVAILABLE => return Err(SubscribeError::NotLeader(None)),
         status if status.is_server_error() => {
             return Err(SubscribeError::Unavailable(format!(
-                "{master} answered {status}"
+                "{master} returned {status}"
             )));
         }
         status => {
@@ -158,7 +158,7 @@ async fn forward_events(
             .map_err(|error| disconnected(error.to_string()))?
         {
             let event = scheduler::Event::decode(record)
-                .map_err(|error| disconnected(format!("an event could not be decoded: {error}")))?;
+                .map_err(|error| disconnected(format!("cannot decode an event: {error}")))?;
             if events.send(Ok(event)).await.is_err() {
                 return Ok(());
             }
@@ -204,7 +204,7 @@ impl CallSender {
             Err(error) => disconnected(error.to_string()),
             Ok(response) if response.status().is_success() => Ok(()),
             Ok(response) if response.status().is_redirection() => {
-                disconnected(format!("{} does not lead any more", self.master))
+                disconnected(format!("{} is no longer the leader", self.master))
             }
             Ok(response) => {
                 let status = response.status().as_u16();

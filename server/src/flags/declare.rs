@@ -121,7 +121,7 @@ pub const fn optional(items: &[&'static str]) -> Option<&'static str> {
 /// When it is none of its type: at every start, so that no test can miss it.
 #[doc(hidden)]
 pub fn parse_default<T: FlagValue>(text: &str) -> T {
-    T::parse(text).unwrap_or_else(|error| panic!("a flag's default: {error}"))
+    T::parse(text).unwrap_or_else(|error| panic!("invalid flag default: {error}"))
 }
 
 /// Reads a value that has bounds.

@@ -30,41 +30,42 @@ use std::{
 use tepui_tls::ClientAuth;
 
 crate::flags! {
-    /// Flags that every binary with a table has.
+    /// Flags shared by all daemons.
     pub struct CommonFlags {
-        /// Say everything that is wrong with flags, environment and files, and end: with 0 when
-        /// this would start.
+        /// Validate the flags, environment and files, report all errors and exit. The exit status
+        /// is 0 if the process would start.
         pub check: bool,
-        /// File to which the log is written by others, for readers of /files.
+        /// Path of an externally managed log file to serve through /files.
         pub external_log_file: Option<PathBuf>,
-        /// Flags of what this takes the place of, separated by commas, that are refused here and that
-        /// you do without.
+        /// Comma-separated list of unsupported Mesos, Marathon or Chronos flags to ignore instead
+        /// of failing at startup.
         pub leave_out: Vec<String>,
-        /// Folder for log files, beside what goes to standard error.
+        /// Directory for log files. Logs are also written to standard error.
         pub log_dir: Option<PathBuf>,
-        /// Seconds for which lines may wait on their way to the files of --log_dir.
+        /// Maximum number of seconds to buffer log lines before writing them to --log_dir.
         pub logbufsecs: u64 = "0",
-        /// How lines of the log are written: text, or json with an object each.
+        /// Log format: text, or json for one object per line.
         pub log_format: LogFormat = "text",
-        /// TRACE, DEBUG, INFO, WARNING or ERROR.
+        /// Log level: TRACE, DEBUG, INFO, WARNING or ERROR.
         pub logging_level: String = "INFO",
-        /// Folder in which a Mesos installation has its files (/etc): they are read as its packages
-        /// read them.
+        /// Configuration root of a Mesos installation (usually /etc). Its files are read in the
+        /// same way as by the Mesos packages.
         pub mesos_config: Option<PathBuf>,
-        /// Write no log to standard error.
+        /// Disable logging to standard error.
         pub quiet: bool = "false",
-        /// Speak TLS; so it is when --tls_cert_file is given.
+        /// Enable TLS. Enabled by default if --tls_cert_file is set.
         pub tls: Option<bool>,
-        /// Certificates that sign those of others, as PEM.
+        /// PEM file of CA certificates used to verify peers.
         pub tls_ca_file: Option<PathBuf>,
-        /// This process' certificate and those that lead to its authority, as PEM.
+        /// PEM file with this process's certificate and any intermediate certificates.
         pub tls_cert_file: Option<PathBuf>,
-        /// Ask clients for a certificate that --tls_ca_file has signed: none, optional or required.
-        /// Who shows one and no password is the principal that its common name says.
+        /// Client certificate mode: none, optional or required. Certificates must be signed by a CA
+        /// in --tls_ca_file. A client that sends a certificate and no password is authenticated as
+        /// the certificate's common name.
         pub tls_client_certs: ClientAuth = "none",
-        /// The key of --tls_cert_file, as PEM.
+        /// PEM file with the private key for --tls_cert_file.
         pub tls_key_file: Option<PathBuf>,
-        /// Serve clients that speak no TLS as well, on the same port.
+        /// Also accept plaintext connections on the TLS port.
         pub tls_support_downgrade: bool = "false",
     }
 }
@@ -105,7 +106,7 @@ impl UpstreamProgram {
 const UNSUPPORTED_SSL_SETTINGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected(
         "libprocess_ssl_ca_dir",
-        "put the authorities into one file, LIBPROCESS_SSL_CA_FILE or --tls_ca_file",
+        "put the CA certificates in one file and set LIBPROCESS_SSL_CA_FILE or --tls_ca_file",
     ),
     UnsupportedFlag::ignored("libprocess_ssl_ciphers", TLS_VERSIONS_REASON),
     UnsupportedFlag::ignored("libprocess_ssl_ecdh_curves", TLS_VERSIONS_REASON),
@@ -123,9 +124,10 @@ const UNSUPPORTED_SSL_SETTINGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("libprocess_ssl_verify_ipadd", VERIFICATION_REASON),
     UnsupportedFlag::ignored("libprocess_ssl_verify_server_cert", VERIFICATION_REASON),
 ];
-const TLS_VERSIONS_REASON: &str = "TLS 1.2 and 1.3 are spoken, with what is safe today";
+const TLS_VERSIONS_REASON: &str =
+    "TLS 1.2 and 1.3 are always enabled, with secure default algorithms";
 const VERIFICATION_REASON: &str =
-    "certificates of servers are always checked, with their names and addresses";
+    "server certificates are always verified, including host names and IP addresses";
 
 /// Everything that a binary knows about its flags.
 #[derive(Debug, Clone, Copy)]
@@ -152,7 +154,7 @@ pub enum FlagError {
     #[error("{0}")]
     Print(StyledStr),
     /// A flag that does not exist; names the nearest one.
-    #[error("there is no flag {origin}{}", suggestion.as_ref().map(|it| format!("; did you mean --{it}?")).unwrap_or_default())]
+    #[error("unknown flag {origin}{}", suggestion.as_ref().map(|it| format!("; did you mean --{it}?")).unwrap_or_default())]
     Unknown {
         /// As given.
         origin: String,
@@ -160,7 +162,7 @@ pub enum FlagError {
         suggestion: Option<&'static str>,
     },
     /// A flag of Mesos that does not exist here, and without which things would change.
-    #[error("{origin} is not taken: {advice}; --leave_out={name} does without it")]
+    #[error("{origin} is not supported: {advice}; pass --leave_out={name} to ignore it")]
     Unsupported {
         /// As given.
         origin: String,
@@ -170,7 +172,7 @@ pub enum FlagError {
         advice: String,
     },
     /// The same flag twice.
-    #[error("--{0} is given twice")]
+    #[error("--{0} is specified more than once")]
     Duplicate(&'static str),
     /// A value that is missing or does not fit.
     #[error("{origin}: {reason}")]
@@ -181,7 +183,7 @@ pub enum FlagError {
         reason: String,
     },
     /// A word that is no flag.
-    #[error("{0:?} is not a flag: flags look like --name=value")]
+    #[error("unexpected argument {0:?}: expected --name=value")]
     NotAFlag(String),
 }
 
@@ -357,7 +359,9 @@ impl<F> FlagTable<F> {
                 Some(KnownFlag::Unsupported(unsupported)) => leave_out.push(unsupported.name),
                 Some(KnownFlag::Supported(_)) => errors.push(FlagError::invalid_value(
                     "--leave_out",
-                    format!("--{name} is taken here: take it away where it is given"),
+                    format!(
+                        "--{name} is supported and cannot be ignored: remove it where it is set"
+                    ),
                 )),
                 None => errors.push(self.unknown_flag_error(format!("--{name}"), name)),
             }
@@ -378,7 +382,7 @@ impl<F> FlagTable<F> {
             return match value.filter(|it| !(known.is_switch() && is_empty_switch(it))) {
                 Some(value) => Ok(Some((known, value))),
                 None if known.is_switch() => Ok(Some((known, "true".to_owned()))),
-                None => invalid("needs a value, as in --name=value"),
+                None => invalid("missing value: expected --name=value"),
             };
         }
         let value = value.filter(|it| !(it.is_empty() && self.upstream.empty_env_enables));
@@ -391,7 +395,7 @@ impl<F> FlagTable<F> {
                 Ok(Some((known, "false".to_owned())))
             }
             Some(_) => invalid(&format!(
-                "{} is only for switches, without a value",
+                "{} applies only to boolean flags and takes no value",
                 self.upstream.negation_prefix
             )),
             None => Ok(None),
@@ -501,8 +505,8 @@ impl<F> FlagTable<F> {
             .disable_help_flag(false)
             .override_usage(format!("{} [--flag=value ...]", self.binary))
             .after_help(format!(
-                "Every flag may also be given as TEPUI_<NAME> or {prefix}<NAME> in the environment; \
-                 a value file://PATH is read from that file.",
+                "Every flag can also be set as TEPUI_<NAME> or {prefix}<NAME> in the \
+                 environment; a value of the form file://PATH is read from that file.",
             ));
         let mut flags: Vec<&FlagSpec> = self.all_flags().collect();
         flags.sort_by_key(|it| it.name);
@@ -551,23 +555,27 @@ impl<F> FlagTable<F> {
             if matches!(name, "help" | "version") {
                 continue;
             }
-            let known = self.find(name).ok_or(format!("--{name} is not decided"))?;
+            let known = self
+                .find(name)
+                .ok_or(format!("--{name} is missing from the flag table"))?;
             if !alias.is_empty() && self.find(alias).map(KnownFlag::name) != Some(name) {
-                return Err(format!("--{alias} is an older name of --{name}"));
+                return Err(format!(
+                    "--{alias} must be declared as an alias of --{name}"
+                ));
             }
             seen.push(name);
             let (support, description) = match known {
-                KnownFlag::Supported(flag) => ("taken".to_owned(), flag.help),
+                KnownFlag::Supported(flag) => ("supported".to_owned(), flag.help),
                 KnownFlag::Unsupported(unsupported) => match unsupported.policy {
                     unsupported::UnsupportedPolicy::Ignore => {
-                        ("left out".to_owned(), unsupported.reason)
+                        ("ignored".to_owned(), unsupported.reason)
                     }
                     unsupported::UnsupportedPolicy::Reject => {
-                        ("**refused**".to_owned(), unsupported.reason)
+                        ("**rejected**".to_owned(), unsupported.reason)
                     }
                     unsupported::UnsupportedPolicy::AllowOnly(values) => {
                         let values = format!("`{}`", values.join("`, `"));
-                        (format!("{values}; others **refused**"), unsupported.reason)
+                        (format!("{values}; others **rejected**"), unsupported.reason)
                     }
                 },
             };
@@ -596,7 +604,7 @@ impl FlagSpec {
             (None, _) => return Ok(raw.to_owned()),
         };
         let text = std::fs::read_to_string(path);
-        let text = text.map_err(|error| format!("{path} cannot be read: {error}"))?;
+        let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
         Ok(text.trim_end_matches(['\r', '\n']).to_owned())
     }
 }

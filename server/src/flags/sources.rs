@@ -153,7 +153,7 @@ fn read_value(path: &Path, errors: &mut Vec<FlagError>) -> Option<String> {
             let origin = path.display().to_string();
             errors.push(FlagError::invalid_value(
                 &origin,
-                format!("it cannot be read: {error}"),
+                format!("cannot read the file: {error}"),
             ));
             None
         }
@@ -178,7 +178,7 @@ pub(super) fn from_installation(
         }
     };
     let lookup = |variable: &str| {
-        let origin = format!("{variable} of {}", etc.join("default/mesos*").display());
+        let origin = format!("{variable} in {}", etc.join("default/mesos*").display());
         let found = variables.iter().find(|(name, _)| name == variable);
         let value = found.map(|(_, value)| value.trim().to_owned());
         Some((origin, value.filter(|it| !it.is_empty())?))
@@ -235,21 +235,23 @@ fn source_shell_files(files: &[std::path::PathBuf]) -> Result<Vec<(String, Strin
     // Written for bash, and most read by any shell.
     let shells = ["/bin/bash", "/bin/sh"];
     let shell = shells.iter().find(|it| Path::new(it).exists());
-    let output = Command::new(shell.ok_or("there is no shell to read them")?)
-        .args([
-            "-c",
-            "set -a; for it; do . \"$it\"; done; exec env -0",
-            "sh",
-        ])
-        .args(files)
-        .env_clear()
-        .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| error.to_string())?;
+    let output = Command::new(
+        shell.ok_or("cannot source these files: neither /bin/bash nor /bin/sh exists")?,
+    )
+    .args([
+        "-c",
+        "set -a; for it; do . \"$it\"; done; exec env -0",
+        "sh",
+    ])
+    .args(files)
+    .env_clear()
+    .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
+    .stdin(Stdio::null())
+    .output()
+    .map_err(|error| error.to_string())?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() || !stderr.trim().is_empty() {
-        return Err(format!("the shell that reads them says: {}", stderr.trim()));
+        return Err(format!("cannot source these files: {}", stderr.trim()));
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let pairs = text.split('\0').filter_map(|it| it.split_once('='));

@@ -4,7 +4,7 @@ use super::*;
 use std::time::Duration;
 
 crate::flags! {
-    /// Of all types.
+    /// Test flags of various types.
     pub(super) struct Flags {
         /// Port.
         pub port: u64 = "5050" from "1" to "60000",
@@ -45,11 +45,19 @@ const TABLE: FlagTable<Flags> = FlagTable {
     flags: Flags::DECLARED,
     upstream: UpstreamProgram::MESOS,
     unsupported: &[
-        UnsupportedFlag::rejected("acls", "nobody checks them"),
-        UnsupportedFlag::ignored("registry", "there is one"),
-        UnsupportedFlag::allow_only("isolation", &["cgroups/cpu", "cgroups/mem"], "no more"),
-        UnsupportedFlag::allow_only("authenticate_frameworks", &["false"], "not spoken")
-            .alias("authenticate"),
+        UnsupportedFlag::rejected("acls", "ACLs are not enforced"),
+        UnsupportedFlag::ignored("registry", "there is only one registry"),
+        UnsupportedFlag::allow_only(
+            "isolation",
+            &["cgroups/cpu", "cgroups/mem"],
+            "no other isolators",
+        ),
+        UnsupportedFlag::allow_only(
+            "authenticate_frameworks",
+            &["false"],
+            "SASL is not implemented",
+        )
+        .alias("authenticate"),
     ],
     installation: MesosInstallation {
         names: &["mesos-master"],
@@ -123,27 +131,31 @@ fn errors_name_the_expected_input() {
     for (arguments, text) in [
         (
             &["--prot=1"][..],
-            "there is no flag --prot; did you mean --port?",
+            "unknown flag --prot; did you mean --port?",
         ),
         (
             &["--acls={}"],
-            "--acls is not taken: nobody checks them; --leave_out=acls does without it",
+            "--acls is not supported: ACLs are not enforced; pass --leave_out=acls to ignore it",
         ),
-        (&["--port=1", "--port=2"], "--port is given twice"),
-        (&["--port"], "--port: needs a value, as in --name=value"),
-        (&["--port=x"], "--port: \"x\" is not a whole number"),
+        (
+            &["--port=1", "--port=2"],
+            "--port is specified more than once",
+        ),
+        (&["--port"], "--port: missing value: expected --name=value"),
+        (&["--port=x"], "--port: \"x\" is not a non-negative integer"),
         (&["--port=0"], "--port: expected 1 to 60000"),
         (
             &["--no-port"],
-            "--no-port: no- is only for switches, without a value",
+            "--no-port: no- applies only to boolean flags and takes no value",
         ),
         (
             &["port"],
-            "\"port\" is not a flag: flags look like --name=value",
+            "unexpected argument \"port\": expected --name=value",
         ),
         (
             &["--port=x", "--prot=1"],
-            "there is no flag --prot; did you mean --port?\n--port: \"x\" is not a whole number",
+            "unknown flag --prot; did you mean --port?\n--port: \"x\" is not a non-negative \
+             integer",
         ),
     ] {
         assert_eq!(parse_flags(arguments, &[]).map(drop), Err(text.to_owned()));
@@ -157,7 +169,7 @@ fn unsupported_mesos_flags_are_ignored_or_rejected() {
         let variable = format!("MESOS_{name}");
         let error = parse_flags(&[], &[(&variable, "{}")]).unwrap_err();
         assert!(
-            error.starts_with(&format!("{variable} is not taken")),
+            error.starts_with(&format!("{variable} is not supported")),
             "{error}"
         );
     }
@@ -183,18 +195,18 @@ fn unsupported_mesos_flags_are_ignored_or_rejected() {
     // The value that counts is the one that is judged.
     let (_, effective) =
         parse_all(&["--isolation=cgroups/cpu"], &[("MESOS_ISOLATION", "x")]).unwrap();
-    assert_eq!(effective.ignored, ["--isolation: no more"]);
+    assert_eq!(effective.ignored, ["--isolation: no other isolators"]);
     let both = [("MESOS_ACLS", "{}"), ("MESOS_REGISTRY", "x")];
     let (_, both) = parse_all(&["--leave_out=acls"], &both).unwrap();
     assert_eq!(
         both.ignored,
         [
-            "MESOS_ACLS: nobody checks them",
-            "MESOS_REGISTRY: there is one"
+            "MESOS_ACLS: ACLs are not enforced",
+            "MESOS_REGISTRY: there is only one registry"
         ]
     );
     let error = parse_flags(&["--leave_out=port,x"], &[]).unwrap_err();
-    assert!(error.contains("--port is taken here"), "{error}");
+    assert!(error.contains("--port is supported"), "{error}");
 }
 
 #[test]
@@ -293,11 +305,11 @@ fn reads_mesos_installation_files() {
     write("mesos-master/prot", "1");
     write("default/mesos", "SSL_ENABLED=1\nSSL_CA_DIR=/etc/ssl\n");
     let error = parse_flags(&[&config], &[]).unwrap_err();
-    assert!(error.contains("SSL_CA_DIR is not taken"), "{error}");
+    assert!(error.contains("SSL_CA_DIR is not supported"), "{error}");
     write("default/mesos", "nonsense here\n");
     let error = parse_flags(&[&config], &[]).unwrap_err();
     for part in [
-        "mesos-master/acls is not taken",
+        "mesos-master/acls is not supported",
         "mesos-master/prot; did",
         "nonsense",
     ] {

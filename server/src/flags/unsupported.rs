@@ -75,7 +75,7 @@ impl UnsupportedFlag {
                 let disallowed: Vec<&str> = parts.filter(|it| !values.contains(it)).collect();
                 (!disallowed.is_empty()).then(|| {
                     format!(
-                        "{}: {reason} (only {})",
+                        "{}: {reason} (supported: {})",
                         disallowed.join(", "),
                         values.join(", ")
                     )

@@ -119,7 +119,7 @@ impl FlagValue for bool {
         match text {
             "true" | "1" => Ok(true),
             "false" | "0" => Ok(false),
-            _ => Err(format!("{text:?} is neither true nor false").into()),
+            _ => Err(format!("{text:?} is not a boolean: expected true or false").into()),
         }
     }
 }
@@ -127,7 +127,7 @@ impl FlagValue for bool {
 impl FlagValue for u64 {
     fn parse(text: &str) -> Result<Self, FlagValueError> {
         let number = text.parse();
-        number.map_err(|_| format!("{text:?} is not a whole number").into())
+        number.map_err(|_| format!("{text:?} is not a non-negative integer").into())
     }
 }
 
@@ -142,7 +142,8 @@ impl FlagValue for f64 {
 impl FlagValue for u16 {
     fn parse(text: &str) -> Result<Self, FlagValueError> {
         let port = u64::parse(text)?;
-        u16::try_from(port).map_err(|_| format!("{port} is no port").into())
+        u16::try_from(port)
+            .map_err(|_| format!("{port} is not a valid port: expected 0 to 65535").into())
     }
 
     /// Any: the default may be taken, and was not asked for.
@@ -154,7 +155,7 @@ impl FlagValue for u16 {
 impl FlagValue for IpAddr {
     fn parse(text: &str) -> Result<Self, FlagValueError> {
         let address = text.parse();
-        address.map_err(|_| format!("{text:?} is no IP address").into())
+        address.map_err(|_| format!("{text:?} is not a valid IP address").into())
     }
 }
 

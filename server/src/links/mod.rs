@@ -66,10 +66,10 @@ pub enum LinkOpenError {
     #[error(transparent)]
     Unreachable(io::Error),
     /// With the head of the answer, which has a status of gRPC.
-    #[error("the master refuses the link")]
+    #[error("the master rejected the agent link")]
     Rejected(Box<HeaderMap>),
     /// Whoever is there has to be called by HTTP/2.
-    #[error("there is no upgrade: {0}")]
+    #[error("connection upgrade failed: {0}")]
     UpgradeUnsupported(String),
 }
 
@@ -119,7 +119,7 @@ impl UpgradedLink {
                     response.into_parts().0.headers.into(),
                 )),
                 (_, status) => Err(LinkOpenError::UpgradeUnsupported(format!(
-                    "the answer is {status}"
+                    "unexpected response status {status}"
                 ))),
             }
         };
@@ -299,7 +299,7 @@ struct LinkSocket {
 
 impl fmt::Debug for LinkSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Socket").finish_non_exhaustive()
+        f.debug_struct("LinkSocket").finish_non_exhaustive()
     }
 }
 
@@ -336,7 +336,7 @@ impl LinkSocket {
             let timed_out = |_| {
                 io::Error::new(
                     io::ErrorKind::TimedOut,
-                    format!("no word for {idle_timeout:?}"),
+                    format!("no data received for {idle_timeout:?}"),
                 )
             };
             let chunk = timeout(idle_timeout, read).await.map_err(timed_out)??;

@@ -119,7 +119,7 @@ async fn final_message_reaches_a_peer_that_is_still_sending() {
     let Some(master_message::Kind::Refused(refused)) = last else {
         panic!("{last:?}");
     };
-    assert!(refused.message.contains("expected at most"), "{refused:?}");
+    assert!(refused.message.contains("exceeds the limit"), "{refused:?}");
     assert_eq!(incoming.next().await, None);
 }
 
@@ -202,5 +202,5 @@ async fn agent_receives_the_reason_for_a_link_failure() {
         .exchange_messages(stream::pending(), MAX_MESSAGE_LEN)
         .collect()
         .await;
-    assert_eq!(incoming, [Err("no word for 2ms".to_owned())]);
+    assert_eq!(incoming, [Err("no data received for 2ms".to_owned())]);
 }

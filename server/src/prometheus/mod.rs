@@ -74,12 +74,10 @@ pub fn render(metrics: &Metrics) -> String {
     }
     let _ = write!(
         output,
-        "# HELP tepui_metrics_left_out Metrics of frameworks and roles for which there was no room here.\n\
-         # TYPE tepui_metrics_left_out gauge\n\
-         tepui_metrics_left_out {dropped}\n\
-         # HELP tepui_metrics_unnamed Metrics that have no name here: a mistake in this version.\n\
-         # TYPE tepui_metrics_unnamed gauge\n\
-         tepui_metrics_unnamed {unnamed}\n"
+        "# HELP tepui_metrics_left_out Per-framework and per-role series dropped because of the \
+         sample limit.\n# TYPE tepui_metrics_left_out gauge\ntepui_metrics_left_out {dropped}\n# \
+         HELP tepui_metrics_unnamed Metrics without a Prometheus name; a nonzero value indicates \
+         a bug.\n# TYPE tepui_metrics_unnamed gauge\ntepui_metrics_unnamed {unnamed}\n"
     );
     output
 }
@@ -279,7 +277,7 @@ mod tests {
         let page = std::fs::read_to_string(page).unwrap_or_default();
         assert!(
             page.contains(&rows),
-            "docs/monitoring/metrics.md lacks:\n{rows}"
+            "docs/monitoring/metrics.md must contain:\n{rows}"
         );
     }
 }

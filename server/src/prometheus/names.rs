@@ -61,9 +61,9 @@ const fn labeled(
     })
 }
 
-const RESOURCE_HELP: &str = "What there is of it, and what tasks have been given.";
+const RESOURCE_HELP: &str = "Resource capacity, and the amount allocated to tasks.";
 const QUOTA_HELP: &str =
-    "Of a role with those below it: consumed, guaranteed, its limit, and what is offered or used.";
+    "Quota of a role including its subroles: consumed, guarantee, limit, and offered or allocated.";
 
 /// Those with most names first: each name is compared with one row after the other.
 pub(super) const MAPPINGS: &[MetricMapping] = &[
@@ -73,7 +73,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_framework_calls_total",
-            "Calls of a framework.",
+            "Calls received from a framework.",
         ),
     ),
     (
@@ -81,7 +81,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_framework_events_total",
-            "Events that a framework was sent.",
+            "Events sent to a framework.",
         ),
     ),
     (
@@ -89,7 +89,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_framework_operations_total",
-            "Operations that a framework asked for, launches among them.",
+            "Offer operations requested by a framework, including launches.",
         ),
     ),
     (
@@ -97,7 +97,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_framework_offers_total",
-            "Offers of a framework: sent, and what became of them.",
+            "Offers sent to a framework, and those accepted, declined or rescinded.",
         ),
     ),
     (
@@ -105,7 +105,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_framework_tasks",
-            "Tasks of a framework that have not ended.",
+            "Tasks of a framework in a non-terminal state.",
         ),
     ),
     (
@@ -113,7 +113,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_framework_tasks_ended_total",
-            "Tasks of a framework that have ended.",
+            "Tasks of a framework that reached a terminal state.",
         ),
     ),
     (
@@ -121,7 +121,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_framework_suppressed",
-            "1 while a framework wants no offers for a role.",
+            "1 if the framework has suppressed offers for the role.",
         ),
     ),
     (
@@ -129,7 +129,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_framework_subscribed",
-            "1 while a framework is connected.",
+            "1 if the framework is subscribed.",
         ),
     ),
     // Sums of the above.
@@ -160,7 +160,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_role_offer_filters",
-            "Declined offers that are not made again yet.",
+            "Active offer filters of a role.",
         ),
     ),
     (
@@ -168,13 +168,13 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_role_dominant_share_ratio",
-            "The largest part of any resource that a role has, divided by its weight.",
+            "Dominant resource share of a role, divided by its weight.",
         ),
     ),
     // Allocations.
     (
         "allocator/mesos/allocation_runs",
-        metric(Counter, "tepui_allocator_runs_total", "Allocations."),
+        metric(Counter, "tepui_allocator_runs_total", "Allocation runs."),
     ),
     (
         "allocator/mesos/allocation_run_ms/{percentile:min|p50|p90|p95|p99|p999|p9999|max}",
@@ -182,7 +182,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             Gauge,
             "tepui_allocator_run_seconds",
             MILLISECONDS,
-            "How long the newest 1000 allocations took.",
+            "Duration of the last 1000 allocation runs.",
         ),
     ),
     (
@@ -191,7 +191,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             Gauge,
             "tepui_allocator_wait_seconds",
             MILLISECONDS,
-            "How long the newest 1000 allocations waited for their turn.",
+            "Queueing delay of the last 1000 allocation runs.",
         ),
     ),
     (
@@ -200,7 +200,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             Gauge,
             "tepui_log_commit_seconds",
             MILLISECONDS,
-            "How long the newest 1000 entries of the masters' log took until a majority had them.",
+            "Commit latency of the last 1000 entries of the replicated log.",
         ),
     ),
     // The newest single ones, and how many of a thousand there are.
@@ -268,14 +268,18 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
     // Tasks.
     (
         "{side:master|slave=agent}/tasks_{state:staging|starting|running|killing|unreachable}",
-        metric(Gauge, "tepui_{side}_tasks", "Tasks that have not ended."),
+        metric(
+            Gauge,
+            "tepui_{side}_tasks",
+            "Tasks in a non-terminal state.",
+        ),
     ),
     (
         "master/tasks_{what:launched|preempted}",
         metric(
             Counter,
             "tepui_master_tasks_{what}_total",
-            "Tasks that were launched, or ended for others of a higher priority.",
+            "Tasks launched, or preempted by tasks of higher priority.",
         ),
     ),
     (
@@ -283,7 +287,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_{side}_tasks_ended_total",
-            "Tasks that have ended.",
+            "Tasks that reached a terminal state.",
         ),
     ),
     (
@@ -291,7 +295,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_tasks_ended_by_reason_total",
-            "Tasks that have ended with a reason.",
+            "Tasks that reached a terminal state, by source and reason.",
         ),
     ),
     // Agents and frameworks of a master.
@@ -300,7 +304,8 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_master_agents_{state}",
-            "Agents. Each is connected or disconnected, and active or inactive; unreachable ones are counted apart.",
+            "Agents by state. Each is connected or disconnected, and active or inactive; \
+             unreachable agents are counted separately.",
         ),
     ),
     (
@@ -308,7 +313,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_master_frameworks_{state}",
-            "Frameworks. Each is connected or disconnected, and active or inactive.",
+            "Frameworks by state. Each is connected or disconnected, and active or inactive.",
         ),
     ),
     (
@@ -316,7 +321,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_agent_removals_total",
-            "Agents that were removed.",
+            "Agents removed, by reason.",
         ),
     ),
     ("master/slave_removals", None),
@@ -325,7 +330,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_agent_unreachable_total",
-            "Agents that were about to be unreachable, came back in time, or became it.",
+            "Agent transitions to unreachable: scheduled, canceled or completed.",
         ),
     ),
     ("master/slave_shutdowns_{step}", None),
@@ -334,21 +339,25 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_agent_{what}_total",
-            "Agents that registered, for the first time or again.",
+            "Agent registrations or reregistrations.",
         ),
     ),
     ("master/recovery_slave_removals", None),
     // What a master does.
     (
         "master/offers_made",
-        metric(Counter, "tepui_master_offers_made_total", "Offers."),
+        metric(
+            Counter,
+            "tepui_master_offers_made_total",
+            "Offers sent to frameworks.",
+        ),
     ),
     (
         "master/offers_rescinded",
         metric(
             Counter,
             "tepui_master_offers_rescinded_total",
-            "Offers that were taken back.",
+            "Offers rescinded.",
         ),
     ),
     (
@@ -356,23 +365,19 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_offers_rescinded_hoarded_total",
-            "Offers that were taken back because others waited for them.",
+            "Idle offers rescinded because other frameworks were waiting for resources.",
         ),
     ),
     (
         "master/outstanding_offers",
-        metric(
-            Gauge,
-            "tepui_master_offers",
-            "Offers that frameworks have not answered.",
-        ),
+        metric(Gauge, "tepui_master_offers", "Outstanding offers."),
     ),
     (
         "master/operations/{operation}/{state:pending|recovering|unreachable}",
         metric(
             Gauge,
             "tepui_master_operations",
-            "Operations on resources that are not over.",
+            "Resource operations in a non-terminal state.",
         ),
     ),
     ("master/operations/{operation}/total", None),
@@ -381,7 +386,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_operations_ended_total",
-            "Operations on resources that are over.",
+            "Resource operations that reached a terminal state.",
         ),
     ),
     ("master/operations/{state}", None),
@@ -394,7 +399,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_messages_total",
-            "Messages of frameworks and agents.",
+            "Messages received from frameworks and agents.",
         ),
     ),
     (
@@ -404,7 +409,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "tepui_master_messages_checked_total",
             "valid=\"true\"",
             1.0,
-            "Messages by whether they made sense.",
+            "Messages by validation result.",
         ),
     ),
     (
@@ -414,19 +419,23 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "tepui_master_messages_checked_total",
             "valid=\"false\"",
             1.0,
-            "Messages by whether they made sense.",
+            "Messages by validation result.",
         ),
     ),
     (
         "master/elected",
-        metric(Gauge, "tepui_master_leader", "1 on the master that leads."),
+        metric(
+            Gauge,
+            "tepui_master_leader",
+            "1 if this master is the leader.",
+        ),
     ),
     (
         "{side:master|slave=agent}/uptime_secs",
         metric(
             Gauge,
             "tepui_{side}_uptime_seconds",
-            "Time since the process has begun to serve.",
+            "Time since the process started serving.",
         ),
     ),
     (
@@ -434,7 +443,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_master_event_subscribers",
-            "Operators that are subscribed to events.",
+            "Subscribers to the operator event stream.",
         ),
     ),
     (
@@ -442,7 +451,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_master_inputs_waiting",
-            "Calls and messages that wait for the master's decision.",
+            "Calls and messages queued for the master's state machine.",
         ),
     ),
     (
@@ -450,7 +459,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_panics_survived_total",
-            "Requests that made the master fail and begin anew from its log: each is a mistake in it.",
+            "Panics after which the master recovered its state from the log; each indicates a bug.",
         ),
     ),
     (
@@ -458,7 +467,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_master_contradictions_total",
-            "Times that the master's tables did not agree: each is a mistake in it.",
+            "Invariant violations in the master's state; each indicates a bug.",
         ),
     ),
     (
@@ -479,23 +488,31 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_log_writes_total",
-            "Writes of the log to the disk, each waited for.",
+            "Synchronous disk writes of the replicated log.",
         ),
     ),
     (
         "tepui/log/entries",
-        metric(Counter, "tepui_log_entries_total", "Entries in them."),
+        metric(
+            Counter,
+            "tepui_log_entries_total",
+            "Entries written to the replicated log.",
+        ),
     ),
     (
         "tepui/log/bytes",
-        metric(Counter, "tepui_log_written_bytes_total", "Bytes in them."),
+        metric(
+            Counter,
+            "tepui_log_written_bytes_total",
+            "Bytes written to the replicated log.",
+        ),
     ),
     (
         "tepui/raft/term",
         metric(
             Gauge,
             "tepui_log_term",
-            "The election that the masters' leader came from: it grows with each.",
+            "Current Raft term; increases with each election.",
         ),
     ),
     (
@@ -503,7 +520,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_log_elections_total",
-            "Elections that began at this master, and leaderships of it that ended.",
+            "Elections started by this master and leaderships it lost, by cause.",
         ),
     ),
     (
@@ -536,7 +553,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_agent_registered",
-            "1 while the agent is registered with a master.",
+            "1 if the agent is registered with a master.",
         ),
     ),
     (
@@ -544,7 +561,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_agent_registrations_failed_total",
-            "Registrations that came to nothing.",
+            "Failed registration attempts.",
         ),
     ),
     (
@@ -552,7 +569,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_agent_recovery_seconds",
-            "How long the agent took to find its tasks when it started.",
+            "Time that the agent took to recover its tasks at startup.",
         ),
     ),
     (
@@ -560,7 +577,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_agent_frameworks",
-            "Frameworks that have tasks here.",
+            "Frameworks with tasks on this agent.",
         ),
     ),
     ("slave/executors_{state:terminating|preempted}", None),
@@ -569,19 +586,19 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_agent_containers_ended_total",
-            "Containers that have ended.",
+            "Containers that have terminated.",
         ),
     ),
     (
         "slave/executors_{state:registering=starting|running}",
-        metric(Gauge, "tepui_agent_containers", "Containers."),
+        metric(Gauge, "tepui_agent_containers", "Containers by state."),
     ),
     (
         "slave/container_launch_errors",
         metric(
             Counter,
             "tepui_agent_container_launch_errors_total",
-            "Containers that could not be started.",
+            "Containers that failed to launch.",
         ),
     ),
     (
@@ -589,7 +606,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_agent_status_updates_total",
-            "Status updates of tasks.",
+            "Task status updates.",
         ),
     ),
     (
@@ -597,7 +614,8 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_agent_sandbox_age_allowed_seconds",
-            "Age at which sandboxes of ended tasks are removed: shorter when the disk is full.",
+            "Age at which sandboxes of terminated tasks are garbage collected; decreases as the \
+             disk fills.",
         ),
     ),
     (
@@ -605,7 +623,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_agent_sandboxes_waiting",
-            "Sandboxes that are going to be removed.",
+            "Sandboxes scheduled for garbage collection.",
         ),
     ),
     (
@@ -613,7 +631,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Counter,
             "tepui_agent_sandbox_removals_total",
-            "Sandboxes that were removed, or could not be.",
+            "Sandbox removals, by outcome.",
         ),
     ),
     (
@@ -627,22 +645,18 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
     // The machine.
     (
         "system/cpus_total",
-        metric(Gauge, "tepui_machine_cpus", "Processors of the machine."),
+        metric(Gauge, "tepui_machine_cpus", "Number of CPUs on the host."),
     ),
     (
         "system/load_{over:1min|5min|15min}",
-        metric(
-            Gauge,
-            "tepui_machine_load",
-            "Processes that want a processor, on average.",
-        ),
+        metric(Gauge, "tepui_machine_load", "Load average of the host."),
     ),
     (
         "system/mem_total_bytes",
         metric(
             Gauge,
             "tepui_machine_memory_bytes",
-            "Memory of the machine.",
+            "Total memory of the host.",
         ),
     ),
     (
@@ -650,7 +664,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         metric(
             Gauge,
             "tepui_machine_memory_free_bytes",
-            "What of it is free.",
+            "Free memory of the host.",
         ),
     ),
 ];

@@ -117,8 +117,8 @@ async fn authenticate_cookie(
         return Ok(());
     };
     if is_mutating(request.method()) && !is_ui_request(request.headers()) {
-        let reason = "a cookie is not enough to change something: the header 'Tepui-UI: 1' has to come with \
-                      it, or a password in its place\n";
+        let reason = "write requests authenticated by cookie require the header 'Tepui-UI: 1'; add it or \
+             authenticate with a password\n";
         return Err(ApiError::new(StatusCode::FORBIDDEN, reason).into());
     }
     set_verified_principal(request.headers_mut(), &principal);
@@ -139,7 +139,7 @@ pub fn check_writable(app: &impl WebUiService, headers: &HeaderMap) -> Result<()
         return Ok(());
     }
     let reason =
-        "the web interface only shows things here (--webui_readonly); `tepui` changes them\n";
+        "the web UI is read-only (--webui_readonly); use the `tepui` CLI to make changes\n";
     Err(ApiError::new(StatusCode::FORBIDDEN, reason))
 }
 
@@ -159,8 +159,7 @@ fn session_info(app: &impl WebUiService, headers: &HeaderMap) -> Value {
 }
 
 /// What programs find at `/`.
-const ROOT_PAGE: &str =
-    "<!DOCTYPE html>\n<title>Tepui</title>\n<a href=\"ui/\">All about this cluster</a>\n";
+const ROOT_PAGE: &str = "<!DOCTYPE html>\n<title>Tepui</title>\n<a href=\"ui/\">Tepui web UI</a>\n";
 
 /// `/`: for people, the pages; programs look whether somebody answers.
 async fn handle_root<A: WebUiService>(
@@ -196,7 +195,7 @@ async fn handle_session<A: WebUiService>(
     respond::check_method(&parts.method, "POST, DELETE")?;
     let info = app.ui_info();
     let scope = info.session_scope.ok_or_else(|| {
-        let reason = "this belongs to no cluster yet\n";
+        let reason = "cannot log in yet: the cluster ID is not known\n";
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     })?;
     if parts.method == Method::DELETE {
@@ -215,7 +214,7 @@ async fn handle_session<A: WebUiService>(
     let issued = app.cookies().issue(scope, accounts, &principal, now);
     let value = issued.await.ok_or_else(|| {
         // Between the two looks.
-        ApiError::new(StatusCode::UNAUTHORIZED, "the account is no more\n")
+        ApiError::new(StatusCode::UNAUTHORIZED, "the account no longer exists\n")
     })?;
     let client = ClientIdentity::new(Some(principal.clone()), &parts.extensions);
     record(&client, "SESSION", Ok(()));

@@ -105,7 +105,7 @@ async fn retry_until_decided(
                 return result;
             }
             Err(error) => {
-                tracing::warn!(%error, "ZooKeeper: asking again whose the path is");
+                tracing::warn!(%error, "ZooKeeper: cannot determine the owner of the path; retrying");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }

@@ -68,7 +68,7 @@ async fn watch_leader(
                     sender.send_if_modified(|current| {
                         let changed = *current != leader;
                         if changed {
-                            tracing::info!(leader, path, "ZooKeeper: the leader, as published");
+                            tracing::info!(leader, path, "ZooKeeper: detected a leader change");
                             *current = leader;
                         }
                         changed
@@ -84,7 +84,7 @@ async fn watch_leader(
                 break error;
             }
         };
-        tracing::warn!(%error, path, "ZooKeeper: looking for the leader again");
+        tracing::warn!(%error, path, "ZooKeeper: leader detection failed; retrying");
         drop(session);
         tokio::time::sleep(match error {
             Error::Rejected(_) | Error::AuthFailed => POLL_INTERVAL,
@@ -108,7 +108,10 @@ async fn read_leader(session: &ZkSession, path: &str) -> Result<Option<String>, 
         .as_ref()
         .and_then(|(data, _)| parse_master_address(data));
     if data.is_some() && leader.is_none() {
-        tracing::warn!(child, "ZooKeeper: no MasterInfo as JSON");
+        tracing::warn!(
+            child,
+            "ZooKeeper: the znode does not contain valid MasterInfo JSON"
+        );
     }
     Ok(leader)
 }

@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Bytes that are not what they should be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("malformed answer of a ZooKeeper server")]
+#[error("malformed response from ZooKeeper")]
 pub struct MalformedResponse;
 
 /// Writes a message.

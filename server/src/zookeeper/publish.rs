@@ -50,7 +50,7 @@ pub async fn publish(
                 return;
             }
             Err(error) => {
-                tracing::warn!(%error, "ZooKeeper: this master is published again when it can be");
+                tracing::warn!(%error, "ZooKeeper: cannot publish this master; retrying");
                 // Refusals that stay must not make a busy loop.
                 sleep(match error {
                     Error::Rejected(_) | Error::AuthFailed => POLL_INTERVAL,
@@ -222,20 +222,20 @@ impl MasterPublisher {
             (false, false) => {
                 self.takeover_at = Some(now + self.takeover_delay);
                 self.warn_if_changed(Some(format!(
-                    "masters that are not Tepui's are published, as those of Mesos are \
-                     ({foreign_nodes}): this cluster leads its own agents and publishes nothing beside \
-                     them; it takes the path over when they have been gone for {} s",
+                    "non-Tepui masters, such as Mesos masters, are published at this path \
+                     ({foreign_nodes}): this cluster manages its own agents but does not publish \
+                     its masters; it takes over the path once the others have been gone for {} s",
                     self.takeover_delay.as_secs()
                 )));
             }
             (false, true) => self.warn_if_changed(Some(format!(
-                "masters that are not Tepui's came to this cluster's path ({foreign_nodes}): stop \
-                 them, or clients may be sent to them after a change of leader"
+                "non-Tepui masters have joined this cluster's path ({foreign_nodes}): stop them, \
+                 or clients may be directed to them after a leader change"
             ))),
             (true, _) => self.warn_if_changed(None),
         }
         if !plan.published && self.published_as_leader.take().is_some() {
-            tracing::info!("ZooKeeper: this master is not published any more");
+            tracing::info!("ZooKeeper: this master is no longer published");
         }
         if plan.ops.is_empty() {
             return Ok(match self.takeover_at {

@@ -72,7 +72,7 @@ impl SessionConnector {
         // Once in a row is enough for the log.
         if !std::mem::replace(&mut self.failure_logged, true) {
             let error = tepui_errors::chain(error);
-            tracing::warn!(server, error, "no connection to ZooKeeper: trying on");
+            tracing::warn!(server, error, "cannot connect to ZooKeeper; retrying");
         }
     }
 }

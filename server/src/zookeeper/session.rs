@@ -65,10 +65,10 @@ impl ZkErrorCode {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// It cannot be reached, or the connection broke.
-    #[error("connection to ZooKeeper")]
+    #[error("ZooKeeper connection failed")]
     Connection(#[source] io::Error),
     /// It did not answer in time.
-    #[error("ZooKeeper did not answer in time")]
+    #[error("timed out waiting for ZooKeeper")]
     Timeout,
     /// It does not speak the protocol.
     #[error(transparent)]
@@ -77,10 +77,10 @@ pub enum Error {
     #[error("the ZooKeeper session has expired")]
     Expired,
     /// It refuses the credentials.
-    #[error("ZooKeeper refuses the credentials")]
+    #[error("ZooKeeper rejected the credentials; check user:password in the zk:// URL")]
     AuthFailed,
     /// It refuses a request.
-    #[error("ZooKeeper refuses: {0:?}")]
+    #[error("ZooKeeper rejected the request: {0:?}")]
     Rejected(ZkErrorCode),
 }
 
@@ -285,7 +285,7 @@ impl ZkSession {
         let task = tokio::spawn(async move {
             let error = driver.run().await;
             read_task.abort();
-            tracing::debug!(%error, "a connection to ZooKeeper ended");
+            tracing::debug!(%error, "ZooKeeper connection closed");
         });
         let session = ZkSession {
             key,

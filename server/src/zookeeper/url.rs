@@ -48,25 +48,27 @@ impl ZkUrl {
         let rest = text
             .trim()
             .strip_prefix("zk://")
-            .ok_or_else(|| invalid("it does not begin with zk://".to_owned()))?;
+            .ok_or_else(|| invalid("missing zk:// prefix".to_owned()))?;
         // A password may have slashes and at signs; hosts have neither.
         let (credentials, rest) = match rest.rsplit_once('@') {
             Some((credentials, rest)) => (Some(credentials), rest),
             None => (None, rest),
         };
         if credentials.is_some_and(|it| !it.contains(':')) {
-            return Err(invalid("the user has no password".to_owned()));
+            return Err(invalid("missing password after the user name".to_owned()));
         }
         let (hosts, path) = rest
             .split_once('/')
-            .ok_or_else(|| invalid("it has no path".to_owned()))?;
+            .ok_or_else(|| invalid("missing path".to_owned()))?;
         let path = path.trim_end_matches('/');
         if path.is_empty() {
-            return Err(invalid("the path is /, which is for all".to_owned()));
+            return Err(invalid("the root path / is not allowed".to_owned()));
         }
         let is_valid_segment = |it: &str| !it.is_empty() && it != "." && it != "..";
         if !path.split('/').all(is_valid_segment) || path.chars().any(char::is_control) {
-            return Err(invalid(format!("the path /{path} has a part that is none")));
+            return Err(invalid(format!(
+                "the path /{path} has an empty or invalid segment"
+            )));
         }
         let servers = hosts.split(',').map(|host| {
             let (name, port) = match host.rsplit_once(':') {

@@ -188,7 +188,10 @@ impl SimAgent {
             }
             SimFrame::ToAgent(bytes) => match link::MasterMessage::decode(bytes) {
                 Ok(message) => self.handle_master_message(core, master, conn, message),
-                Err(error) => core.report_violation("wire", format!("frame of a master: {error}")),
+                Err(error) => core.report_violation(
+                    "wire",
+                    format!("cannot decode a message from a master: {error}"),
+                ),
             },
             SimFrame::Closed => self.schedule_reconnect(core, conn, None),
             SimFrame::Open(_)
@@ -256,7 +259,7 @@ impl SimAgent {
         if core.trace.keeps_lines() {
             let text = format!("{:?}", message.kind);
             let text: String = text.chars().take(160).collect();
-            note!(core, self.host(), "hears of master {master}: {text}");
+            note!(core, self.host(), "receives from master {master}: {text}");
         }
         let mut message = message;
         self.executors.rewrite_incoming(&mut message);

@@ -52,7 +52,7 @@ impl DurabilityChecker {
     ) -> Result<(), String> {
         if !self.memberships.iter().any(|it| self.has_quorum(it, index)) {
             return Err(format!(
-                "entry {index} is applied by node {node} and durable on no quorum of {:?}",
+                "node {node} applied entry {index}, which is not durable on a quorum of {:?}",
                 self.memberships.last().map(|it| &it.voters)
             ));
         }
@@ -85,7 +85,7 @@ impl DurabilityChecker {
         match state.term > message.term || (state.term, state.vote) == (message.term, message.to) {
             true => Ok(()),
             false => Err(format!(
-                "node {node} votes for node {} in term {}, and its disk says {state:?}",
+                "node {node} voted for node {} in term {}, but its durable state is {state:?}",
                 message.to, message.term
             )),
         }

@@ -84,7 +84,8 @@ impl FrameworkChecker {
             failover - (failover as u128 * self.drift as u128 / SECOND as u128) as u64;
         if !self.teardown_requested.contains(id) && disconnected_for + SECOND < min_timeout {
             return Err(format!(
-                "framework {id} was away for {:.1} s and may be for {} s, and is removed",
+                "framework {id} was removed after {:.1} s disconnected, but its failover timeout \
+                 is {} s",
                 disconnected_for as f64 / SECOND as f64,
                 failover / SECOND
             ));
@@ -122,8 +123,8 @@ impl FrameworkChecker {
         let is_covered = pairs.all(|(now, before)| *now <= before);
         match is_covered && offered.1.is_subset(&declined.1) && now >= *from {
             true => Err(format!(
-                "framework {framework} is offered {offered:?} of agent {} and refused {declined:?} for \
-                 an hour",
+                "framework {framework} was offered {offered:?} on agent {} despite declining \
+                 {declined:?} for an hour",
                 key.1
             )),
             false => Ok(()),

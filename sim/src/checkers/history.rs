@@ -41,7 +41,7 @@ impl HistoryChecker {
     pub fn check_elected(&mut self, now: u64, master: usize, term: u64) -> Result<(), String> {
         match self.leaders.insert(term, (master, now)) {
             Some((other, _)) if other != master => Err(format!(
-                "masters {other} and {master} both lead term {term}"
+                "masters {other} and {master} were both elected in term {term}"
             )),
             _ => Ok(()),
         }
@@ -64,20 +64,20 @@ impl HistoryChecker {
         let last = self.last_applied.insert(master, index).unwrap_or(0);
         if index <= last {
             return Err(format!(
-                "master {master} applies entry {index} after entry {last}"
+                "master {master} applied entry {index} after entry {last}"
             ));
         }
         // Between the two lie entries of consensus alone, or it has skipped one.
         if let Some((missed, _)) = self.entries.range(last + 1..index).next() {
             return Err(format!(
-                "master {master} applies entry {index} and never applied entry {missed}"
+                "master {master} applied entry {index} but skipped entry {missed}"
             ));
         }
         if let Some(expected) = self.expected_state_hashes.get(&decision)
             && *expected != state_hash
         {
             return Err(format!(
-                "master {master} has another state after entry {index} than its leader had"
+                "state of master {master} after entry {index} differs from the leader's"
             ));
         }
         let entry = AppliedEntry {
@@ -89,7 +89,7 @@ impl HistoryChecker {
             && other != index
         {
             return Err(format!(
-                "decision {decision:?} is entry {other} and entry {index}"
+                "decision {decision:?} was committed twice, as entries {other} and {index}"
             ));
         }
         match self.entries.get(&index) {
@@ -99,12 +99,13 @@ impl HistoryChecker {
             }
             Some(before) if before.data_hash != data_hash || before.decision != decision => {
                 Err(format!(
-                    "master {master} applies entry {index} of decision {decision:?}, others of {:?}",
+                    "master {master} applied decision {decision:?} as entry {index}, but other \
+                 masters applied {:?}",
                     before.decision
                 ))
             }
             Some(before) if before.state_hash != state_hash => Err(format!(
-                "master {master} has another state after entry {index} than others"
+                "state of master {master} after entry {index} differs from that of other masters"
             )),
             Some(_) => Ok(()),
         }

@@ -48,11 +48,11 @@ impl JobChecker {
             .filter(|(id, _)| is_permanent_job(id))
         {
             let Some(new) = view.state.runs.get(id) else {
-                return Err(format!("a new leader does not know the run {id}"));
+                return Err(format!("the new leader lost run {id}"));
             };
             if old.is_finished() && new.outcome() != old.outcome() || new.stamp < old.stamp {
                 return Err(format!(
-                    "readers saw {old:?}, and a new leader knows {new:?}"
+                    "readers saw {old:?}, but the new leader recovered {new:?}"
                 ));
             }
         }
@@ -87,13 +87,13 @@ pub fn check_due_times(view: &ChronosView) -> Result<(), String> {
             let count = (it.last.0 - it.first.0) / period + 1;
             if next.is_some_and(|next| next != it.first) || it.count != count.unsigned_abs() {
                 return Err(format!(
-                    "{name} is due at {next:?}, and what follows is {it:?}"
+                    "{name} is due at {next:?}, but the next run covers {it:?}"
                 ));
             }
             next = Some(Timestamp(it.last.0 + period));
         }
         if next.is_some() && next != schedule.next_due() {
-            let text = format!("{name} is due at {next:?}, and its schedule goes on at");
+            let text = format!("{name} is due at {next:?}, but its schedule continues at");
             return Err(format!("{text} {:?}", schedule.next_due()));
         }
     }
@@ -135,7 +135,8 @@ pub fn check_workflows(view: &ChronosView) -> Result<(), String> {
             let count = first_runs.count();
             if count != usize::from(is_due) && !(may_run && count <= 1) {
                 return Err(format!(
-                    "{job} has {count} runs in {flow}, its parents {parents:?} have succeeded: {is_due}"
+                    "{job} has {count} runs in workflow run {flow}; its parents {parents:?} \
+                     succeeded: {is_due}"
                 ));
             }
         }
@@ -166,12 +167,12 @@ pub fn check_outcomes(now: u64, view: &ChronosView, checkers: &Checkers) -> Resu
         };
         let has_succeeded = run.outcome() == Some(RunOutcome::Succeeded);
         if has_succeeded && !task_succeeded(attempt) {
-            return Err(format!("{} has succeeded, and no task of it has", run.id));
+            return Err(format!("run {} succeeded, but its task did not", run.id));
         }
         // Who is told to end has been ended, whatever it had done.
         if !has_succeeded && run.stop.is_none() && task_succeeded(attempt) && !was_lost(attempt) {
             return Err(format!(
-                "a task has done its work, and nobody knows: {run:?}"
+                "the task succeeded, but the run does not record it: {run:?}"
             ));
         }
     }

@@ -63,7 +63,8 @@ impl LaunchOnceChecker {
         let launched = (agent, container.to_owned());
         match self.launch_containers.get(task) {
             Some(before) if *before != launched => Err(format!(
-                "task {task} is launched as {container} on agent {agent}, and was as {} on agent {}",
+                "task {task} was launched in container {container} on agent {agent}, but already \
+                 had container {} on agent {}",
                 before.1, before.0
             )),
             _ => {
@@ -83,17 +84,18 @@ impl LaunchOnceChecker {
         tasks: &TaskTracker,
     ) -> Result<(), String> {
         let Some(request) = tasks.get(task) else {
-            return Err(format!("task {task} runs and nobody asked for it"));
+            return Err(format!("task {task} is running but was never requested"));
         };
         if request.plan.agent != agent {
             return Err(format!(
-                "task {task} runs on agent {agent}, and was for agent {}",
+                "task {task} is running on agent {agent} but was requested for agent {}",
                 request.plan.agent
             ));
         }
         if let Some(execution) = self.executions.get(task) {
             return Err(format!(
-                "task {task} runs again as {container}; it ran as {} on agent {}",
+                "task {task} started again in container {container}; it already ran in {} on \
+                 agent {}",
                 execution.container, execution.agent
             ));
         }
@@ -139,8 +141,8 @@ impl LaunchOnceChecker {
         }
         if cpus > CPUS * 1000 || mem > MEM {
             return Err(format!(
-                "agent {agent} has {CPUS} cpus and {MEM} MB, and {cpus} millicpus and {mem} MB \
-                 are used by {running:?}"
+                "agent {agent} has {CPUS} cpus and {MEM} MB, but tasks {running:?} use {cpus} \
+                 millicpus and {mem} MB"
             ));
         }
         Ok(())

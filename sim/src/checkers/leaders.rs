@@ -44,13 +44,15 @@ impl LeaseElectionChecker {
             if let Some((other, expires_at)) = others.find(|it| *it.1 > now + clock_error) {
                 let remaining_ms = (expires_at - now) / MILLI;
                 return Err(format!(
-                    "keeper {client} leads, and keeper {other} does for {remaining_ms} ms more"
+                    "state client {client} is leader while state client {other} is leader for \
+                     another {remaining_ms} ms"
                 ));
             }
             if token < self.highest_token {
                 let newest = self.highest_token;
                 return Err(format!(
-                    "keeper {client} leads with token {token} after one with {newest}"
+                    "state client {client} is leader with token {token}, but an earlier leader \
+                     had {newest}"
                 ));
             }
             self.highest_token = token;

@@ -221,10 +221,13 @@ impl OfferChecker {
                     let (role, added) = (it.role.clone(), it.amounts.clone());
                     let all = self.outstanding.entry(master).or_default();
                     if all.insert(offer.id.clone(), it).is_some() {
-                        return Err(format!("offer {} is made twice", offer.id));
+                        return Err(format!("offer {} was made twice", offer.id));
                     }
                     if self.acknowledged_ids.contains(offer.id.as_str()) {
-                        return Err(format!("offer {} was answered and is made again", offer.id));
+                        return Err(format!(
+                            "offer {} was made again after it was answered",
+                            offer.id
+                        ));
                     }
                     self.check_quota(master, state, &role, &added)?;
                     check_offerable(state, offer)?;
@@ -235,14 +238,15 @@ impl OfferChecker {
                 ViewChange::OfferRemoved(id) => {
                     let all = self.outstanding.entry(master).or_default();
                     let Some(it) = all.remove(id) else {
-                        return Err(format!("offer {id} is removed and was not there"));
+                        return Err(format!("offer {id} was removed but was not outstanding"));
                     };
                     let is_known_to_framework = self.answered_ids.contains(id.as_str())
                         || rescinded.contains(id)
                         || subscribed.contains(&it.offer.framework_id);
                     if !is_known_to_framework && is_connected(state, &it.offer.framework_id) {
                         return Err(format!(
-                            "offer {id} goes away, and framework {} neither answered it nor is told",
+                            "offer {id} was removed, but framework {} neither answered it nor \
+                             was notified",
                             it.framework
                         ));
                     }
@@ -291,7 +295,7 @@ impl OfferChecker {
         match all.find(unknown) {
             None => Ok(()),
             Some((id, it)) => Err(format!(
-                "offer {id} was made to a scheduler of framework {} that is not there any more",
+                "offer {id} to a previous scheduler of framework {} is still outstanding",
                 it.framework
             )),
         }
@@ -312,7 +316,7 @@ impl OfferChecker {
         match all.find(|(id, it)| limited(&it.role) && !is_added(output, id)) {
             None => Ok(()),
             Some((id, it)) => Err(format!(
-                "offer {id} of role {} is older than its quota, and still out",
+                "offer {id} of role {} predates the role's quota and was not rescinded",
                 it.role
             )),
         }
@@ -331,7 +335,7 @@ impl OfferChecker {
         match own.find(|(_, it)| !info.roles.contains(&it.role)) {
             None => Ok(()),
             Some((id, it)) => Err(format!(
-                "framework {} keeps offer {id} of role {}, which it has left for {:?}",
+                "framework {} still has offer {id} for role {}, but its roles are now {:?}",
                 it.framework, it.role, info.roles
             )),
         }
@@ -364,8 +368,8 @@ impl OfferChecker {
         match scheduled && uses {
             true => Ok(()),
             false => Err(format!(
-                "framework {framework} gets an inverse offer of agent {id}; scheduled: \
-                 {scheduled}, used: {uses}"
+                "framework {framework} got an unexpected inverse offer for agent {id}; \
+                 scheduled: {scheduled}, used: {uses}"
             )),
         }
     }
@@ -377,7 +381,7 @@ impl OfferChecker {
         agent: &AgentId,
     ) -> Result<(), String> {
         let Some(record) = state.agent(agent) else {
-            return Err(format!("agent {agent} is offered and not known"));
+            return Err(format!("agent {agent} was offered but is unknown"));
         };
         let mut total = ResourceTotals::default();
         total.add(&record.total());
@@ -388,7 +392,7 @@ impl OfferChecker {
             .find(|(name, millis)| **millis > total.scalars.get(*name).copied().unwrap_or(0));
         if let Some((name, millis)) = exceeded {
             return Err(format!(
-                "agent {agent} has {:?} thousandths of {name}, and {millis} are used or offered",
+                "agent {agent} has {:?} thousandths of {name}, but {millis} are used or offered",
                 total.scalars.get(name)
             ));
         }
@@ -434,8 +438,8 @@ impl OfferChecker {
                     .map(|(id, it)| (id, &it.role, &it.amounts.unreserved))
                     .collect();
                 return Err(format!(
-                    "role {top} may have {limit} thousandths of {name}, and has or is offered \
-                     {used}; offers: {offers:?}"
+                    "role {top} is limited to {limit} thousandths of {name}, but {used} are used \
+                     or offered; offers: {offers:?}"
                 ));
             }
         }
@@ -502,7 +506,7 @@ fn check_not_suppressed(state: &ClusterState, offer: &Offer) -> Result<(), Strin
     match suppressed {
         false => Ok(()),
         true => Err(format!(
-            "framework {} is offered something as {}, which it suppressed",
+            "framework {} got an offer for role {}, which it suppressed",
             offer.framework_id, offer.role
         )),
     }
@@ -519,7 +523,10 @@ fn maintenance_status(state: &ClusterState, record: &tepui_state::AgentRecord) -
 /// Only what is there and not to be left alone is offered, with what is planned for it.
 fn check_offerable(state: &ClusterState, offer: &Offer) -> Result<(), String> {
     let Some(record) = state.agent(&offer.agent_id) else {
-        return Err(format!("agent {} is offered and not known", offer.agent_id));
+        return Err(format!(
+            "agent {} was offered but is unknown",
+            offer.agent_id
+        ));
     };
     let maintenance = maintenance_status(state, record);
     let resources = offer.allocated().to_wire();
@@ -529,14 +536,14 @@ fn check_offerable(state: &ClusterState, offer: &Offer) -> Result<(), String> {
     // What is reserved is for a role and those below it.
     if let Some(owner) = owners.find(|it| !is_role_within(role, it)) {
         return Err(format!(
-            "role {role} is offered what is reserved for {owner} on agent {}",
+            "role {role} was offered resources reserved for {owner} on agent {}",
             offer.agent_id
         ));
     }
     let reason = if record.state() != tepui_model::log::AgentState::Admitted {
         "not admitted"
     } else if record.disconnected_at_ns.is_some() {
-        "away"
+        "disconnected"
     } else if record.drain.is_some() {
         "draining"
     } else if record.deactivated {
@@ -544,9 +551,12 @@ fn check_offerable(state: &ClusterState, offer: &Offer) -> Result<(), String> {
     } else if maintenance == Some(true) {
         "down"
     } else if maintenance.is_some() != offer.unavailability.is_some() {
-        "not planned to be away as the offer says"
+        "its maintenance schedule disagrees with the offer's unavailability"
     } else {
         return Ok(());
     };
-    Err(format!("agent {} is offered and {reason}", offer.agent_id))
+    Err(format!(
+        "agent {} was offered but should not be: {reason}",
+        offer.agent_id
+    ))
 }

@@ -100,9 +100,10 @@ impl OperatorRequestChecker {
         }
         if tracked.is_invalid {
             return match outcome {
-                OperatorRequestOutcome::Accepted => {
-                    Err(format!("a mistake is taken: {:?}", tracked.request))
-                }
+                OperatorRequestOutcome::Accepted => Err(format!(
+                    "an invalid request was accepted: {:?}",
+                    tracked.request
+                )),
                 OperatorRequestOutcome::Unknown | OperatorRequestOutcome::Rejected => Ok(()),
             };
         }
@@ -220,16 +221,14 @@ impl OperatorRequestChecker {
                 .unwrap_or_default();
             if actual != *expected {
                 return Err(format!(
-                    "quota of {role} is {actual:?} cpus, promised was {expected:?}"
+                    "quota of {role} is {actual:?} cpus, expected {expected:?}"
                 ));
             }
         }
         for (role, (micro, _)) in self.weights.iter().filter(|(_, it)| it.1) {
             let actual = state.weight(role).unwrap_or(1_000_000);
             if actual != *micro {
-                return Err(format!(
-                    "weight of {role} is {actual}, promised was {micro}"
-                ));
+                return Err(format!("weight of {role} is {actual}, expected {micro}"));
             }
         }
         for (id, (deactivated, _)) in self.deactivated.iter().filter(|(_, it)| it.1) {
@@ -239,7 +238,8 @@ impl OperatorRequestChecker {
             };
             if (record.deactivated || record.drain.is_some()) != *deactivated {
                 return Err(format!(
-                    "agent {id} is deactivated: {}, drains: {}; promised was {deactivated}",
+                    "agent {id} is deactivated: {}, draining: {}; expected either of them: \
+                     {deactivated}",
                     record.deactivated,
                     record.drain.is_some()
                 ));
@@ -254,7 +254,7 @@ impl OperatorRequestChecker {
                 .collect();
             if actual != *expected {
                 return Err(format!(
-                    "machines that are scheduled or down are {actual:?}, promised was {expected:?}"
+                    "hosts in maintenance are {actual:?}, expected {expected:?}"
                 ));
             }
         }

@@ -72,18 +72,20 @@ impl OutboxChecker {
     ) -> Result<(), String> {
         let Some(queues) = self.terms.get_mut(&master) else {
             return Err(format!(
-                "master {master} sends and does not lead: {outgoing:?}"
+                "master {master} sent a message but is not the leader: {outgoing:?}"
             ));
         };
         if outgoing.condition == SendCondition::Immediate {
             return match outgoing.to {
                 Destination::Reply(_) => Ok(()),
-                _ => Err(format!("only answers need nothing: {outgoing:?}")),
+                _ => Err(format!(
+                    "only replies may be sent immediately: {outgoing:?}"
+                )),
             };
         }
         let queue = queues.pending.entry(outgoing.to).or_default();
         let Some(first) = queue.pop_front() else {
-            return Err(format!("a message leaves that nobody pushed: {outgoing:?}"));
+            return Err(format!("a message was sent but never queued: {outgoing:?}"));
         };
         let term = queues.term;
         if queue.is_empty() {
@@ -92,13 +94,13 @@ impl OutboxChecker {
         let kind = std::mem::discriminant(&outgoing.message);
         if first.kind != kind || first.condition != outgoing.condition {
             return Err(format!(
-                "a message to {:?} overtakes another one: {outgoing:?}",
+                "a message to {:?} was sent out of order: {outgoing:?}",
                 outgoing.to
             ));
         }
         if !durability.is_durable(term, first.sequence) {
             return Err(format!(
-                "a message leaves before decision {} of term {term}, on which it rests, is \
+                "a message was sent before decision {} of term {term}, on which it depends, was \
                  durable on a quorum: {outgoing:?}",
                 first.sequence
             ));
@@ -107,8 +109,8 @@ impl OutboxChecker {
             && history.latest_term_before(first.queued_at) > term
         {
             return Err(format!(
-                "an answer that rests on absence leaves the leader of term {term}, decided {} ns \
-                 ago, when term {} had begun: {outgoing:?}",
+                "the leader of term {term} sent a response that requires confirmed leadership, \
+                 but it was decided {} ns ago, after term {} had begun: {outgoing:?}",
                 now - first.queued_at,
                 history.latest_term_before(first.queued_at)
             ));

@@ -218,7 +218,7 @@ impl LinearizabilityChecker {
                     continue;
                 };
                 let Some((index, written)) = writers.get(&value).copied() else {
-                    return Err(format!("{reader:?}: nobody wrote {value} to {name}"));
+                    return Err(format!("{reader:?}: no call wrote {value} to {name}"));
                 };
                 let writer = &self.calls[index];
                 let may_have_applied = matches!(
@@ -231,7 +231,9 @@ impl LinearizabilityChecker {
                     || writer.started_at > reader.completed_at
                     || written != name
                 {
-                    return Err(format!("{reader:?}: that was written by {writer:?}"));
+                    return Err(format!(
+                        "{reader:?}: the value read is inconsistent with its write {writer:?}"
+                    ));
                 }
             }
         }
@@ -245,7 +247,7 @@ impl LinearizabilityChecker {
             let Some(revision) = *revision else { continue };
             if let Some(other) = seen.insert(revision, call) {
                 return Err(format!(
-                    "revision {revision} was given to {other:?} and to {call:?}"
+                    "revision {revision} was assigned to both {other:?} and {call:?}"
                 ));
             }
             for (name, effect) in call.request.writes() {
@@ -273,7 +275,9 @@ impl LinearizabilityChecker {
             let version = variable.map(|it| it.0);
             self.check_version_at(call, name, version, revision, writes_by_name)?;
             if expected(name, version.unwrap_or(0)) {
-                return Err(format!("{call:?}: {name} was as expected"));
+                return Err(format!(
+                    "{call:?}: conflict reported, but {name} had the expected version"
+                ));
             }
         }
         Ok(())
@@ -325,8 +329,8 @@ impl LinearizabilityChecker {
         match is_valid {
             true => Ok(()),
             false => Err(format!(
-                "{call:?}: {name} was version {version:?} as of revision {revision}, and the \
-                 newest write before that is {newest:?}"
+                "{call:?}: {name} had version {version:?} at revision {revision}, but the latest \
+                 write up to then is {newest:?}"
             )),
         }
     }
@@ -417,7 +421,7 @@ impl LinearizabilityChecker {
                 && (at < min_revision || is_write && at == min_revision)
             {
                 return Err(format!(
-                    "{:?} is as of revision {at}, and began after {:?} had its answer",
+                    "{:?} is ordered at revision {at}, but started after {:?} had completed",
                     self.calls[index], self.calls[before]
                 ));
             }
@@ -480,12 +484,12 @@ mod tests {
             (3, set(11, None), Some((4, written(2)))),
             (5, get(), Some((6, found(Some((1, 10)), 1)))),
         ]);
-        assert!(stale.check().is_err(), "a read of the past");
+        assert!(stale.check().is_err(), "stale read");
         let lost = history(vec![
             (1, set(10, None), Some((2, written(1)))),
             (5, get(), Some((6, found(None, 1)))),
         ]);
-        assert!(lost.check().is_err(), "a lost write");
+        assert!(lost.check().is_err(), "lost write");
     }
 
     #[test]
@@ -501,13 +505,13 @@ mod tests {
             (4, get(), Some((5, found(Some((1, 10)), 1)))),
             (6, get(), Some((7, found(Some((2, 10)), 2)))),
         ]);
-        assert!(twice.check().is_err(), "it took effect twice");
+        assert!(twice.check().is_err(), "write applied twice");
         let back = history(vec![
             (1, set(10, None), None),
             (4, get(), Some((5, found(Some((1, 10)), 1)))),
             (6, get(), Some((7, found(None, 1)))),
         ]);
-        assert!(back.check().is_err(), "it was seen and is gone");
+        assert!(back.check().is_err(), "observed write disappeared");
     }
 
     #[test]
@@ -517,7 +521,7 @@ mod tests {
             (3, set(11, Some(1)), Some((9, written(2)))),
             (3, set(12, Some(1)), Some((9, written(3)))),
         ]);
-        assert!(both.check().is_err(), "two took the place of version 1");
+        assert!(both.check().is_err(), "two writes replaced version 1");
         let refused = history(vec![
             (1, set(10, None), Some((2, written(1)))),
             (
@@ -532,12 +536,15 @@ mod tests {
                 )),
             ),
         ]);
-        assert!(refused.check().is_err(), "it was as expected");
+        assert!(
+            refused.check().is_err(),
+            "conflict although the condition held"
+        );
         let same = history(vec![
             (1, set(10, None), Some((9, written(1)))),
             (1, set(11, None), Some((9, written(1)))),
         ]);
-        assert!(same.check().is_err(), "one revision twice");
+        assert!(same.check().is_err(), "duplicate revision");
     }
 
     #[test]
@@ -573,13 +580,13 @@ mod tests {
             ])
         };
         assert_eq!(seen(Some((1, 11))).check(), Ok(()));
-        assert!(seen(None).check().is_err(), "half of it");
+        assert!(seen(None).check().is_err(), "partial commit");
         let late = history(vec![
             (1, get_variable("x"), Some((2, found(None, 0)))),
             (3, both.clone(), Some((4, written(1)))),
             (5, both, Some((6, written(2)))),
         ]);
-        assert!(late.check().is_err(), "y was there");
+        assert!(late.check().is_err(), "y already existed");
     }
 
     #[test]
@@ -608,7 +615,7 @@ mod tests {
                 (at, get(), Some((at + 1, found(None, 3)))),
             ])
         };
-        assert!(leased(120).check().is_err(), "it had been renewed");
+        assert!(leased(120).check().is_err(), "renewed lease expired early");
         assert_eq!(leased(150).check(), Ok(()));
     }
 }

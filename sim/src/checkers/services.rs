@@ -26,7 +26,7 @@ impl ServiceChecker {
             .unwrap_or_default();
         match view.state.version < acknowledged {
             true => Err(format!(
-                "a new leader knows of version {}, and clients of {acknowledged}",
+                "the new leader recovered version {}, but version {acknowledged} was acknowledged",
                 view.state.version
             )),
             false => Ok(()),

@@ -45,7 +45,9 @@ impl SingleTaskChecker {
             .cloned();
         running.insert(task.to_owned());
         match other {
-            Some(other) => Err(format!("{task} runs for {work}, and so does {other}")),
+            Some(other) => Err(format!(
+                "tasks {task} and {other} are both running for {work}"
+            )),
             None => Ok(()),
         }
     }

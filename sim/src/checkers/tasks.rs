@@ -150,14 +150,14 @@ impl TaskTracker {
     pub fn check_launch_committed(&mut self, task: &str) -> Result<(), String> {
         match self.requests.get_mut(task) {
             Some(it) if it.is_invalid => Err(format!(
-                "task {task} is launched, and needs more than its framework was offered"
+                "task {task} was launched but needs more than its framework was offered"
             )),
             Some(it) if !it.launch_committed => {
                 it.launch_committed = true;
                 Ok(())
             }
-            Some(_) => Err(format!("the launch of task {task} is in the log twice")),
-            None => Err(format!("task {task} is in the log and nobody asked for it")),
+            Some(_) => Err(format!("the launch of task {task} was committed twice")),
+            None => Err(format!("task {task} was committed but never requested")),
         }
     }
 

@@ -114,8 +114,8 @@ impl StatusUpdateChecker {
                     let task = &it.task_id;
                     let framework = &it.framework_id;
                     self.deferred_violation.get_or_insert(format!(
-                        "agent {agent} drops an update of task {task} that framework {framework} \
-                         did not acknowledge"
+                        "agent {agent} dropped an update for task {task} that framework \
+                         {framework} did not acknowledge"
                     ));
                 }
             }
@@ -160,7 +160,7 @@ impl StatusUpdateChecker {
         self.acknowledged.insert(uuid.clone());
         match self.received_uuids.contains(uuid) {
             true => Ok(()),
-            false => Err("a framework acknowledges an update that it never read".to_owned()),
+            false => Err("a framework acknowledged an update that it never read".to_owned()),
         }
     }
 
@@ -177,7 +177,7 @@ impl StatusUpdateChecker {
         self.received_uuids.extend(status.uuid.clone());
         let task = &status.task_id.value;
         let Ok(state) = TaskState::try_from(status.state) else {
-            return Err(format!("task {task} is in state {}", status.state));
+            return Err(format!("task {task} has invalid state {}", status.state));
         };
         if task.starts_with(UNKNOWN_TASK_PREFIX)
             && (is_terminal(state) || state == TaskState::TaskUnknown)
@@ -187,12 +187,13 @@ impl StatusUpdateChecker {
         }
         let Some(request) = tasks.get(task) else {
             return Err(format!(
-                "framework {framework} hears of task {task}, which nobody asked for"
+                "framework {framework} received an update for task {task}, which was never \
+                 requested"
             ));
         };
         if request.plan.framework != framework {
             return Err(format!(
-                "framework {framework} hears of another one's task {task}"
+                "framework {framework} received an update for task {task} of another framework"
             ));
         }
         if request.is_duplicated && state == TaskState::TaskError {
@@ -212,30 +213,30 @@ impl StatusUpdateChecker {
         let reason = status.reason.and_then(|it| Reason::try_from(it).ok());
         let violation = |detail: &str| {
             Err(format!(
-                "task {task} is said to be {} ({reason:?}), {detail}; it lived: {execution:?}",
+                "task {task} was reported as {} ({reason:?}), {detail}; execution: {execution:?}",
                 state.as_str_name()
             ))
         };
         match state {
             // That it starts is said while it does.
             TaskState::TaskRunning if execution.is_none() => {
-                return violation("and never ran");
+                return violation("but it never ran");
             }
             TaskState::TaskFinished
                 if execution
                     .and_then(|it| it.ended)
                     .is_none_or(|(success, _)| !success) =>
             {
-                return violation("and did not succeed");
+                return violation("but it did not succeed");
             }
             TaskState::TaskFailed => {
                 let ended = execution.map(|it| it.ended);
                 if matches!(ended, Some(None)) {
-                    return violation("and runs");
+                    return violation("but it is still running");
                 }
             }
             TaskState::TaskKilled | TaskState::TaskKilling if !tasks.may_be_killed(request) => {
-                return violation("and nobody asked for that");
+                return violation("but no kill was requested");
             }
             TaskState::TaskLost
             | TaskState::TaskGone
@@ -245,7 +246,7 @@ impl StatusUpdateChecker {
                 if execution.is_some_and(|it| it.ended.is_none())
                     && !tasks.may_be_lost(now, request.plan.agent, request.requested_at) =>
             {
-                return violation("runs, and its agent was there all the time");
+                return violation("but it is running and its agent was always reachable");
             }
             _ => {}
         }
@@ -267,7 +268,7 @@ impl StatusUpdateChecker {
                 .is_none_or(|it| it.terminal_state.is_none())
             && !tasks.may_be_lost(now, request.plan.agent, request.requested_at);
         if forgotten {
-            return violation("and its launch is in the log, and its end was never told");
+            return violation("but its launch was committed and no terminal update was delivered");
         }
         *self.state_counts.entry(state.as_str_name()).or_default() += 1;
         let received = self.received_states.entry(task.clone()).or_default();
@@ -275,7 +276,7 @@ impl StatusUpdateChecker {
             && !is_terminal(state)
             && !matches!(state, TaskState::TaskUnknown | TaskState::TaskUnreachable)
         {
-            return violation(&format!("and was {} before", ended.as_str_name()));
+            return violation(&format!("but it was already {}", ended.as_str_name()));
         }
         let from_agent = status.uuid.as_ref().is_some_and(|it| !it.is_empty());
         if is_terminal(state) && from_agent {
@@ -293,7 +294,7 @@ impl StatusUpdateChecker {
     ) -> Result<(), String> {
         let Some(update) = self.checkpointed.get(uuid) else {
             return Err(format!(
-                "an update of task {task} ({}) is on no agent's disk",
+                "an update for task {task} ({}) was not checkpointed by any agent",
                 state.as_str_name()
             ));
         };
@@ -301,7 +302,7 @@ impl StatusUpdateChecker {
             || (update.state != state && without_partition_awareness(update.state) != state)
         {
             return Err(format!(
-                "an update of task {task} came as {} and was sent as {} of task {}",
+                "an update for task {task} arrived as {} but was sent as {} for task {}",
                 state.as_str_name(),
                 update.state.as_str_name(),
                 update.task
@@ -317,7 +318,8 @@ impl StatusUpdateChecker {
             .any(|before| !self.acknowledged.contains(before));
         if skipped {
             return Err(format!(
-                "update {} of task {task} ({}) comes before one that is not acknowledged",
+                "update {} of task {task} ({}) was delivered before an earlier one was \
+                 acknowledged",
                 update.position,
                 state.as_str_name()
             ));

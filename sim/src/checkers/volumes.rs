@@ -33,7 +33,7 @@ impl VolumeChecker {
     /// The agent made the folder, or found it there.
     pub fn check_created(&mut self, agent: usize, volume: &str) -> Result<(), String> {
         if !self.create_requested.contains(volume) {
-            return Err(format!("volume {volume} is made and nobody asked for it"));
+            return Err(format!("volume {volume} was created without CREATE"));
         }
         let directories = self.directories.entry(agent).or_default();
         directories.entry(volume.to_owned()).or_default();
@@ -48,12 +48,12 @@ impl VolumeChecker {
         tasks: &TaskTracker,
     ) -> Result<(), String> {
         if !self.destroy_requested.contains(volume) {
-            return Err(format!("volume {volume} is destroyed without DESTROY"));
+            return Err(format!("volume {volume} was destroyed without DESTROY"));
         }
         let running = self.tasks_on_volume(agent, volume, tasks);
         if !running.is_empty() {
             return Err(format!(
-                "volume {volume} is destroyed while tasks {running:?} are on it"
+                "volume {volume} was destroyed while in use by tasks {running:?}"
             ));
         }
         self.directories.entry(agent).or_default().remove(volume);
@@ -91,7 +91,7 @@ impl VolumeChecker {
         let directory = self.directories.entry(agent).or_default().get_mut(volume);
         match directory {
             None => Err(format!(
-                "task {task} starts on volume {volume}, which is not on agent {agent}"
+                "task {task} uses volume {volume}, which does not exist on agent {agent}"
             )),
             Some(directory) => {
                 directory.push(task.to_owned());
@@ -103,7 +103,7 @@ impl VolumeChecker {
                 let running = self.tasks_on_volume(agent, volume, tasks);
                 match running.len() > 1 && !self.shared.contains(volume) {
                     true => Err(format!(
-                        "tasks {running:?} are on volume {volume}, which is not shared"
+                        "tasks {running:?} all use volume {volume}, which is not shared"
                     )),
                     false => Ok(()),
                 }

@@ -108,18 +108,18 @@ impl SimulatedScheduler for ChronosScheduler {
     ) -> Option<String> {
         let (now, state) = (scene.now.wall, &view.state);
         if let Some(run) = state.runs.values().find(|it| !it.is_finished()) {
-            return Some(format!("a run is not over: {run:?}"));
+            return Some(format!("a run has not finished: {run:?}"));
         }
         let enabled = state.jobs.values().filter(|it| !it.disabled);
         let mut due = enabled.filter_map(|it| Some((&it.name, it.schedule()?.next_due()?)));
         if let Some((name, due)) = due.find(|it| it.1 <= now) {
-            return Some(format!("{name} was due at {due}, and it is {now}"));
+            return Some(format!("{name} was due at {due}, but has not run by {now}"));
         }
         if state.jobs != next.state.jobs
             || state.runs != next.state.runs
             || state.graph != next.state.graph
         {
-            return Some("the next leader would know something else".to_owned());
+            return Some("the next leader would recover a different state".to_owned());
         }
         let verdict = check_due_times(view)
             .and_then(|()| check_workflows(view))
@@ -148,6 +148,6 @@ fn find_late_run(view: &ChronosView, now: Timestamp) -> Option<String> {
             return Some(format!("{name} never ran"));
         };
         let is_late = launched_at.since(due) > MAX_START_DELAY && launched_at <= now;
-        is_late.then(|| format!("{name} was due at {due}, and began at {launched_at}"))
+        is_late.then(|| format!("{name} was due at {due}, but started at {launched_at}"))
     })
 }

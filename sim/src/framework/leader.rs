@@ -133,7 +133,10 @@ impl SimFramework {
         let Some(state_client) =
             StateServiceClient::new(core, first, self.random.next(), self.state_principal())
         else {
-            return core.report_violation("schedulers", "no client can be made".to_owned());
+            return core.report_violation(
+                "schedulers",
+                "cannot create the state service client".to_owned(),
+            );
         };
         self.leader = Some(Box::new(LeaderProcess {
             state_client,
@@ -253,7 +256,7 @@ impl SimFramework {
             }
             // Somebody else leads, or may lead: nothing that was not stored was said.
             (_, response) => {
-                note!(core, self.host(), "leads no more: {response:?}");
+                note!(core, self.host(), "loses leadership: {response:?}");
                 self.crash(core);
                 self.start_after(core, RESTART_DELAY);
             }
@@ -271,7 +274,12 @@ impl SimFramework {
             return;
         };
         let (token, records) = (*token, std::mem::take(records));
-        note!(core, self.host(), "leads, with {} rows", records.len());
+        note!(
+            core,
+            self.host(),
+            "becomes leader with {} records",
+            records.len()
+        );
         let (number, principal) = (self.number, self.principal());
         let recovered = match self.style.kind {
             WorkloadKind::Jobs => {
@@ -417,7 +425,7 @@ impl SimFramework {
     pub fn unconverged_scheduler(&self, core: &SimContext, state: &ClusterState) -> Option<String> {
         let leader = self.leader.as_ref()?;
         let Some(scheduler) = leader.scheduler() else {
-            return Some(format!("nobody leads framework {}", self.number));
+            return Some(format!("framework {} has no leader", self.number));
         };
         let is_usable = |it: &tepui_state::AgentRecord| {
             let is_attached = it.state() == AgentState::Admitted && it.disconnected_at_ns.is_none();
@@ -455,7 +463,8 @@ impl SimFramework {
                 .is_some_and(|it| it.ended.is_none())
         };
         let running: BTreeSet<&String> = own_tasks.map(|it| &it.id).filter(is_running).collect();
-        (running != expected).then(|| format!("{running:?} run, and {expected:?} are to"))
+        (running != expected)
+            .then(|| format!("running tasks are {running:?}, expected {expected:?}"))
     }
 }
 

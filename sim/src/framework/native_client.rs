@@ -222,10 +222,10 @@ impl NativeClient {
             let result = match frame {
                 SimFrame::Response(..300, _) => Ok(()),
                 SimFrame::Response(status, message) => {
-                    note!(core, me.host(), "is answered {status}: {message}");
+                    note!(core, me.host(), "receives status {status}: {message}");
                     Err(Error::Rejected { status, message })
                 }
-                _ => Err(Error::Disconnected("no answer".to_owned())),
+                _ => Err(Error::Disconnected("no response".to_owned())),
             };
             self.call_in_flight = None;
             self.step(core, me, SessionInput::Answered(number, result));
@@ -277,7 +277,7 @@ impl NativeClient {
                 Some(SessionInput::NotOpened(leader))
             }
             SimFrame::Closed => {
-                let cause = "the connection is closed".to_owned();
+                let cause = "connection closed".to_owned();
                 let opened = self.stream.take().is_some_and(|it| it.id.is_some());
                 Some(match opened {
                     true => SessionInput::Ended(Err(Error::Disconnected(cause))),

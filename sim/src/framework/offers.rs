@@ -55,8 +55,8 @@ impl SimFramework {
                 .filter(|it| process.suppressed_since_subscribe || !process.roles.contains(it));
             if let Some(role) = roles.next() {
                 let text = format!(
-                    "framework {} is offered something as {role}; it subscribed as {:?} and \
-                     suppressed all: {}",
+                    "framework {} got an unexpected offer for role {role}; subscribed roles: \
+                     {:?}, all suppressed: {}",
                     self.number, process.roles, process.suppressed_since_subscribe
                 );
                 core.report_violation("frameworks", text);
@@ -66,7 +66,7 @@ impl SimFramework {
             let mut agents = offers.iter().map(offer_strategies::agent_index_of);
             if let Some(agent) = agents.find(|it| it % RACKS != rack) {
                 let text = format!(
-                    "framework {} is offered agent {agent}, which is not in rack {rack}",
+                    "framework {} was offered agent {agent}, which is not in rack {rack}",
                     self.number
                 );
                 core.report_violation("frameworks", text);

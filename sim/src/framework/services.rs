@@ -117,10 +117,16 @@ impl SimulatedScheduler for MarathonScheduler {
         next: &SchedulerView,
     ) -> Option<String> {
         if let Some(it) = view.state.deployments.values().next() {
-            return Some(format!("deployment {} is not over: {:?}", it.id, it.steps));
+            return Some(format!(
+                "deployment {} has not finished: {:?}",
+                it.id, it.steps
+            ));
         }
         if let Some((id, it)) = view.queue.iter().next() {
-            return Some(format!("{} instances of {id} wait for an offer", it.count));
+            return Some(format!(
+                "{} instances of {id} are waiting for an offer",
+                it.count
+            ));
         }
         unconverged_apps(view, context.usable_agents)
             .or_else(|| leaked_reservations(view, context.state))
@@ -142,14 +148,14 @@ fn unconverged_records(view: &SchedulerView, next: &SchedulerView) -> Option<Str
     let (current, recovered) = (known(view), known(next));
     if current != recovered {
         return Some(format!(
-            "a leader knows {current:?}, and the next one {recovered:?}"
+            "the leader has instances {current:?}, but the next leader would recover {recovered:?}"
         ));
     }
     let is_same = view.state.apps == next.state.apps
         && view.state.groups == next.state.groups
         && view.state.version == next.state.version
         && next.state.deployments.is_empty();
-    (!is_same).then(|| "the next leader would want something else".to_owned())
+    (!is_same).then(|| "the next leader would recover a different target state".to_owned())
 }
 
 /// As many work as are wanted.
@@ -159,7 +165,7 @@ fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
         let instances = || instances.into_iter().flat_map(|it| it.values());
         if instances().any(|it| it.condition.is_unreachable()) {
             return Some(format!(
-                "instances of {id} are lost, and all agents are there"
+                "instances of {id} are unreachable although all agents are connected"
             ));
         }
         let up = instances().filter(|it| it.is_up()).count();
@@ -168,7 +174,7 @@ fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
             true => up >= agents,
             false => up == target,
         };
-        (!is_at_target).then(|| format!("{up} instances of {id} work, not {target}"))
+        (!is_at_target).then(|| format!("{up} instances of {id} are up, expected {target}"))
     })
 }
 
@@ -178,7 +184,7 @@ fn leaked_reservations(view: &SchedulerView, state: &ClusterState) -> Option<Str
     let all: Vec<_> = state.agents().flat_map(|(_, it)| it.total()).collect();
     let mut reserved = all.iter().filter_map(reservation_owner);
     let leaked = reserved.find(|it| !known.contains(*it))?;
-    Some(format!("something is still reserved for {leaked}"))
+    Some(format!("resources are still reserved for {leaked}"))
 }
 
 /// For which instance something is reserved.

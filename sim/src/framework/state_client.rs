@@ -140,7 +140,7 @@ impl StateServiceClient {
     ) -> Option<StateCallResult> {
         let route = self.route_of(conn)?;
         core.send(conn, ConnEnd::Server, SimFrame::Closed);
-        self.handle_failure(core, handle, route, "the master did not answer")
+        self.handle_failure(core, handle, route, "the master did not respond")
     }
 
     fn handle_failure(
@@ -195,10 +195,10 @@ impl StateServiceClient {
                 RequestInput::NotLeader(route, address(leader)),
             ),
             SimFrame::NotLeader(None) => {
-                self.handle_failure(core, handle, route, "no master leads")
+                self.handle_failure(core, handle, route, "no leader is elected")
             }
             SimFrame::Closed => {
-                self.handle_failure(core, handle, route, "the connection is closed")
+                self.handle_failure(core, handle, route, "the connection was closed")
             }
             _ => None,
         }

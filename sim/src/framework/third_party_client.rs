@@ -253,7 +253,7 @@ impl ThirdPartyClient {
             match frame {
                 SimFrame::Response(status, text) => {
                     if status >= 400 {
-                        note!(core, handle.host(), "is answered {status}: {text}");
+                        note!(core, handle.host(), "receives response {status}: {text}");
                     }
                     self.complete_call(core, handle, Some(status));
                 }

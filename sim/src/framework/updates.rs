@@ -16,7 +16,7 @@ impl SimFramework {
         note!(
             core,
             self.host(),
-            "hears that {task} is {} {reason:?}",
+            "receives update: {task} is {} {reason:?}",
             state.as_str_name()
         );
         let verdict = core
@@ -106,7 +106,7 @@ impl SimFramework {
         note!(
             core,
             self.host(),
-            "hears that operation {id} is {} {:?}",
+            "receives update: operation {id} is {} {:?}",
             state.as_str_name(),
             status.message
         );

@@ -159,7 +159,7 @@ impl MasterProcess {
                 streams_calls,
             } => {
                 let Some((_, Call::Subscribe(subscribe))) = decode_call(core, call) else {
-                    core.report_violation("wire", "a subscription that cannot be read".to_owned());
+                    core.report_violation("wire", "cannot decode a SUBSCRIBE call".to_owned());
                     return;
                 };
                 let stream_id = format!("{STREAM_ID_PREFIX}{}", conn.0);
@@ -298,7 +298,7 @@ impl MasterProcess {
             note!(
                 core,
                 master.host_id(),
-                "the agent on {conn:?} reads too slowly"
+                "disconnects the agent on {conn:?}: slow reader"
             );
             let input = MasterInput::AgentDisconnected { connection: id };
             self.disconnect_slow_reader(master, core, id, input);
@@ -347,11 +347,7 @@ impl MasterProcess {
         };
         let unread = core.net.unread(conn, ConnEnd::Client);
         if unread >= core.shape.limits.stream_queue {
-            note!(
-                core,
-                master.host_id(),
-                "{id:?} reads too slowly and is closed"
-            );
+            note!(core, master.host_id(), "closes {id:?}: slow reader");
             self.connections.streams.remove(&id);
             core.send(conn, ConnEnd::Client, SimFrame::Closed);
             let input = MasterInput::SchedulerDisconnected { connection: id };
@@ -364,7 +360,11 @@ impl MasterProcess {
         let frame = SimFrame::Event(event.to_wire(format).encode_to_vec().into());
         core.send(conn, ConnEnd::Client, frame);
         if behind {
-            note!(core, master.host_id(), "{id:?} is behind with reading");
+            note!(
+                core,
+                master.host_id(),
+                "{id:?} is behind on its event stream"
+            );
             let input = MasterInput::SchedulerBackpressure {
                 connection: id,
                 is_behind: true,
@@ -479,7 +479,7 @@ fn decode_call(
     match parsed {
         Ok(it) => Some(it),
         Err(error) => {
-            core.report_violation("wire", format!("a call: {error}"));
+            core.report_violation("wire", format!("invalid call: {error}"));
             None
         }
     }

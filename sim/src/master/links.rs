@@ -246,7 +246,9 @@ impl MasterProcess {
     ) {
         match link::AgentMessage::decode(bytes) {
             Ok(message) => self.handle_agent_message(master, core, conn, message),
-            Err(error) => core.report_violation("wire", format!("frame of an agent: {error}")),
+            Err(error) => {
+                core.report_violation("wire", format!("cannot decode an agent frame: {error}"))
+            }
         }
     }
 

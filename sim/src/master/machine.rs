@@ -312,7 +312,7 @@ impl MasterProcess {
             ..LeaderTermLimits::default()
         };
         let leader_term = LeaderTerm::begin(start, now, wall, config(core, master), limits);
-        note!(core, master.host_id(), "leads term {term}");
+        note!(core, master.host_id(), "starts serving in term {term}");
         leader_term.machine().check_invariants();
         core.checkers
             .on_term_started(core.now, master.number, term, leader_term.machine());
@@ -326,7 +326,7 @@ impl MasterProcess {
 
     fn end_term(&mut self, master: &mut MasterHost, core: &mut SimContext) {
         if self.thread.leader_term.take().is_some() {
-            note!(core, master.host_id(), "throws its machine away");
+            note!(core, master.host_id(), "discards its state machine");
         }
         core.checkers.on_term_ended(master.number);
         self.deactivate_links(master, core);
@@ -364,7 +364,7 @@ impl MasterProcess {
         };
         let stepped = catch_unwind(AssertUnwindSafe(|| leader_term.step(now, wall, injected)));
         if stepped.is_ok() {
-            core.report_violation("panic", "an injected panic is none".to_owned());
+            core.report_violation("panic", "the injected panic did not occur".to_owned());
         }
         if let Some(input) = inputs.first() {
             leader_term.handle_panic(source, input);
@@ -389,7 +389,7 @@ impl MasterProcess {
             let (now, wall) = (master.clock.now(core.now), master.clock.wall(core.now));
             leader_term.recover_from_panic(state, now, wall, config(core, master));
             leader_term.machine().check_invariants();
-            note!(core, master.host_id(), "is born again");
+            note!(core, master.host_id(), "recovers from the panic");
         }
         core.checkers.offers.reset_master(master.number);
         self.check_outputs(master, core, 0);
@@ -425,7 +425,7 @@ impl MasterProcess {
             let operations = pending.iter().flat_map(|it| &it.operations);
             let text: Vec<String> = operations.map(describe).collect();
             if !text.is_empty() {
-                note!(core, master.host_id(), "decides {}", text.join("; "));
+                note!(core, master.host_id(), "proposes {}", text.join("; "));
             }
         }
         let sent: Vec<OutboxMessage> = pending.iter().flat_map(|it| it.messages.clone()).collect();

@@ -262,7 +262,7 @@ impl SimMaster {
             core,
             host,
             "crashes{}",
-            if power_loss { " (power)" } else { "" }
+            if power_loss { " (power loss)" } else { "" }
         );
         core.resume(host);
         // Whoever starts it again wakes its machine.
@@ -313,11 +313,11 @@ impl SimMaster {
 
     /// The disk is gone; what comes up is another node that nobody knows.
     pub fn lose_disk(&mut self, core: &mut SimContext, id: NodeId, members: RaftMembership) {
-        debug_assert!(self.process.is_none(), "the process is down");
+        debug_assert!(self.process.is_none(), "the process must be down");
         note!(
             core,
             self.host.host_id(),
-            "has lost its disk and is node {id} from now on"
+            "lost its disk and is now node {id}"
         );
         self.host.log = SharedLog::default();
         self.host.store = RecordStore::default();
@@ -356,7 +356,7 @@ impl SimMaster {
     fn exit_on_error(&mut self, core: &mut SimContext, result: Result<(), FatalError>) {
         if let Err(FatalError(text)) = result {
             let host = self.host.host_id();
-            note!(core, host, "ends: {text}");
+            note!(core, host, "exits: {text}");
             let downtime = self.host.fail_sync.take();
             self.crash(core, false);
             self.start_after(core, downtime.unwrap_or(SECOND));

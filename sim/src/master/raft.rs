@@ -201,7 +201,7 @@ impl MasterProcess {
             DriverEffect::InstallSnapshot(meta) => self.install_snapshot(master, core, meta)?,
             DriverEffect::DiscardSnapshot => {
                 if let Some((from, _)) = self.raft.fetched_snapshot.take() {
-                    note!(core, master.host_id(), "does not need the rows");
+                    note!(core, master.host_id(), "discards the snapshot");
                     self.report_snapshot_status(master, core, from, true);
                 }
             }
@@ -212,7 +212,7 @@ impl MasterProcess {
                 let was_leader = self.raft.proposal_guard.term().is_some();
                 self.raft.proposal_guard.begin_term(0);
                 if was_leader {
-                    note!(core, master.host_id(), "leads no more");
+                    note!(core, master.host_id(), "loses leadership");
                     self.committed.discard_leader_snapshot();
                     self.send_control(master, core, ControlMessage::Deposed);
                 }
@@ -339,7 +339,7 @@ impl MasterProcess {
         core.report_if_err("durability", verdict);
         let sent = core.send_raft(master.id, message);
         if meta.is_some() {
-            note!(core, master.host_id(), "promises rows to node {to}");
+            note!(core, master.host_id(), "announces a snapshot to node {to}");
             match sent {
                 true => self.track_announced_snapshot(master, core, to),
                 false => {
@@ -408,7 +408,7 @@ impl MasterProcess {
         core: &mut SimContext,
     ) -> Result<(), FatalError> {
         if master.is_disk_full {
-            return Err(FatalError("no space left on the log's disk".to_owned()));
+            return Err(FatalError("no space left on the log disk".to_owned()));
         }
         let count = std::mem::take(&mut self.raft.batches_in_flight);
         let group: Vec<LogWrite> = self.raft.log_queue.drain(..count).collect();
@@ -420,7 +420,7 @@ impl MasterProcess {
         if synced && master.fail_sync.is_some() {
             // Nobody knows what is on the disk now.
             master.log.0.borrow_mut().write(batches, false);
-            return Err(FatalError("a sync of the log failed".to_owned()));
+            return Err(FatalError("fsync of the log failed".to_owned()));
         }
         master.log.0.borrow_mut().write(batches, synced);
         self.send_driver_input(master, core, DriverInput::LogWritten(number))?;
@@ -448,7 +448,7 @@ impl MasterProcess {
             Ok(next) => {
                 assert_eq!(
                     next, sequence,
-                    "the log and the machine's thread count proposals alike"
+                    "the Raft and state machine threads must agree on the proposal sequence"
                 );
                 self.raft.proposal_guard.record_proposal(bytes);
                 let input = DriverInput::Propose {
@@ -484,21 +484,21 @@ fn trace_raft_event(master: &MasterHost, core: &mut SimContext, event: RaftEvent
         RaftEvent::LeaderElection(cause) => note!(
             core,
             master.host_id(),
-            "begins an election or is in one: {}",
+            "starts or joins an election: {}",
             cause.name()
         ),
         RaftEvent::DiskStalled(next) => {
             note!(
                 core,
                 master.host_id(),
-                "hands over to node {next}: its disk hangs"
+                "transfers leadership to node {next}: disk stalled"
             );
         }
         RaftEvent::ProposalRejected { term, error } => {
             note!(
                 core,
                 master.host_id(),
-                "a proposal of term {term} was refused: {error}"
+                "a proposal of term {term} was rejected: {error}"
             );
         }
         // A node that is no member any more may go on sending for a while, and others may take this

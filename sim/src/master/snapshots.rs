@@ -183,7 +183,7 @@ impl MasterProcess {
         note!(
             core,
             master.host_id(),
-            "is to have rows as of entry {} and has {}",
+            "needs a snapshot at index {} (applied: {})",
             meta.index,
             self.raft.node().applied()
         );
@@ -328,13 +328,16 @@ impl MasterProcess {
         }
         let fetched = self.raft.fetched_snapshot.take();
         let Some((from, snapshot)) = fetched.filter(|(_, it)| it.applied == meta.index) else {
-            core.report_violation("raft", "a log begins anew without its rows".to_owned());
+            core.report_violation(
+                "raft",
+                "the log was reset without a matching snapshot".to_owned(),
+            );
             return Ok(());
         };
         note!(
             core,
             master.host_id(),
-            "takes over rows as of entry {}",
+            "installs a snapshot at index {}",
             snapshot.applied
         );
         master.store = snapshot;
@@ -343,7 +346,9 @@ impl MasterProcess {
             .on_records_flushed(master.id, master.store.applied);
         match ClusterState::load_supporting(master.supported_version, master.store.records.iter()) {
             Ok(state) => self.committed = CommittedState::new(state),
-            Err(error) => core.report_violation("rows", format!("rows of a peer: {error}")),
+            Err(error) => {
+                core.report_violation("rows", format!("cannot load a peer's snapshot: {error}"))
+            }
         }
         core.checkers
             .history
@@ -362,7 +367,9 @@ fn execute_store_work(
     let (to, epoch) = match work {
         StoreWork::Flush { flush, changes } => {
             if master.is_disk_full {
-                return Err(FatalError("no space left on the rows' disk".to_owned()));
+                return Err(FatalError(
+                    "no space left on the state store disk".to_owned(),
+                ));
             }
             master.store.write(changes, flush);
             core.checkers

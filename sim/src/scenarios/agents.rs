@@ -16,7 +16,7 @@ use tepui_model::wire::TaskState;
 
 pub(super) const AGENT_CRASHES: Scenario = Scenario {
     name: "agent_crashes",
-    invariant: "crashes of an agent leave no container behind and double none",
+    invariant: "agent crashes neither leak nor duplicate containers",
     plan: |seed| {
         let mut random = SimRng::new(seed, "agent crashes");
         let shape = ClusterSpec {
@@ -47,7 +47,7 @@ pub(super) const AGENT_CRASHES: Scenario = Scenario {
 
 pub(super) const SLOW_AGENT: Scenario = Scenario {
     name: "slow_agent",
-    invariant: "tasks are not called lost while their agent is only slow",
+    invariant: "tasks are not reported lost while their agent is only slow",
     plan: |seed| {
         let mut random = SimRng::new(seed, "slow agent");
         let shape = cluster_spec(
@@ -82,7 +82,7 @@ pub(super) const SLOW_AGENT: Scenario = Scenario {
         let lost: u64 = lost.into_iter().map(|it| updates.count(it)).sum();
         match lost {
             0 => check_tasks_ran(world, 0, 40),
-            lost => Err(format!("{lost} tasks were called lost")),
+            lost => Err(format!("{lost} tasks were reported lost")),
         }
     },
 };
@@ -90,7 +90,7 @@ pub(super) const SLOW_AGENT: Scenario = Scenario {
 /// Agents are cut off for longer than five pings, while they work and hold all they can.
 pub(super) const RETURNING_AGENTS: Scenario = Scenario {
     name: "returning_agents",
-    invariant: "an agent that was unreachable comes back with all that it has",
+    invariant: "an unreachable agent returns with all its tasks and executors",
     plan: |seed| {
         let mut random = SimRng::new(seed, "returning agents");
         let shape = ClusterSpec {
@@ -140,7 +140,7 @@ pub(super) const RETURNING_AGENTS: Scenario = Scenario {
 /// them; a while later one of these followers leads.
 pub(super) const OLD_REGISTRATIONS: Scenario = Scenario {
     name: "old_registrations",
-    invariant: "a registration that waited on a link for long says nothing of today",
+    invariant: "a stale registration buffered on a link is not treated as current",
     plan: |seed| {
         let mut random = SimRng::new(seed, "old registrations");
         let mut shape = cluster_spec(
@@ -176,7 +176,7 @@ pub(super) const OLD_REGISTRATIONS: Scenario = Scenario {
 
 pub(super) const FORGOTTEN_AGENTS: Scenario = Scenario {
     name: "forgotten_agents",
-    invariant: "agents that are there are never forgotten, however long the cluster lives",
+    invariant: "connected agents are never garbage collected, however long the cluster runs",
     plan: |seed| {
         let mut shape = cluster_spec(seed, vec![FrameworkSpec::service(1)]);
         shape.agents = 2;

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 pub(super) const UNEXPECTED_MESSAGES: Scenario = Scenario {
     name: "unexpected_messages",
-    invariant: "no message of an agent or framework stops the leader, whatever it says",
+    invariant: "no message from an agent or framework can crash the leader",
     plan: |seed| {
         let shape = cluster_spec(
             seed,
@@ -42,7 +42,7 @@ pub(super) const UNEXPECTED_MESSAGES: Scenario = Scenario {
 
 pub(super) const CRASHED_FRAMEWORK: Scenario = Scenario {
     name: "crashed_framework",
-    invariant: "a framework that crashes takes nobody down",
+    invariant: "a framework crash does not affect other components",
     plan: |seed| {
         let hasty = FrameworkSpec {
             failover_timeout_secs: 0,
@@ -71,8 +71,8 @@ pub(super) const CRASHED_FRAMEWORK: Scenario = Scenario {
 
 pub(super) const RESUBSCRIPTIONS: Scenario = Scenario {
     name: "resubscriptions",
-    invariant: "a subscription says what its framework said last, and no call of before takes \
-                effect behind it",
+    invariant: "a subscription reflects the framework's latest settings, and no earlier call takes \
+         effect after it",
     plan: |seed| {
         let mut random = SimRng::new(seed, "resubscriptions");
         let rough = |role: &str, inside| FrameworkSpec {
@@ -113,7 +113,7 @@ pub(super) const RESUBSCRIPTIONS: Scenario = Scenario {
 
 pub(super) const SLOW_READER: Scenario = Scenario {
     name: "slow_reader",
-    invariant: "a framework that does not read stalls neither the master nor the others",
+    invariant: "a framework that stops reading stalls neither the master nor other frameworks",
     plan: |seed| {
         let shape = ClusterSpec {
             limits: ShellLimits {
@@ -134,7 +134,7 @@ pub(super) const SLOW_READER: Scenario = Scenario {
 
 pub(super) const REFUSED_OFFERS: Scenario = Scenario {
     name: "refused_offers",
-    invariant: "what a framework refuses is not offered to it again before its time",
+    invariant: "declined resources are not offered again before the filter expires",
     plan: |seed| {
         let frameworks = vec![
             FrameworkSpec::batch(),
@@ -147,7 +147,7 @@ pub(super) const REFUSED_OFFERS: Scenario = Scenario {
 
 pub(super) const NEVER_DECLINES: Scenario = Scenario {
     name: "never_declines",
-    invariant: "a framework that never declines does not starve the rest",
+    invariant: "a framework that never declines does not starve the others",
     plan: |seed| {
         let mut shape = cluster_spec(
             seed,
@@ -165,7 +165,7 @@ pub(super) const NEVER_DECLINES: Scenario = Scenario {
 /// One who never answers has everything, with the time that it takes, when another one comes.
 pub(super) const HOARDERS: Scenario = Scenario {
     name: "hoarders",
-    invariant: "offers that lie are taken back when somebody waits for them, without a time-out",
+    invariant: "idle offers are rescinded when another framework is waiting, even without an offer timeout",
     plan: |seed| {
         let mut shape = cluster_spec(
             seed,
@@ -186,7 +186,7 @@ pub(super) const HOARDERS: Scenario = Scenario {
 
 pub(super) const ROUGH_MANNERS: Scenario = Scenario {
     name: "rough_manners",
-    invariant: "what nobody was offered is not launched, and who wants offers again gets some",
+    invariant: "only offered resources are used for launches, and a framework that revives receives offers",
     plan: |seed| {
         let mut random = SimRng::new(seed, "rough manners");
         let rough = |role: &str| FrameworkSpec {
@@ -215,7 +215,7 @@ pub(super) const ROUGH_MANNERS: Scenario = Scenario {
 /// Somebody asks all the time why offers are made as they are.
 pub(super) const RACKS: Scenario = Scenario {
     name: "racks",
-    invariant: "a framework is offered the agents that it chose, and gets its work done there",
+    invariant: "a framework is offered the agents that match its constraints and runs its tasks there",
     plan: |seed| {
         let in_rack = |rack| FrameworkSpec {
             rack: Some(rack),
@@ -243,7 +243,7 @@ pub(super) const RACKS: Scenario = Scenario {
 /// Everybody makes every mistake, and works all the same.
 pub(super) const MISTAKES: Scenario = Scenario {
     name: "mistakes",
-    invariant: "what is wrong is refused, and costs nobody else anything",
+    invariant: "invalid requests are rejected and do not affect other clients",
     plan: |seed| {
         let careless = |inside| FrameworkSpec {
             streams_calls: inside,
@@ -272,7 +272,7 @@ pub(super) const MISTAKES: Scenario = Scenario {
 
 pub(super) const FAILOVER_TIMEOUT: Scenario = Scenario {
     name: "failover_timeout",
-    invariant: "a framework is removed after its failover_timeout and not before, across leaders",
+    invariant: "a framework is removed after its failover_timeout and not before, across leader changes",
     plan: |seed| {
         let patient = |failover| FrameworkSpec {
             failover_timeout_secs: failover,
@@ -311,7 +311,9 @@ fn check_failover_timeouts(world: &World) -> Result<(), String> {
     };
     match (removed(0), removed(1)) {
         (false, true) => Ok(()),
-        (true, _) => Err("framework 0 came back in time and was removed".to_owned()),
-        (_, false) => Err("framework 1 was away for too long and was not removed".to_owned()),
+        (true, _) => Err("framework 0 resubscribed in time but was removed".to_owned()),
+        (_, false) => {
+            Err("framework 1 exceeded its failover timeout but was not removed".to_owned())
+        }
     }
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 /// With faults of every kind, as drawn for this seed, and clocks that somebody sets.
 pub(super) const JOBS: Scenario = Scenario {
     name: "jobs",
-    invariant: "each due time has its run or its entry, whatever fails meanwhile",
+    invariant: "every scheduled time results in a run or a history entry, under any fault",
     plan: |seed| SimPlan::draw(seed, PlanProfile::Jobs),
     check: |_| Ok(()),
 };
@@ -26,7 +26,7 @@ pub(super) const JOBS: Scenario = Scenario {
 /// Nothing else fails, so that it is not an excuse for anything.
 pub(super) const LEADERS_OF_JOBS: Scenario = Scenario {
     name: "leaders_of_jobs",
-    invariant: "the death of a leader of jobs neither loses a run nor makes a second one",
+    invariant: "a job scheduler failover neither loses nor duplicates a run",
     plan: |seed| {
         let parts = scheduler_failovers(&mut SimRng::new(seed, "leaders of jobs"));
         plan(
@@ -41,7 +41,7 @@ pub(super) const LEADERS_OF_JOBS: Scenario = Scenario {
 /// sides. Jobs were late after that, or never ran again until somebody started Chronos anew.
 pub(super) const PARTITIONS_OF_JOBS: Scenario = Scenario {
     name: "partitions_of_jobs",
-    invariant: "after any partition jobs run again when they are due",
+    invariant: "jobs run on schedule again after any partition",
     plan: |seed| {
         let mut random = SimRng::new(seed, "partitions of jobs");
         let shape = cluster_spec(seed, vec![FrameworkSpec::jobs()]);
@@ -72,7 +72,7 @@ pub(super) const PARTITIONS_OF_JOBS: Scenario = Scenario {
 /// One agent after the other is away, for less time than its runs are given and for more.
 pub(super) const AGENTS_OF_JOBS: Scenario = Scenario {
     name: "agents_of_jobs",
-    invariant: "a run whose agent is away has no second task before it is given up",
+    invariant: "a run on an unreachable agent gets no second task until it is abandoned",
     plan: |seed| {
         let mut random = SimRng::new(seed, "agents of jobs");
         let shape = cluster_spec(seed, vec![FrameworkSpec::jobs(), FrameworkSpec::batch()]);
@@ -95,7 +95,7 @@ pub(super) const AGENTS_OF_JOBS: Scenario = Scenario {
 /// The clock of who leads is a month ahead for a while. Then it is set right, or another one takes over who never was wrong.
 pub(super) const CLOCKS_OF_JOBS: Scenario = Scenario {
     name: "clocks_of_jobs",
-    invariant: "jobs go on from the present when a clock was far ahead",
+    invariant: "jobs resume from the current time after a clock was far ahead",
     plan: |seed| {
         let mut random = SimRng::new(seed, "clocks of jobs");
         let host = SimHost::Framework(0);
@@ -124,7 +124,7 @@ pub(super) const CLOCKS_OF_JOBS: Scenario = Scenario {
 /// masters have lost them: an order to end a task that was given before would wait for its agent, and end it there.
 pub(super) const STRANGERS_OF_JOBS: Scenario = Scenario {
     name: "strangers_of_jobs",
-    invariant: "a task whose run was given up ends when its agent is back",
+    invariant: "the task of an abandoned run is killed when its agent returns",
     plan: |seed| {
         let shape = ClusterSpec {
             duration: 50 * SECOND,
@@ -149,9 +149,5 @@ pub(super) const STRANGERS_OF_JOBS: Scenario = Scenario {
 
 /// Jobs were launched after a time, and ran.
 fn check_jobs_ran(world: &World, since: u64) -> Result<(), String> {
-    check_at_least(
-        count_tasks_ran_since(world, 0, since),
-        6,
-        "tasks of jobs ran",
-    )
+    check_at_least(count_tasks_ran_since(world, 0, since), 6, "job tasks ran")
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 pub(super) const STUCK_ELECTION: Scenario = Scenario {
     name: "stuck_election",
-    invariant: "after any partition somebody leads within two election time-outs",
+    invariant: "a leader is elected within two election timeouts after any partition",
     plan: |seed| {
         let mut random = SimRng::new(seed, "stuck election");
         let shape = ClusterSpec {
@@ -56,7 +56,7 @@ pub(super) const STUCK_ELECTION: Scenario = Scenario {
 /// three masters is dead, and one of the other two is late, whichever.
 pub(super) const BUSY_MACHINES: Scenario = Scenario {
     name: "busy_machines",
-    invariant: "a leader that lives stays, however late its machine and its last follower are",
+    invariant: "a live leader keeps leadership, however delayed its host and its last follower are",
     plan: |seed| {
         let mut random = SimRng::new(seed, "busy machines");
         let shape = ClusterSpec {
@@ -120,7 +120,7 @@ pub(super) const BUSY_MACHINES: Scenario = Scenario {
 /// The disks of the leader and of one other master hang at the same time.
 pub(super) const HANGING_DISKS: Scenario = Scenario {
     name: "hanging_disks",
-    invariant: "a leader whose disk hangs makes room for one whose disk works",
+    invariant: "a leader with a hung disk yields to a master with a working disk",
     plan: |seed| {
         let mut random = SimRng::new(seed, "hanging disks");
         let shape = ClusterSpec {
@@ -155,7 +155,7 @@ pub(super) const HANGING_DISKS: Scenario = Scenario {
 /// to lead stands still.
 pub(super) const HAND_OVERS: Scenario = Scenario {
     name: "hand_overs",
-    invariant: "what waits for the end of a hand-over is neither lost nor done twice",
+    invariant: "requests queued during a leadership transfer are neither lost nor applied twice",
     plan: |seed| {
         let shape = ClusterSpec {
             state_clients: 2,
@@ -181,7 +181,7 @@ pub(super) const HAND_OVERS: Scenario = Scenario {
 /// Masters crash while their rows are on their way to slow disks, and nothing of the log is kept.
 pub(super) const SLOW_ROWS: Scenario = Scenario {
     name: "slow_rows",
-    invariant: "the log is cut behind nothing but durable rows",
+    invariant: "the log is compacted only up to the durable state",
     plan: |seed| {
         let shape = ClusterSpec {
             limits: ShellLimits {
@@ -217,7 +217,7 @@ pub(super) const SLOW_ROWS: Scenario = Scenario {
 
 pub(super) const REGISTERS: Scenario = Scenario {
     name: "registers",
-    invariant: "variables are linearizable, and leases live as long as they say",
+    invariant: "variables are linearizable, and leases last for their TTL",
     plan: |seed| {
         let mut random = SimRng::new(seed, "registers");
         let shape = ClusterSpec {
@@ -273,13 +273,13 @@ pub(super) const REGISTERS: Scenario = Scenario {
     },
     check: |world| {
         let answered = world.core.checkers.registers.completed_count();
-        check_at_least(answered as u64, 200, "calls to the state service answered")
+        check_at_least(answered as u64, 200, "state service requests completed")
     },
 };
 
 pub(super) const RESTORED_BACKUP: Scenario = Scenario {
     name: "restored_backup",
-    invariant: "what runs is adopted by a cluster that is restored from a backup",
+    invariant: "a cluster restored from a backup adopts the running tasks",
     plan: |seed| {
         let shape = cluster_spec(
             seed,
@@ -311,7 +311,7 @@ pub(super) const RESTORED_BACKUP: Scenario = Scenario {
         };
         if let Some(task) = tasks().find(|it| killed(&it.plan.id) && !it.kill_requested) {
             return Err(format!(
-                "{} was killed and nobody asked for that",
+                "{} was killed without a kill request",
                 task.plan.id
             ));
         }
@@ -320,7 +320,7 @@ pub(super) const RESTORED_BACKUP: Scenario = Scenario {
             .map(|it| it.committed.state.cluster().incarnation)
             .min();
         match incarnation {
-            Some(2) => check_at_least(tasks().count() as u64, 8, "tasks were to stay")
+            Some(2) => check_at_least(tasks().count() as u64, 8, "long-running tasks")
                 .and(check_tasks_ran(world, 0, 40)),
             other => Err(format!("the cluster is in incarnation {other:?}")),
         }
@@ -331,7 +331,7 @@ pub(super) const RESTORED_BACKUP: Scenario = Scenario {
 /// that it leads, and agents that were started again meanwhile have been waiting at its door.
 pub(super) const OLD_LEADER: Scenario = Scenario {
     name: "old_leader",
-    invariant: "an agent that starts again obeys no leader older than it has seen",
+    invariant: "a restarted agent rejects leaders older than the newest it has seen",
     plan: |seed| {
         let mut random = SimRng::new(seed, "old leader");
         let shape = ClusterSpec {
@@ -381,7 +381,7 @@ pub(super) const OLD_LEADER: Scenario = Scenario {
 
 pub(super) const PANICS: Scenario = Scenario {
     name: "panics",
-    invariant: "a panic of the machine costs one connection, and nothing that was decided",
+    invariant: "a state machine panic closes one connection and loses no decision",
     plan: |seed| {
         let mut random = SimRng::new(seed, "panics");
         let shape = ClusterSpec {
@@ -408,7 +408,7 @@ pub(super) const PANICS: Scenario = Scenario {
 
 pub(super) const MASS_RETURN: Scenario = Scenario {
     name: "mass_return",
-    invariant: "all agents come back to a new leader, at the pace that it bears",
+    invariant: "all agents reconnect to a new leader at a rate that it can sustain",
     plan: |seed| {
         let shape = ClusterSpec {
             agents: 60,
@@ -436,7 +436,7 @@ pub(super) const MASS_RETURN: Scenario = Scenario {
 
 pub(super) const MEMBERS_REPLACED: Scenario = Scenario {
     name: "members_replaced",
-    invariant: "members are replaced one by one until none of the first is left, under load",
+    invariant: "all original members are replaced one by one, under load",
     plan: |seed| {
         let shape = ClusterSpec {
             duration: 50 * SECOND,
@@ -472,13 +472,13 @@ fn check_all_members_replaced(world: &World) -> Result<(), String> {
         .filter(|it| original.contains(&it.host.id));
     match remaining.count() {
         0 => check_tasks_ran(world, 0, 60),
-        remaining => Err(format!("{remaining} of the first members are left")),
+        remaining => Err(format!("{remaining} original members remain")),
     }
 }
 
 pub(super) const FULL_DISKS: Scenario = Scenario {
     name: "full_disks",
-    invariant: "a full disk stops a master or an agent, and loses nothing",
+    invariant: "a full disk stops a master or an agent without losing data",
     plan: |seed| {
         let shape = cluster_spec(
             seed,
@@ -508,7 +508,7 @@ pub(super) const FULL_DISKS: Scenario = Scenario {
 
 pub(super) const UPGRADE: Scenario = Scenario {
     name: "upgrade",
-    invariant: "masters are upgraded one by one, the cluster's version rises once all can",
+    invariant: "masters are upgraded one by one, and the cluster version rises once all support it",
     plan: |seed| {
         let shape = ClusterSpec {
             initial_version: 1,

@@ -94,7 +94,7 @@ fn check_at_least(actual: u64, min: u64, description: &str) -> Result<(), String
     match actual >= min {
         true => Ok(()),
         false => Err(format!(
-            "only {actual} {description}, at least {min} were to be"
+            "only {actual} {description}, expected at least {min}"
         )),
     }
 }
@@ -129,7 +129,7 @@ fn check_max_terms(world: &World, max: usize) -> Result<(), String> {
     match terms <= max {
         true => Ok(()),
         false => Err(format!(
-            "{terms} terms, and nothing was wrong with a leader"
+            "{terms} terms, more than the injected faults explain"
         )),
     }
 }

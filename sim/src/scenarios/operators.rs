@@ -14,7 +14,7 @@ use crate::{
 
 pub(super) const MAINTENANCE: Scenario = Scenario {
     name: "maintenance",
-    invariant: "machines that are down run and are offered nothing, and come back",
+    invariant: "hosts in maintenance run no tasks and are not offered, and return afterward",
     plan: |seed| {
         let shape = cluster_spec(
             seed,
@@ -53,7 +53,7 @@ pub(super) const MAINTENANCE: Scenario = Scenario {
 /// Each agent is drained in turn, and comes back.
 pub(super) const DRAINS: Scenario = Scenario {
     name: "drains",
-    invariant: "an agent that is drained becomes empty, and one that is taken back works again",
+    invariant: "a drained agent becomes empty, and a reactivated agent runs tasks again",
     plan: |seed| {
         let shape = ClusterSpec {
             duration: 60 * SECOND,
@@ -90,7 +90,7 @@ pub(super) const DRAINS: Scenario = Scenario {
 
 pub(super) const WITHDRAWN_AGENTS: Scenario = Scenario {
     name: "withdrawn_agents",
-    invariant: "an agent that was deactivated stays so until it is reactivated, whatever happens",
+    invariant: "a deactivated agent stays deactivated until it is reactivated, under any fault",
     plan: |seed| {
         let mut random = SimRng::new(seed, "withdrawn agents");
         let shape = cluster_spec(

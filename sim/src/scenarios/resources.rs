@@ -14,7 +14,7 @@ use crate::{
 
 pub(super) const PERSISTENT_DATA: Scenario = Scenario {
     name: "persistent_data",
-    invariant: "persistent data is destroyed by DESTROY alone",
+    invariant: "persistent data is destroyed only by DESTROY",
     plan: |seed| {
         let mut random = SimRng::new(seed, "persistent data");
         let shape = cluster_spec(
@@ -68,7 +68,7 @@ pub(super) const PERSISTENT_DATA: Scenario = Scenario {
 /// disks is written anew all the time.
 pub(super) const SLOW_OPERATIONS: Scenario = Scenario {
     name: "slow_operations",
-    invariant: "an agent tells of the end of an operation until its framework has heard it",
+    invariant: "an agent resends a terminal operation update until the framework acknowledges it",
     plan: |seed| {
         let mut random = SimRng::new(seed, "slow operations");
         let reserver = |role: &str| FrameworkSpec {
@@ -118,7 +118,7 @@ pub(super) const SLOW_OPERATIONS: Scenario = Scenario {
 
 pub(super) const OVERCOMMIT: Scenario = Scenario {
     name: "overcommit",
-    invariant: "neither failovers nor executors nor shared volumes make resources twice",
+    invariant: "failovers, executors and shared volumes never cause resources to be allocated twice",
     plan: |seed| {
         let mut random = SimRng::new(seed, "overcommit");
         let shape = ClusterSpec {
@@ -186,7 +186,7 @@ pub(super) const OVERCOMMIT: Scenario = Scenario {
 
 pub(super) const QUOTA: Scenario = Scenario {
     name: "quota",
-    invariant: "no role passes its quota, and none starves below it",
+    invariant: "no role exceeds its quota, and none starves below it",
     plan: |seed| {
         let shape = cluster_spec(seed, vec![greedy("a"), greedy("b")]);
         let act = |at: u64, limit| {
@@ -214,7 +214,7 @@ pub(super) const QUOTA: Scenario = Scenario {
 /// promised something.
 pub(super) const GUARANTEES: Scenario = Scenario {
     name: "guarantees",
-    invariant: "what a role is guaranteed is there when it comes",
+    invariant: "a role's guaranteed resources are available when it needs them",
     plan: |seed| {
         let endless = FrameworkSpec {
             role: "b".to_owned(),
@@ -255,7 +255,7 @@ pub(super) const GUARANTEES: Scenario = Scenario {
 /// Two roles want more than there is; the leader that was told of their weights dies.
 pub(super) const WEIGHTS: Scenario = Scenario {
     name: "weights",
-    invariant: "roles get what their weights say, whoever leads",
+    invariant: "roles are allocated resources according to their weights, across leader changes",
     plan: |seed| {
         let insatiable = |role| FrameworkSpec {
             max_tasks: 200,
@@ -284,7 +284,7 @@ pub(super) const WEIGHTS: Scenario = Scenario {
         match light > 10 && heavy * 10 >= light * 15 {
             true => Ok(()),
             false => Err(format!(
-                "a weight of 3 ran {heavy} tasks, one of 1 ran {light}"
+                "the role with weight 3 ran {heavy} tasks, and the role with weight 1 ran {light}"
             )),
         }
     },

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// With faults of every kind, as drawn for this seed.
 pub(super) const SERVICES: Scenario = Scenario {
     name: "services",
-    invariant: "services become what is wanted of them, whatever fails meanwhile",
+    invariant: "services converge to their target state under any fault",
     plan: |seed| SimPlan::draw(seed, PlanProfile::Services),
     check: |_| Ok(()),
 };
@@ -23,7 +23,7 @@ pub(super) const SERVICES: Scenario = Scenario {
 /// Nothing else fails, so that it is not an excuse for anything.
 pub(super) const LEADERS_OF_SERVICES: Scenario = Scenario {
     name: "leaders_of_services",
-    invariant: "the death of a leader of services changes nothing but time",
+    invariant: "a service scheduler failover only causes delay",
     plan: |seed| {
         let parts = scheduler_failovers(&mut SimRng::new(seed, "leaders of services"));
         plan(
@@ -59,7 +59,7 @@ pub(super) fn scheduler_failovers(random: &mut SimRng) -> Vec<(u64, PlanStep)> {
 /// one with nothing. The clocks of the masters are days ahead.
 pub(super) const AGENTS_OF_SERVICES: Scenario = Scenario {
     name: "agents_of_services",
-    invariant: "what runs on agents that come back is what is wanted there, or ends",
+    invariant: "tasks on returning agents either match the target state or are killed",
     plan: |seed| {
         let shape = cluster_spec(
             seed,
@@ -95,5 +95,5 @@ pub(super) const AGENTS_OF_SERVICES: Scenario = Scenario {
 fn check_services_launched(world: &World) -> Result<(), String> {
     let launched = world.core.checkers.tasks.iter();
     let tasks = launched.filter(|it| it.plan.framework == 0).count();
-    check_at_least(tasks as u64, 20, "tasks of services were launched")
+    check_at_least(tasks as u64, 20, "service tasks were launched")
 }

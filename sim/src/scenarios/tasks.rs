@@ -13,7 +13,7 @@ use tepui_model::wire::TaskState;
 
 pub(super) const LOST_KILL: Scenario = Scenario {
     name: "lost_kill",
-    invariant: "a KILL that was taken ends its task, though leaders and links die",
+    invariant: "an accepted KILL terminates its task despite leader crashes and broken links",
     plan: |seed| {
         let mut random = SimRng::new(seed, "lost kill");
         let shape = cluster_spec(
@@ -51,7 +51,7 @@ pub(super) const LOST_KILL: Scenario = Scenario {
 
 pub(super) const DEAD_TASKS: Scenario = Scenario {
     name: "dead_tasks",
-    invariant: "a new leader carries no more of dead tasks than the rings hold",
+    invariant: "a new leader retains no more terminal tasks than the ring buffers hold",
     plan: |seed| {
         let busy = FrameworkSpec {
             max_tasks: 40,
@@ -90,7 +90,7 @@ fn check_no_terminal_tasks(world: &World) -> Result<(), String> {
         .leader()
         .and_then(|it| world.masters[it].process.as_ref());
     let Some(process) = leader else {
-        return Err("nobody leads".to_owned());
+        return Err("there is no leader".to_owned());
     };
     let terminal = process
         .committed
@@ -101,14 +101,14 @@ fn check_no_terminal_tasks(world: &World) -> Result<(), String> {
     match terminal {
         0 => check_tasks_ran(world, 0, 200),
         terminal => Err(format!(
-            "{terminal} tasks that ended and were acknowledged are kept"
+            "{terminal} acknowledged terminal tasks are still stored"
         )),
     }
 }
 
 pub(super) const LOST_ENDS: Scenario = Scenario {
     name: "lost_ends",
-    invariant: "a framework hears of the end of every task, though only a lost agent knew",
+    invariant: "a framework receives a terminal update for every task, even if only a lost agent knew of it",
     plan: |seed| {
         let mut random = SimRng::new(seed, "lost ends");
         let slow = |role: &str, partition_aware| FrameworkSpec {

@@ -9,28 +9,29 @@ use tepui_tests::torture::{self, faults::Fault, net};
 /// Needs root, for network namespaces of its own.
 #[derive(Debug, Parser)]
 struct TortureArgs {
-    /// Seconds of faults
+    /// Duration of fault injection, in seconds
     #[arg(long, default_value_t = 300)]
     seconds: u64,
-    /// Masters
+    /// Number of masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
     masters: u8,
-    /// Agents
+    /// Number of agents
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     agents: u8,
-    /// Frameworks; every other one speaks HTTP
+    /// Number of frameworks; they alternate between gRPC and HTTP
     #[arg(long, default_value_t = 2)]
     frameworks: usize,
-    /// Tasks that each framework keeps going
+    /// Concurrent tasks per framework
     #[arg(long, default_value_t = 20)]
     tasks: usize,
-    /// Tasks that one more framework keeps going, which end at once: 100 keep two cores busy
+    /// Concurrent tasks of an extra framework whose tasks exit immediately (100 keep two cores
+    /// busy)
     #[arg(long, default_value_t = 0, value_name = "TASKS")]
     hurried: usize,
-    /// Tasks of a hundred that run in Docker
+    /// Percentage of tasks that run in Docker
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(0..=100))]
     docker: u64,
-    /// Frameworks that are not ours, with commas between them: http, pymesos, none
+    /// Third-party frameworks, comma-separated: http, pymesos, none
     #[arg(
         long,
         value_delimiter = ',',
@@ -38,16 +39,16 @@ struct TortureArgs {
         default_value = "http,pymesos"
     )]
     foreign: Vec<String>,
-    /// Clients of the state service
+    /// Number of state service clients
     #[arg(long, default_value_t = 5)]
     registers: u64,
-    /// Kinds of faults, with commas between them (default: all)
+    /// Fault kinds, comma-separated (default: all)
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     faults: Vec<String>,
-    /// Seed of the choices (default: by chance)
+    /// Random seed (default: random)
     #[arg(long)]
     seed: Option<u64>,
-    /// Keep state and logs in this folder
+    /// Keep state and logs in this directory
     #[arg(long, value_name = "FOLDER")]
     keep: Option<PathBuf>,
 }
@@ -58,7 +59,12 @@ async fn main() -> Result<ExitCode> {
     let mut faults = Vec::new();
     for name in &args.faults {
         let all: Vec<&str> = Fault::ALL.iter().map(|it| it.name()).collect();
-        let unknown_fault = || format!("no fault is called {name:?}; there are {}", all.join(", "));
+        let unknown_fault = || {
+            format!(
+                "unknown fault {name:?} in --faults; expected one of {}",
+                all.join(", ")
+            )
+        };
         faults.push(Fault::parse(name).with_context(unknown_fault)?);
     }
     if faults.is_empty() {
@@ -71,7 +77,7 @@ async fn main() -> Result<ExitCode> {
     if let Some(status) = net::reexec_in_namespaces()? {
         return match status.code() {
             Some(code) => Ok(ExitCode::from(u8::try_from(code)?)),
-            None => bail!("ended by a signal: {status}"),
+            None => bail!("terminated by a signal: {status}"),
         };
     }
     let seed = args.seed.unwrap_or_else(|| {
@@ -111,14 +117,14 @@ async fn main() -> Result<ExitCode> {
         }
     };
     for (name, (count, gap)) in &report.faults {
-        println!("    {name:18} {count:4} times, {gap:.2} s without offers at most");
+        println!("    {name:18} {count:4} times, longest offer gap {gap:.2} s");
     }
     for (state, count) in &report.tasks {
         println!("    {state:18} {count:6} tasks");
     }
     println!("    {:6} calls to the state service", report.state_calls);
     if report.violations.is_empty() {
-        println!("==> nothing was lost, doubled or forgotten");
+        println!("==> passed: no invariant violations");
         return Ok(ExitCode::SUCCESS);
     }
     for violation in &report.violations {
@@ -136,7 +142,7 @@ fn third_party_interpreters(names: &[String]) -> Result<Vec<(&'static str, Strin
             "http" => interpreters.push(("http", "python3".to_owned())),
             "pymesos" => interpreters.push(("pymesos", tepui_tests::cluster::pymesos_python()?)),
             "none" => {}
-            _ => bail!("no framework is called {name:?}; there are http and pymesos"),
+            _ => bail!("unknown framework {name:?} in --foreign; expected http, pymesos or none"),
         }
     }
     Ok(interpreters)
@@ -148,7 +154,7 @@ fn prepare_docker() -> Result<()> {
     for script in ["docker.sh", "test-image.sh"] {
         let status = std::process::Command::new(scripts.join(script)).status()?;
         if !status.success() {
-            bail!("scripts/{script} ended with {status}; --docker=0 does without");
+            bail!("scripts/{script} failed with {status}; pass --docker=0 to run without Docker");
         }
     }
     Ok(())

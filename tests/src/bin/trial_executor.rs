@@ -36,7 +36,10 @@ fn main() -> Result<()> {
         unacknowledged_tasks: BTreeMap::new(),
         unacknowledged_updates: Vec::new(),
     };
-    ensure!(env_var("MESOS_CHECKPOINT")? == "1", "it would not live on");
+    ensure!(
+        env_var("MESOS_CHECKPOINT")? == "1",
+        "the framework must enable checkpointing (MESOS_CHECKPOINT=1)"
+    );
     println!("pid {}", std::process::id());
     loop {
         match executor.run_subscription() {
@@ -66,7 +69,7 @@ impl TrialExecutor {
     fn send_call(&self, kind: &str, call: Value) -> Result<()> {
         let response = http::exchange(self.agent, &self.build_request(kind, call))?;
         let status = response.map_or(0, |it| it.status);
-        ensure!(status == 202, "{kind} answered {status}");
+        ensure!(status == 202, "{kind} returned {status}");
         Ok(())
     }
 
@@ -95,7 +98,7 @@ impl TrialExecutor {
         let request = self.build_request("SUBSCRIBE", json!({ "subscribe": subscribe }));
         let mut stream = StreamingResponse::open(self.agent, &request)?;
         if stream.status != 200 {
-            bail!("SUBSCRIBE answered {}", stream.status);
+            bail!("SUBSCRIBE returned {}", stream.status);
         }
         stream.set_read_timeout(Duration::from_secs(3600))?;
         while let Some(record) = stream.next_record()? {

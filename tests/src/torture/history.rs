@@ -68,7 +68,7 @@ impl WorkloadHistory {
             updates: Vec::new(),
         };
         let before = self.lock().tasks.insert(task.to_owned(), task_history);
-        assert!(before.is_none(), "{task} is not a new name");
+        assert!(before.is_none(), "task ID {task} is already in use");
     }
 
     /// Something that never may be told was.
@@ -93,7 +93,7 @@ impl WorkloadHistory {
         };
         let Some(task_history) = inner.tasks.get_mut(&status.task_id.value) else {
             let text = format!(
-                "an update of {}, which nobody launched",
+                "status update for {}, which was never launched",
                 status.task_id.value
             );
             inner.unexpected.push(text);
@@ -126,10 +126,7 @@ impl WorkloadHistory {
                 return Ok(gap);
             }
             if tokio::time::timeout(timeout, offered).await.is_err() {
-                bail!(
-                    "no framework was offered anything for {} s",
-                    timeout.as_secs()
-                );
+                bail!("no framework received an offer for {} s", timeout.as_secs());
             }
         }
     }
@@ -160,13 +157,13 @@ impl WorkloadHistory {
             let executions = executions.get(task).copied().unwrap_or_default();
             if let Some(violation) = task_history.find_violation(executions) {
                 violations.push(format!(
-                    "{task}: {violation}; {task_history:?}, {executions} lives"
+                    "{task}: {violation}; {task_history:?}, {executions} executions"
                 ));
             }
         }
         for task in executions.keys() {
             if !inner.tasks.contains_key(task) {
-                violations.push(format!("{task} ran, and nobody launched it"));
+                violations.push(format!("{task} ran but was never launched"));
             }
         }
         violations
@@ -191,7 +188,7 @@ impl TaskHistory {
     fn find_violation(&self, executions: u64) -> Option<String> {
         use v1::TaskState::*;
         if executions > 1 {
-            return Some("it lived more than once".to_owned());
+            return Some("executed more than once".to_owned());
         }
         let Some(first) = self.updates.iter().position(|it| is_terminal(it.state)) else {
             // Who asks without naming an agent is told no more than that.
@@ -203,7 +200,7 @@ impl TaskHistory {
             {
                 return None;
             }
-            return Some("it never came to an end".to_owned());
+            return Some("never reached a terminal state".to_owned());
         };
         let end = &self.updates[first];
         // A launch that was lost with its master, or came too late for its offer, is told as

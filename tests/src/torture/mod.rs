@@ -77,7 +77,7 @@ pub async fn run(options: TortureOptions) -> Result<TortureReport> {
     let leader = cluster
         .wait_for_leader(SETTLE_TIMEOUT)
         .await
-        .context("a first leader")?;
+        .context("waiting for the first leader")?;
     cluster.wait_for_agents(SETTLE_TIMEOUT).await?;
     println!(
         "==> {} masters, {} agents; master {leader} leads",
@@ -130,13 +130,13 @@ pub async fn run(options: TortureOptions) -> Result<TortureReport> {
         .await?;
 
     let result = inject_faults(&options, &mut cluster, &history).await;
-    println!("==> no more faults: everything has to come to its end");
+    println!("==> fault injection finished; waiting for all tasks to terminate");
     stop.send_replace(true);
     let mut violations = Vec::new();
     for (index, framework) in frameworks.into_iter().enumerate() {
         match tokio::time::timeout(SETTLE_TIMEOUT, framework).await {
             Ok(ended) => ended??,
-            Err(_) => violations.push(format!("framework {index} waits for tasks in vain")),
+            Err(_) => violations.push(format!("framework {index} timed out waiting for its tasks")),
         }
     }
     for client in clients {
@@ -165,7 +165,7 @@ async fn inject_faults(
     history: &history::WorkloadHistory,
 ) -> Result<BTreeMap<&'static str, (u32, f64)>> {
     if options.faults.is_empty() {
-        bail!("no faults to draw from");
+        bail!("no fault kinds are configured");
     }
     let mut random = SimRng::new(options.seed, "faults");
     let mut counts: BTreeMap<&'static str, (u32, f64)> = BTreeMap::new();
@@ -191,7 +191,8 @@ async fn inject_faults(
             .wait_for_offer_after(started, SETTLE_TIMEOUT)
             .await?;
         println!(
-            "    {:18} {victim:4} {:5.2} s without offers at most, master {leader} leads, {} tasks ended",
+            "    {:18} {victim:4} longest offer gap {:5.2} s, master {leader} leads, {} tasks \
+             ended",
             fault.name(),
             gap.as_secs_f64(),
             history.terminal_count(),

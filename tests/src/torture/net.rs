@@ -28,7 +28,7 @@ pub fn reexec_in_namespaces() -> Result<Option<ExitStatus>> {
         .args(std::env::args_os().skip(1))
         .env(INSIDE_NAMESPACE_ENV, "1")
         .status()
-        .context("unshare cannot be run")?;
+        .context("failed to run unshare")?;
     Ok(Some(status))
 }
 
@@ -38,11 +38,11 @@ pub fn reexec_in_namespaces() -> Result<Option<ExitStatus>> {
 /// With what it wrote, when it does not succeed.
 pub fn run_command(line: &str) -> Result<()> {
     let mut words = line.split_whitespace();
-    let program = words.next().context("an empty command")?;
+    let program = words.next().context("empty command line")?;
     let output = Command::new(program)
         .args(words)
         .output()
-        .with_context(|| format!("{program} cannot be run"))?;
+        .with_context(|| format!("failed to run {program}"))?;
     if !output.status.success() {
         bail!("{line}: {}", String::from_utf8_lossy(&output.stderr).trim());
     }

@@ -93,7 +93,7 @@ impl TortureNode {
         let started = Instant::now();
         while self.is_running()? {
             if started.elapsed() > timeout {
-                bail!("{} does not end", self.name);
+                bail!("{} did not exit in time", self.name);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -290,7 +290,7 @@ impl TortureCluster {
                 }
             }
             if started.elapsed() > timeout {
-                bail!("no new member at {raft_address} has a vote");
+                bail!("no new member at {raft_address} became a voter");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -307,7 +307,7 @@ impl TortureCluster {
                 return Ok(leader);
             }
             if started.elapsed() > timeout {
-                bail!("no master leads after {} s", timeout.as_secs());
+                bail!("no leader after {} s", timeout.as_secs());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -319,7 +319,7 @@ impl TortureCluster {
     /// Some do not come.
     pub async fn wait_for_agents(&self, timeout: Duration) -> Result<()> {
         let agent_count = self.agents.len() as f64;
-        let description = format!("{agent_count} agents attached");
+        let description = format!("{agent_count} active agents");
         self.wait_for_metrics(timeout, &description, |it| {
             it["master/slaves_active"].as_f64() == Some(agent_count)
         })
@@ -349,7 +349,7 @@ impl TortureCluster {
                     .map(|it| format!("{it} {}", last[format!("master/{it}")]))
                     .collect();
                 bail!(
-                    "not within {} s: {description} ({})",
+                    "timed out after {} s waiting for {description} ({})",
                     timeout.as_secs(),
                     tasks.join(", ")
                 );
@@ -363,7 +363,7 @@ impl TortureCluster {
     /// # Errors
     /// Something is.
     pub async fn wait_until_idle(&self, timeout: Duration) -> Result<()> {
-        self.wait_for_metrics(timeout, "nothing is used", |it| {
+        self.wait_for_metrics(timeout, "all resources to be released", |it| {
             it["master/cpus_used"].as_f64() == Some(0.0)
                 && it["master/tasks_running"].as_f64() == Some(0.0)
                 && it["master/tasks_staging"].as_f64() == Some(0.0)
@@ -377,7 +377,7 @@ impl TortureCluster {
                 return Ok(());
             }
             if started.elapsed() > timeout {
-                bail!("processes of tasks are left: {leftover:?}");
+                bail!("task processes are still running: {leftover:?}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

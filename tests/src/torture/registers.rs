@@ -77,7 +77,7 @@ impl StateCallHistory {
         let histories = self.lock();
         let violations = histories.iter().filter_map(|(name, history)| {
             let violation = history.check().err()?;
-            Some(format!("variable {name} is no register: {violation}"))
+            Some(format!("variable {name} is not linearizable: {violation}"))
         });
         violations.collect()
     }

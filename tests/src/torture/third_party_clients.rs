@@ -51,8 +51,8 @@ pub async fn run(
         .kill_on_drop(true)
         .spawn()
         .with_context(|| format!("starting {}", config.python))?;
-    let mut stdin = child.stdin.take().context("its input")?;
-    let stdout = child.stdout.take().context("its output")?;
+    let mut stdin = child.stdin.take().context("stdin is not piped")?;
+    let stdout = child.stdout.take().context("stdout is not piped")?;
     let mut lines = BufReader::new(stdout).lines();
     let mut stop_sent = false;
     loop {
@@ -63,7 +63,7 @@ pub async fn run(
                         break;
                     }
                 }
-                None => bail!("the framework by {} ended by itself", config.kind),
+                None => bail!("the {} framework exited unexpectedly", config.kind),
             },
             _ = stopped.changed(), if !stop_sent => {
                 stop_sent = true;
@@ -75,7 +75,7 @@ pub async fn run(
     let status = child.wait().await?;
     match status.success() {
         true => Ok(()),
-        false => bail!("the framework by {} ended with {status}", config.kind),
+        false => bail!("the {} framework exited with {status}", config.kind),
     }
 }
 
@@ -94,7 +94,7 @@ fn record_line(kind: &str, line: &str, history: &WorkloadHistory) -> Result<bool
     } else if let Some(task) = message["task"].as_str() {
         history.record_update(&parse_status(task, &message["update"])?);
     } else if message["error"].is_string() {
-        history.record_unexpected(format!("{kind} was told an error: {}", message["error"]));
+        history.record_unexpected(format!("{kind} received an error: {}", message["error"]));
     }
     Ok(message["ended"].as_bool() == Some(true))
 }
@@ -105,7 +105,7 @@ fn parse_status(task: &str, update: &Value) -> Result<v1::TaskStatus> {
     let reason = text("reason").and_then(|it| v1::task_status::Reason::from_str_name(&it));
     Ok(v1::TaskStatus {
         task_id: v1::TaskId { value: task.into() },
-        state: state.with_context(|| format!("a state: {update}"))? as i32,
+        state: state.with_context(|| format!("update has no valid state: {update}"))? as i32,
         // Compared, not read.
         uuid: text("uuid").map(|it| it.into_bytes().into()),
         reason: reason.map(|it| it as i32),

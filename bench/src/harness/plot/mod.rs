@@ -18,17 +18,17 @@ const MAX_SERIES: usize = 10;
 /// Options of `tepui-bench plot`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct PlotOptions {
-    /// Results of `tepui-bench run --out`
+    /// Result files written by `tepui-bench run --out`
     #[arg(required = true, value_name = "FILE.json")]
     files: Vec<PathBuf>,
-    /// Where the plot goes
+    /// Output file
     #[arg(long, value_name = "FILE.svg")]
     out: PathBuf,
-    /// What to draw; `auto` draws growth for several sizes, else two results side by side, else
-    /// distributions
+    /// Plot type; `auto` selects growth if there are several sizes, compare if there are two files,
+    /// and distribution otherwise
     #[arg(long, value_enum, default_value_t = PlotKind::Auto)]
     kind: PlotKind,
-    /// Only metrics whose name contains this
+    /// Plot only metrics whose name contains this string
     #[arg(long, default_value = "")]
     metric: String,
 }
@@ -66,13 +66,16 @@ pub(crate) fn run(options: &PlotOptions) -> Result<()> {
             [(a_name, a), (b_name, b)] => {
                 comparison(&compare::compare_results(a, b, a_name, b_name)?)
             }
-            _ => bail!("--kind compare takes two results, not {}", all.len()),
+            _ => bail!(
+                "--kind compare requires two result files, got {}",
+                all.len()
+            ),
         },
         PlotKind::Growth => growth_curves(&all),
         _ => distributions(&all),
     };
     if svg.is_empty() {
-        bail!("nothing to draw: no metric with samples left");
+        bail!("nothing to plot: no matching metric has enough samples; check --metric and --kind");
     }
     write_atomically(&options.out, &svg)
 }
@@ -217,7 +220,7 @@ pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
                 subtitle: environment_summary(all),
                 x: ("sample".into(), Scale::Logarithmic, unit),
                 y: (
-                    "part of the samples".into(),
+                    "fraction of samples".into(),
                     Scale::Linear,
                     MetricUnit::Count,
                 ),

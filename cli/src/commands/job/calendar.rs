@@ -14,21 +14,22 @@ use tepui_operator_api::text;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CalendarCommand {
-    /// List calendars with their days, and the jobs that keep them
+    /// List calendars with their excluded days and the jobs that use them
     #[command(visible_alias = "ls")]
     List,
-    /// Make a calendar, or give one other days; jobs that keep it follow at once
+    /// Create a calendar or replace its days; takes effect immediately for the jobs that use it
     Set {
-        /// Its name
+        /// Calendar name
         name: String,
-        /// All of its days: 2026-12-25, 12-25 for each year, 2026-12-24/2027-01-06, or SUN
+        /// Complete list of days to exclude: 2026-12-25 (date), 12-25 (every year),
+        /// 2026-12-24/2027-01-06 (range) or SUN (weekday)
         #[arg(required = true, value_name = "DAY")]
         days: Vec<String>,
     },
-    /// Delete a calendar that no job keeps
+    /// Delete a calendar that no job uses
     #[command(visible_aliases = ["rm", "remove"])]
     Delete {
-        /// Its name, or a beginning or end of it that no other has
+        /// Calendar name, or a unique prefix or suffix of it
         name: String,
     },
 }
@@ -60,23 +61,30 @@ pub(super) async fn run(
     match command {
         CalendarCommand::List => list(context, client).await,
         CalendarCommand::Set { name, days } => {
-            let question = format!("Give the calendar {name} these days?");
+            let question = format!("Set the excluded days of calendar {name}?");
             confirm::prompt(context, Impact::Normal, &question)?;
             client
                 .request("PUT", &calendar_path(&name), &[], &json!(days))
                 .await?;
-            let message = format!("{name}: no job that keeps it runs on {}", days.join(", "));
+            let message = format!(
+                "{name}: jobs that use this calendar will not run on {}",
+                days.join(", ")
+            );
             output::print_result(context, &json!({ "name": name, "days": days }), &message)
         }
         CalendarCommand::Delete { name } => {
             let calendars = client.calendars().await?;
             let names = calendars.keys().map(String::as_str);
             let name = ids::resolve_partial("calendar", "tepui job calendar list", &name, names)?;
-            confirm::prompt(context, Impact::Irreversible, &format!("Delete {name}?"))?;
+            confirm::prompt(
+                context,
+                Impact::Irreversible,
+                &format!("Delete calendar {name}?"),
+            )?;
             client
                 .request("DELETE", &calendar_path(&name), &[], &Value::Null)
                 .await?;
-            super::print_result(context, &name, "is deleted")
+            super::print_result(context, &name, "deleted")
         }
     }
 }
@@ -94,7 +102,7 @@ async fn list(context: &Context, client: &ChronosClient) -> Result<()> {
     });
     let rows: Vec<Value> = rows.collect();
     let empty_message =
-        "there are no calendars; `tepui job calendar set holidays 12-25 12-26` makes one";
+        "no calendars found; create one with `tepui job calendar set holidays 12-25 12-26`";
     Ok(output::print_table_or(
         context,
         &rows,

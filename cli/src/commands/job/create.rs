@@ -21,29 +21,29 @@ Examples:
   tepui job create cleanup --after report -- 'rm -f /tmp/report-*'
   tepui job create -f jobs.yaml --dry-run")]
 pub(super) struct JobCreateOptions {
-    /// Name of the job, unless a file says it
+    /// Job name (not used with --file)
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     name: Option<String>,
-    /// Command and arguments, after `--`; a single one is a line for the shell
+    /// Command and arguments, after `--`; a single argument is run by the shell
     #[arg(last = true, required_unless_present_any = ["file", "image"], conflicts_with = "file")]
     command: Vec<String>,
-    /// When it runs: a cron text such as '30 7 * * MON-FRI', or a repetition such as R/2027-01-31T07:30:00Z/P1M; without
-    /// one it runs once, now
-    #[arg(short, long, value_name = "TEXT", conflicts_with = "file")]
+    /// Cron expression such as '30 7 * * MON-FRI', or ISO 8601 repeating interval such as
+    /// R/2027-01-31T07:30:00Z/P1M (default: run once, immediately)
+    #[arg(short, long, value_name = "SCHEDULE", conflicts_with = "file")]
     schedule: Option<String>,
-    /// Time zone of a cron text, such as Europe/Rome; that of this machine when not given
+    /// Time zone of the cron expression, such as Europe/Rome (default: the local time zone)
     #[arg(long, requires = "schedule")]
     zone: Option<String>,
-    /// Run it whenever this job has succeeded; may be repeated
+    /// Run whenever this parent job has succeeded; may be repeated
     #[arg(long, value_name = "JOB", conflicts_with_all = ["file", "schedule"])]
     after: Vec<String>,
-    /// Who gets mail when it fails; may be repeated
+    /// Email address to notify when the job fails; may be repeated
     #[arg(long, value_name = "ADDRESS", conflicts_with = "file")]
     mail: Vec<String>,
-    /// Have it not run on the days of this calendar (`tepui job calendar`); may be repeated
+    /// Skip the days in this calendar (see `tepui job calendar`); may be repeated
     #[arg(long, value_name = "CALENDAR", requires = "schedule")]
     except: Vec<String>,
-    /// Set a variable of its environment; a name alone takes the value from here
+    /// Set an environment variable; NAME alone copies the value from the current environment
     #[arg(
         short,
         long = "env",
@@ -51,16 +51,16 @@ pub(super) struct JobCreateOptions {
         conflicts_with = "file"
     )]
     environment: Vec<String>,
-    /// Docker image to run it in
+    /// Docker image to run the job in
     #[arg(long, conflicts_with = "file")]
     image: Option<String>,
-    /// JSON or YAML, as Chronos takes it: a job, or a list of them; - for standard input
+    /// JSON or YAML file with a Chronos job definition or a list of them; - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Change jobs that are there already
+    /// Update jobs that already exist
     #[arg(short, long)]
     update: bool,
-    /// Say when they would run, and do nothing
+    /// Validate the jobs and print their next run times without creating them
     #[arg(long)]
     dry_run: bool,
 }
@@ -83,11 +83,11 @@ pub(super) async fn run(
     let existing: Vec<&str> = jobs.iter().filter(|it| exists(it)).map(job_name).collect();
     ensure!(
         options.update || existing.is_empty(),
-        "there is {} already; --update changes what is there",
+        "job already exists: {}; pass --update to update it",
         existing.join(", ")
     );
     let names: Vec<&str> = jobs.iter().map(job_name).collect();
-    let question = format!("Make or change {}?", names.join(", "));
+    let question = format!("Create or update {}?", names.join(", "));
     confirm::prompt(context, Impact::Normal, &question)?;
     for job in &jobs {
         let (name, exists) = (job_name(job), exists(job));
@@ -97,7 +97,7 @@ pub(super) async fn run(
         }
         let preview = client.preview(job).await?;
         client.create_or_update(job, exists).await?;
-        let outcome = if exists { "is changed" } else { "is made" };
+        let outcome = if exists { "updated" } else { "created" };
         try_println!("{name}: {outcome}{}", describe_next_run(client, job).await?);
         for diagnostic in display::format_diagnostics(&preview) {
             try_println!("{diagnostic}");
@@ -117,14 +117,14 @@ fn job_name(job: &Value) -> &str {
 async fn describe_next_run(client: &ChronosClient, job: &Value) -> Result<String> {
     let dependencies = display::format_dependencies(job);
     if !dependencies.is_empty() {
-        return Ok(format!(", and runs {dependencies}"));
+        return Ok(format!("; runs {dependencies}"));
     }
     if job["schedule"].is_null() {
-        return Ok(", and runs now".to_owned());
+        return Ok("; runs now".to_owned());
     }
     let next_runs = client.next_run_times(job_name(job), 1).await?;
     let next = next_runs.first().map(|it| display::format_time(it));
-    Ok(next.map_or_else(String::new, |it| format!(", and runs next {it}")))
+    Ok(next.map_or_else(String::new, |it| format!("; next run: {it}")))
 }
 
 /// The jobs of a file.
@@ -136,8 +136,10 @@ fn parse_job_list(body: Value) -> Result<Vec<Value>> {
     let is_job = |it: &Value| !job_name(it).is_empty();
     ensure!(
         !jobs.is_empty() && jobs.iter().all(is_job),
-        FailureKind::Usage
-            .error("expected a job with a name, such as \"name\": \"backup\", or a list of them")
+        FailureKind::Usage.error(
+            "the file must contain a job or a list of jobs, each with a name such as \
+                 \"name\": \"backup\""
+        )
     );
     Ok(jobs)
 }

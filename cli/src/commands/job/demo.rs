@@ -20,12 +20,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Has it run, and shows what the first run wrote.
 pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Result<()> {
-    try_println!("==> running a job: every {INTERVAL_SECONDS} seconds it says what time it is");
+    try_println!("==> creating a job that prints the time every {INTERVAL_SECONDS} seconds");
     let started = Instant::now();
     let client = ChronosClient::discover(context, Some(&scheduler_address.to_string())).await?;
     let job = json!({
         "name": JOB_NAME,
-        "description": "Says what time it is",
+        "description": "Prints the current time",
         "command": "date '+    it is %H:%M:%S'",
         "schedule": format!("R//PT{INTERVAL_SECONDS}S"),
         "cpus": 0.1,
@@ -42,7 +42,7 @@ pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Res
         }
         if started.elapsed() > FIRST_RUN_TIMEOUT {
             let reason = display::run_details(runs.first().unwrap_or(&Value::Null));
-            bail!("the job does not run: {reason}");
+            bail!("timed out waiting for the demo job to succeed: {reason}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -51,7 +51,8 @@ pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Res
     let task = text(&attempt, "taskId").to_owned();
     logs::run(context, logs::LogsOptions::for_task(task, false, None)).await?;
     try_println!(
-        "==> it ran after {seconds:.1} s; `tepui job history {JOB_NAME}` lists this run and the next ones"
+        "==> first run succeeded after {seconds:.1} s; list the runs with `tepui job history \
+         {JOB_NAME}`"
     );
     Ok(())
 }

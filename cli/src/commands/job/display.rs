@@ -117,7 +117,7 @@ fn command_line(job: &Value) -> String {
 fn format_trigger(job: &Value) -> String {
     let dependencies = format_dependencies(job);
     let schedule = match text(job, "schedule") {
-        empty_message if empty_message.starts_with("R0/") => "by hand alone",
+        empty_message if empty_message.starts_with("R0/") => "manual only",
         schedule => schedule,
     };
     let parts = [schedule, text(job, "zone"), &dependencies];
@@ -148,13 +148,13 @@ fn run_duration(run: &Value) -> String {
 pub(super) fn run_details(run: &Value) -> String {
     let waits_for = &run["waitsFor"];
     let reason = match text(waits_for, "kind") {
-        "attempt" => format!("tries again at {}", text(waits_for, "until")),
-        "run" => format!("waits for the end of {}", text(waits_for, "run")),
+        "attempt" => format!("retrying at {}", text(waits_for, "until")),
+        "run" => format!("waiting for {} to end", text(waits_for, "run")),
         "role" => text(waits_for, "reason").to_owned(),
         "offers" => match text(waits_for, "reason") {
-            "" => "waits for an offer".to_owned(),
+            "" => "waiting for an offer".to_owned(),
             reason => format!(
-                "{} offers were of no use: {}",
+                "{} offers declined: {}",
                 u64_field(waits_for, "offers"),
                 describe_decline_reason(reason)
             ),
@@ -166,12 +166,14 @@ pub(super) fn run_details(run: &Value) -> String {
     };
     let cause = &run["cause"];
     let cause = match cause.as_str() {
-        Some("manual") => "by hand".to_owned(),
-        Some("marked") => "marked as a success".to_owned(),
-        _ if !cause["early"].is_null() => "by a clock that was far ahead".to_owned(),
+        Some("manual") => "started manually".to_owned(),
+        Some("marked") => "marked as successful".to_owned(),
+        _ if !cause["early"].is_null() => {
+            "triggered early because the clock was far ahead".to_owned()
+        }
         _ => match (text(cause, "parent"), text(cause, "repeat")) {
             ("", "") => String::new(),
-            ("", run) => format!("again for {run}"),
+            ("", run) => format!("retry of {run}"),
             (parent, _) => format!("after {parent}"),
         },
     };
@@ -192,16 +194,16 @@ fn skip_reason(reason: &str, run: &Value) -> String {
     let due = &run["cause"]["schedule"];
     let times = match u64_field(due, "count") {
         0 | 1 => String::new(),
-        count => format!("{count} due times: "),
+        count => format!("{count} scheduled runs: "),
     };
     let reason = match reason {
-        "merged" => "a later one was due as well, and its run is for both",
-        "tooLate" => "it could not start in time",
+        "merged" => "merged into a later run that was also due",
+        "tooLate" => "missed its start deadline",
         "disabled" => "the job was disabled",
-        "cancelled" => "somebody emptied the queue",
-        "early" => "its time has not come yet",
-        "tooMany" => "too many runs of the job were not over",
-        "noRoom" => "the masters kept no more of the scheduler",
+        "cancelled" => "the queue was cleared",
+        "early" => "not due yet",
+        "tooMany" => "the job had too many unfinished runs",
+        "noRoom" => "the scheduler's storage quota on the masters was exceeded",
         other => other,
     };
     format!("{times}{reason}")
@@ -212,7 +214,7 @@ pub(super) async fn list(context: &Context, client: &ChronosClient) -> Result<()
     for job in &mut jobs {
         job["state"] = state(job).into();
     }
-    let empty_message = "there are no jobs; `tepui job create -f FILE` makes one";
+    let empty_message = "no jobs found; create one with `tepui job create -f FILE`";
     Ok(output::print_table_or(
         context,
         &jobs,
@@ -248,21 +250,21 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
     });
     let format_count = |count: &str, time_key: &str| match text(&job, time_key) {
         "" => u64_field(&job, count).to_string(),
-        at => format!("{}, the last one {} ago", u64_field(&job, count), age(at)),
+        at => format!("{}, most recently {} ago", u64_field(&job, count), age(at)),
     };
     output::print_fields(&[
         ("job", name.to_owned()),
         ("state", text(&job, "state").to_owned()),
-        ("about", text(&job, "description").to_owned()),
+        ("description", text(&job, "description").to_owned()),
         ("owner", text(&job, "owner").to_owned()),
-        ("runs", format_trigger(&row)),
+        ("trigger", format_trigger(&row)),
         (
             "next runs",
             format_times(next_runs.iter().map(String::as_str)),
         ),
         ("command", command_line(&job)),
         ("image", text(&job["container"], "image").to_owned()),
-        ("each has", amounts.collect::<Vec<_>>().join(", ")),
+        ("resources", amounts.collect::<Vec<_>>().join(", ")),
         ("succeeded", format_count("successCount", "lastSuccess")),
         ("failed", format_count("errorCount", "lastError")),
     ])?;
@@ -279,7 +281,7 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
 
 /// The runs of a job.
 pub(super) fn print_history(context: &Context, name: &str, runs: &[Value]) -> Result<()> {
-    let empty_message = format!("{name} has not run yet; `tepui job run {name}` starts it");
+    let empty_message = format!("{name} has not run yet; start it with `tepui job run {name}`");
     Ok(output::print_table_or(
         context,
         runs,
@@ -311,7 +313,7 @@ pub(super) async fn print_preview(
     }
     ensure!(
         all_valid,
-        FailureKind::Usage.error("not all of it would be taken")
+        FailureKind::Usage.error("one or more job definitions are invalid")
     );
     Ok(())
 }
@@ -322,8 +324,8 @@ fn format_preview(job: &Value) -> Vec<String> {
     let runs = format_times(runs.filter_map(Value::as_str));
     let dependencies = format_dependencies(job);
     let mut lines = vec![match (job["faults"].is_null(), &*runs, &*dependencies) {
-        (false, ..) => format!("{name}: is refused"),
-        (true, "", "") => format!("{name}: runs only by hand"),
+        (false, ..) => format!("{name}: invalid"),
+        (true, "", "") => format!("{name}: runs only when started manually"),
         (true, "", dependencies) => format!("{name}: runs {dependencies}"),
         (true, runs, _) => format!("{name}: runs {runs}"),
     }];
@@ -396,7 +398,7 @@ mod tests {
         for (run, expected) in [
             (
                 json!({ "cause": "manual", "waitsFor": { "kind": "offers", "reason": "InsufficientCpus", "offers": 3 } }),
-                "by hand; 3 offers were of no use: too few cpus",
+                "started manually; 3 offers declined: insufficient CPU",
             ),
             (
                 json!({ "cause": { "parent": "a@1" }, "attempts": [{ "last": { "message": "m" } }] }),
@@ -406,16 +408,16 @@ mod tests {
                 json!({ "cause": "manual", "attempts": [
                     { "last": { "message": "m" }, "lastLines": "one\ntwo" },
                 ] }),
-                "by hand; m: two",
+                "started manually; m: two",
             ),
             (
                 json!({ "cause": { "schedule": { "count": 4 } },
                     "state": { "over": { "end": { "skipped": "disabled" } } } }),
-                "4 due times: the job was disabled",
+                "4 scheduled runs: the job was disabled",
             ),
             (
                 json!({ "cause": { "early": { "count": 1 } }, "state": { "over": { "end": { "skipped": "early" } } } }),
-                "by a clock that was far ahead; its time has not come yet",
+                "triggered early because the clock was far ahead; not due yet",
             ),
         ] {
             assert_eq!(run_details(&run), expected);

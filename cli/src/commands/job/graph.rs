@@ -20,7 +20,7 @@ pub(super) async fn show(context: &Context, client: &ChronosClient) -> Result<()
         let graph = json!({ "jobs": names, "links": links.collect::<Vec<_>>() });
         return Ok(output::print_line(format_args!("{graph:#}"))?);
     }
-    if jobs.is_empty() && output::report_empty("there are no jobs") {
+    if jobs.is_empty() && output::report_empty("no jobs found") {
         return Ok(());
     }
     Ok(output::print_lines(&render_tree(&jobs))?)

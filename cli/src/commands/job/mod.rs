@@ -27,7 +27,7 @@ use tepui_operator_api::text;
 /// Options of `tepui job`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct JobOptions {
-    /// Where jobs are asked for, if not where the masters know of `tepui-chronos`
+    /// Address of the job scheduler, `tepui-chronos` (default: discovered through the masters)
     #[arg(long, global = true, env = "TEPUI_JOBS", value_name = "HOST:PORT")]
     jobs: Option<String>,
     #[command(subcommand)]
@@ -36,70 +36,70 @@ pub(crate) struct JobOptions {
 
 #[derive(Debug, Subcommand)]
 enum JobCommand {
-    /// List jobs, with their last and next runs
+    /// List jobs with their last and next runs
     #[command(visible_alias = "ls")]
     List,
-    /// Print all about a job, and its last runs
+    /// Show the details of a job and its recent runs
     #[command(visible_alias = "inspect")]
     Show(JobArg),
-    /// Make a job, or all that a file describes
+    /// Create a job, or all jobs defined in a file
     #[command(visible_alias = "apply")]
     Create(Box<create::JobCreateOptions>),
-    /// Run a job now, whatever its schedule says
+    /// Run a job now, regardless of its schedule
     #[command(visible_alias = "start")]
     Run(JobRunOptions),
-    /// List the runs of a job that are remembered
+    /// List the recent runs of a job
     #[command(visible_alias = "runs")]
     History {
         #[command(flatten)]
         one: JobArg,
-        /// At most so many
+        /// Maximum number of runs to list
         #[arg(short = 'n', long, value_name = "RUNS")]
         lines: Option<usize>,
     },
-    /// Print what a run of a job wrote
+    /// Print the logs of a job run
     Logs {
         #[command(flatten)]
         one: JobArg,
-        /// This run, as `job history` lists them, and not the last one
+        /// Run to print, as listed by `job history` (default: the latest)
         #[arg(long, value_name = "RUN")]
         run: Option<String>,
-        /// Go on until it has ended
+        /// Stream the logs until the run ends
         #[arg(short, long)]
         follow: bool,
-        /// Start at the last so many lines
+        /// Start with this many lines from the end of the logs
         #[arg(short = 'n', long, visible_alias = "tail", value_name = "LINES")]
         lines: Option<usize>,
     },
-    /// Show which jobs run after which
+    /// Show the job dependency graph
     Graph {
-        /// As Graphviz takes it: `tepui job graph --dot | dot -Tsvg`
+        /// Print in Graphviz DOT format: `tepui job graph --dot | dot -Tsvg`
         #[arg(long)]
         dot: bool,
     },
-    /// Days on which several jobs do not run, such as holidays
+    /// Manage calendars of days on which jobs do not run, such as holidays
     #[command(subcommand, visible_alias = "calendars")]
     Calendar(calendar::CalendarCommand),
-    /// Have a job not run any more, until it is enabled
+    /// Disable a job so that it no longer runs automatically
     Disable(JobArg),
-    /// Have a job run again that was disabled
+    /// Enable a disabled job
     Enable(JobArg),
-    /// End the runs of a job that are under way, or wait
+    /// Kill the running and queued runs of a job
     #[command(visible_alias = "stop")]
     Kill(JobArg),
-    /// Delete a job, and end its tasks
+    /// Delete a job and kill its tasks
     #[command(visible_aliases = ["rm", "remove"])]
     Delete {
         #[command(flatten)]
         one: JobArg,
-        /// What becomes of those that run after it
+        /// How to handle jobs that depend on this job
         #[arg(long, value_enum, default_value_t = ChildPolicy::Refuse)]
         children: ChildPolicy,
     },
-    /// As Nomad has it
+    /// List jobs or show one job, like `nomad job status`
     #[command(hide = true)]
     Status {
-        /// All of them without
+        /// Job to show (default: list all jobs)
         job: Option<String>,
     },
 }
@@ -107,17 +107,17 @@ enum JobCommand {
 /// What becomes of jobs that run after one that goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ChildPolicy {
-    /// Nothing: the job is not deleted while there are some
+    /// Do not delete the job if it has dependent jobs
     Refuse,
-    /// They take over its schedule, or its parents
+    /// Dependent jobs inherit its schedule or its parents
     Inherit,
-    /// They run after their other parents; without any they wait to be started
+    /// Dependent jobs keep their other parents; those left with none run only when started manually
     Detach,
 }
 
 #[derive(Debug, clap::Args)]
 struct JobArg {
-    /// Its name, or a beginning or end of it that no other has
+    /// Job name, or a unique prefix or suffix of it
     job: String,
 }
 
@@ -125,16 +125,17 @@ struct JobArg {
 struct JobRunOptions {
     #[command(flatten)]
     one: JobArg,
-    /// In the place of its own arguments
+    /// Arguments that replace the job's arguments for this run
     #[arg(last = true)]
     arguments: Vec<String>,
-    /// Set a variable of its environment, for this run; a name alone takes the value from here
+    /// Set an environment variable for this run; NAME alone copies the value from the current
+    /// environment
     #[arg(short, long = "env", value_name = "NAME=VALUE")]
     environment: Vec<String>,
-    /// Wait until it has ended; the exit status says whether it has succeeded
+    /// Wait for the run to end, and exit with a non-zero status unless it succeeded
     #[arg(short, long)]
     wait: bool,
-    /// Try this run again, which did not end well, in its workflow run
+    /// Retry this unsuccessful run within its workflow run
     #[arg(long, value_name = "RUN", conflicts_with_all = ["arguments", "environment"])]
     again: Option<String>,
 }
@@ -173,7 +174,9 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
                 // Its agent may be gone, or its sandbox.
                 Err(error) if !last_lines.is_empty() && !context.json => {
                     output::print_line(format_args!("{last_lines}"))?;
-                    let message = format!("these are only its last lines: {error:#}");
+                    let message = format!(
+                        "the full logs are unavailable, so only the last lines are shown: {error:#}"
+                    );
                     Err(FailureKind::OutputLost.error(message))
                 }
                 result => result,
@@ -196,7 +199,11 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
             if children == ChildPolicy::Refuse {
                 ensure_no_children(&client, &name).await?;
             }
-            confirm::prompt(context, Impact::Irreversible, &format!("Delete {name}?"))?;
+            confirm::prompt(
+                context,
+                Impact::Irreversible,
+                &format!("Delete job {name}?"),
+            )?;
             let children = match children {
                 ChildPolicy::Refuse => "refuse",
                 ChildPolicy::Inherit => "inherit",
@@ -206,7 +213,7 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
             client
                 .request("DELETE", &client::job_path(&name), &query, &Value::Null)
                 .await?;
-            print_result(context, &name, "is deleted")?;
+            print_result(context, &name, "deleted")?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -221,7 +228,11 @@ fn print_result(context: &Context, name: &str, outcome: &str) -> Result<()> {
 /// Ends what a job has under way, and what waits to be.
 async fn kill_runs(context: &Context, client: &ChronosClient, job_name: &str) -> Result<()> {
     let name = client.resolve_name(job_name).await?;
-    confirm::prompt(context, Impact::Normal, &format!("End the runs of {name}?"))?;
+    confirm::prompt(
+        context,
+        Impact::Normal,
+        &format!("Kill all running and queued runs of {name}?"),
+    )?;
     let runs = client.runs(&name).await?;
     let active = runs.iter().filter(|it| client::is_active(it));
     let mut killed = Vec::new();
@@ -235,9 +246,9 @@ async fn kill_runs(context: &Context, client: &ChronosClient, job_name: &str) ->
         killed.push(run);
     }
     let message = match killed.len() {
-        0 => format!("{name}: nothing of it runs or waits"),
-        1 => format!("{name}: its run is told to end"),
-        count => format!("{name}: {count} runs are told to end"),
+        0 => format!("{name}: no running or queued runs"),
+        1 => format!("{name}: killing 1 run"),
+        count => format!("{name}: killing {count} runs"),
     };
     let result = json!({ "name": name, "runs": killed });
     output::print_result(context, &result, &message)
@@ -257,9 +268,9 @@ async fn ensure_no_children(client: &ChronosClient, name: &str) -> Result<()> {
         .collect();
     ensure!(
         children.is_empty(),
-        "nothing was done: {} runs after it. --children=inherit has that take its place, --children=detach has it \
-         wait for its other parents alone",
-        children.join(" and ")
+        "cannot delete a job that has dependent jobs ({}); pass --children=inherit to give them \
+         its schedule or parents, or --children=detach to leave them only their other parents",
+        children.join(", ")
     );
     Ok(())
 }
@@ -307,7 +318,7 @@ async fn start_run(
         }
     };
     if !options.wait {
-        let message = format!("{id}: `tepui job logs -f {name}` follows it");
+        let message = format!("{id}: submitted; follow it with `tepui job logs -f {name}`");
         output::print_result(context, &json!({ "name": name, "run": id }), &message)?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -334,11 +345,7 @@ async fn set_disabled(
     };
     confirm::prompt(context, Impact::Normal, &question)?;
     client.set_disabled(&name, is_disabled).await?;
-    let outcome = if is_disabled {
-        "is disabled"
-    } else {
-        "is enabled"
-    };
+    let outcome = if is_disabled { "disabled" } else { "enabled" };
     print_result(context, &name, outcome)
 }
 
@@ -367,7 +374,8 @@ async fn last_attempt(client: &ChronosClient, name: &str, run: Option<&str>) -> 
         .filter(is_selected)
         .filter_map(|it| it["attempts"].as_array()?.last());
     attempts.next().cloned().ok_or_else(|| {
-        let message = format!("it has no task yet that is remembered; `{list_command}` says why");
+        let message =
+            format!("no task found in the run history; see `{list_command}` for the reason");
         FailureKind::NotFound.error(message)
     })
 }

@@ -86,7 +86,7 @@ async fn wait_for_abort(
                 .await
                 .is_err()
             {
-                return "interrupted; no master answers, the next one to lead ends the task";
+                return "interrupted; no master is reachable, so the next leader will kill the task";
             }
         }
     };
@@ -153,7 +153,10 @@ async fn run_tasks(
     result?;
     let mut code = 0;
     for (task, copied) in runner.tasks.iter().zip(copied?) {
-        let status = task.terminal_status.as_ref().context("a task has no end")?;
+        let status = task
+            .terminal_status
+            .as_ref()
+            .context("a task has no terminal status")?;
         if context.json {
             let mut report = tepui_proto::json::to_value(status);
             for (stream, data) in [("stdout", copied.stdout), ("stderr", copied.stderr)] {
@@ -278,7 +281,8 @@ impl TaskRunner<'_> {
                 () = sleep_until_deadline(deadline), if has_pending => {
                     let RunOptions { cpus, mem, patience: deadline, .. } = self.options;
                     return Err(FailureKind::TimedOut.error(format!(
-                        "no agent offered {cpus} cpus and {mem} MB within {deadline} s; `tepui agents` shows what there is"
+                        "no agent offered {cpus} cpus and {mem} MB within {deadline} s; run \
+                         `tepui agents` to see the available resources"
                     )));
                 }
                 Ok(()) = interrupted.changed() => self.kill_tasks(),
@@ -354,7 +358,7 @@ impl TaskRunner<'_> {
             .filter(|it| it.agent.is_some() && it.terminal_status.is_none());
         let ids: Vec<String> = active.map(|it| it.id.clone()).collect();
         let names = ids.join(", ");
-        eprintln!("tepui: killing {names} (once more to leave without waiting)");
+        eprintln!("tepui: killing {names} (press Ctrl-C again to exit without waiting)");
         for value in ids {
             let driver = self.driver.clone();
             // Waits for a master where there is none.
@@ -417,7 +421,7 @@ impl TaskRunner<'_> {
         let id = self.tasks[index].id.clone();
         let address = offer.url.as_ref().map(|url| &url.address);
         let address = address.and_then(format_address);
-        let address = address.context("the offer does not say where its agent is")?;
+        let address = address.context("the offer does not include the agent's address")?;
         let (mut task, ports) = self.spec.build_task(self.options, &id, offer);
         let reader = sandbox::new_reader_id();
         if !self.options.detach {
@@ -433,7 +437,7 @@ impl TaskRunner<'_> {
             .map_or(address.as_str(), |(host, _)| host);
         let ports = ports.iter().map(|(task_port, host_port)| {
             let location = format!("{host}:{host_port}");
-            eprintln!("tepui: port {task_port} of {id} is {location}");
+            eprintln!("tepui: port {task_port} of {id} is published at {location}");
             location
         });
         let ports = ports.collect();
@@ -479,7 +483,7 @@ impl TaskRunner<'_> {
             tokio::select! {
                 copied = output.finish() => outputs.push(copied?),
                 Ok(()) = self.interrupted.changed() => {
-                    return Err(FailureKind::Interrupted.error("interrupted; the end of the output is missing"));
+                    return Err(FailureKind::Interrupted.error("interrupted; the output is incomplete"));
                 }
             }
         }
@@ -523,7 +527,7 @@ async fn sleep_until_deadline(deadline: Option<Instant>) {
 /// What the master refuses for good.
 fn session_error(error: tepui_scheduler_api::Error) -> anyhow::Error {
     credentials::add_credentials_hint(error.into())
-        .context(FailureKind::CannotRun.with_message("the task was not run"))
+        .context(FailureKind::CannotRun.with_message("cannot run the task"))
 }
 
 /// `host:port`; IPv6 addresses in brackets.

@@ -8,67 +8,71 @@ use tepui_scheduler_api::{task, v1};
 
 /// Options of `tepui run`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Exit status: that of the task, 128 + N when signal N ended it; of several instances that of the first that \
-did not succeed. Otherwise:
-  2    the command line makes no sense
-  4    no master answers
-  123  the task succeeded, but a part of its output was lost (standard error says how much)
-  124  no agent had room within --patience
+#[command(
+    after_help = "Exit status: the task's exit status, or 128 + N if it was killed by signal N. With several instances, the status of the first one that failed. Otherwise:
+  2    usage error
+  4    no master is reachable
+  123  the task succeeded, but some output was lost (the amount is reported on standard error)
+  124  no suitable offer arrived within --patience
   125  the task could not be run
-  130  Ctrl-C before the task had ended")]
+  130  interrupted by Ctrl-C before the task ended"
+)]
 pub(crate) struct RunOptions {
-    /// Docker image; without one the command runs as a process
+    /// Docker image; if omitted, the command runs as a plain process
     #[arg(required_unless_present = "command")]
     pub(super) image: Option<String>,
     /// Command and arguments, after `--`
     #[arg(last = true)]
     pub(super) command: Vec<String>,
-    /// Leave once the task runs, and print its id; it goes on until it ends or is killed
+    /// Exit once the task is running and print its ID; the task keeps running until it ends or is
+    /// killed
     #[arg(short, long)]
     pub(super) detach: bool,
-    /// Run so many of it, named NAME.1, NAME.2 ...; each line of output says whose it is
+    /// Number of instances, named NAME.1, NAME.2, ...; each output line is prefixed with its task
+    /// ID
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(super) instances: u16,
-    /// Cores to reserve
+    /// Number of CPUs to allocate
     #[arg(long, default_value_t = 0.1, value_parser = parse_positive_number)]
     pub(super) cpus: f64,
-    /// Memory in megabytes, or such as 2G
+    /// Memory to allocate, in megabytes or with a unit such as 2G
     #[arg(short, long, visible_alias = "memory", default_value_t = 64.0, value_parser = parse_memory)]
     pub(super) mem: f64,
-    /// Publish a port of the container: 8080:80, or 80 for any free port of the agent; with /udp
-    /// for UDP. A process is told its ports as PORT0, PORT1 ...; 0 is any free one; may be repeated
+    /// Publish a container port: 8080:80, or 80 to use any free port of the agent; append /udp for
+    /// UDP. Without an image, the process gets its ports in PORT0, PORT1, ..., and 0 selects any
+    /// free port. May be repeated
     #[arg(short = 'p', long = "publish", value_name = "[PORT:]PORT", value_parser = parse_port)]
     pub(super) ports: Vec<PortSpec>,
-    /// Show a folder of the agent's machine, or a volume of its Docker engine, to the task:
-    /// /data:/data, /data:/data:ro, name:/data; may be repeated
-    #[arg(short = 'v', long = "volume", value_name = "FOLDER:PATH[:ro]", value_parser = parse_volume)]
+    /// Mount a directory of the agent's host, or a Docker volume: /data:/data, /data:/data:ro or
+    /// name:/data; may be repeated
+    #[arg(short = 'v', long = "volume", value_name = "SOURCE:PATH[:ro]", value_parser = parse_volume)]
     pub(super) volumes: Vec<VolumeSpec>,
-    /// Only on an agent with this attribute; may be repeated
+    /// Run only on an agent with this attribute; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     pub(super) attributes: Vec<(String, String)>,
-    /// Task id (default: made up)
+    /// Task ID (default: generated)
     #[arg(long)]
     pub(super) name: Option<String>,
-    /// Role to take resources from
+    /// Role to allocate resources from
     #[arg(long, default_value = "*")]
     pub(super) role: String,
     /// User to run as on the agent
     #[arg(short, long, default_value = "")]
     pub(super) user: String,
-    /// Environment variable for the task; NAME alone has the value that it has here; may be repeated
+    /// Set an environment variable; NAME alone copies the value from the current environment; may
+    /// be repeated
     #[arg(short, long = "env", value_name = "NAME=VALUE")]
     pub(super) environment: Vec<String>,
-    /// Give up when no offer fits within so many seconds (0: wait for ever)
+    /// Seconds to wait for a suitable offer; 0 waits forever
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     pub(super) patience: u64,
-    /// Nothing is left of a task anyway.
+    /// Accepted for Docker compatibility and ignored: containers are always removed.
     #[arg(long, hide = true)]
     rm: bool,
-    /// Understood, to say that there are none yet.
+    /// Accepted only to report that interactive tasks are not supported yet.
     #[arg(short, long, hide = true)]
     interactive: bool,
-    /// The same.
+    /// Accepted only to report that terminals are not supported yet.
     #[arg(short, long, hide = true)]
     tty: bool,
 }
@@ -94,14 +98,14 @@ pub(super) struct VolumeSpec {
 fn parse_positive_number(input: &str) -> Result<f64, String> {
     match input.parse::<f64>() {
         Ok(amount) if amount > 0.0 && amount.is_finite() => Ok(amount),
-        _ => Err("expected a number above 0".to_owned()),
+        _ => Err("expected a number greater than 0".to_owned()),
     }
 }
 
 fn parse_memory(input: &str) -> Result<f64, String> {
     match sizes::parse_megabytes(input)? {
         amount if amount > 0.0 && amount.is_finite() => Ok(amount),
-        _ => Err("expected more than 0".to_owned()),
+        _ => Err("expected a size greater than 0".to_owned()),
     }
 }
 
@@ -114,7 +118,7 @@ fn parse_attribute(input: &str) -> Result<(String, String), String> {
 }
 
 fn parse_port(input: &str) -> Result<PortSpec, String> {
-    let expected = "expected PORT or HOST_PORT:PORT, and /udp for UDP";
+    let expected = "expected PORT or HOST_PORT:PORT, optionally followed by /tcp or /udp";
     let (ports, protocol) = match input.split_once('/') {
         Some((ports, protocol @ ("tcp" | "udp"))) => (ports, Some(protocol.to_owned())),
         Some(_) => return Err(expected.to_owned()),
@@ -133,8 +137,10 @@ fn parse_port(input: &str) -> Result<PortSpec, String> {
 }
 
 fn parse_volume(input: &str) -> Result<VolumeSpec, String> {
-    let expected =
-        || "expected FOLDER:PATH, and :ro behind it for one that is only read".to_owned();
+    let expected = || {
+        "expected SOURCE:PATH with an absolute PATH, optionally followed by :ro for read-only"
+            .to_owned()
+    };
     let mut parts = input.split(':');
     let (source, path) = (parts.next(), parts.next());
     let is_read_only = match (parts.next(), parts.next()) {
@@ -190,8 +196,8 @@ impl TaskSpec {
         ensure!(
             !(options.interactive || options.tty),
             FailureKind::Usage.error(
-                "-i, -t: tasks with a terminal come with a later release; without them `tepui run` shows what \
-                 the task writes"
+                "-i, -t: interactive tasks are planned for a later release; omit these flags to \
+                 stream the task's output"
             )
         );
         let is_process = options.image.is_none();
@@ -199,14 +205,16 @@ impl TaskSpec {
         ensure!(
             !(is_process && has_port_mapping),
             FailureKind::Usage.error(
-                "--publish: a process has no ports of its own to map: expected --publish PORT"
+                "--publish: HOST_PORT:PORT mappings require a Docker image; use --publish PORT \
+                 for a process"
             )
         );
         let has_named_volume = options.volumes.iter().any(|it| !it.source.starts_with('/'));
         ensure!(
             !(is_process && has_named_volume),
-            FailureKind::Usage
-                .error("--volume: volumes with names are Docker's: expected /FOLDER:PATH")
+            FailureKind::Usage.error(
+                "--volume: named volumes require a Docker image; use /HOST_DIR:PATH for a process"
+            )
         );
         let mut ports = options.ports.clone();
         if is_process {

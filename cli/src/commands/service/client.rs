@@ -15,7 +15,7 @@ const MARATHON_PROFILE: SchedulerProfile = SchedulerProfile {
     address_flag: "--services",
     default_address: "127.0.0.1:8080",
     framework_name: "marathon",
-    conflict_hint: Some("--update changes what is there"),
+    conflict_hint: Some("use --update to modify the existing service"),
 };
 /// Between two looks whether a deployment has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

@@ -24,13 +24,15 @@ pub(super) fn create_request(body: &Value, update: bool) -> Result<DeployRequest
         (Value::Object(_), true) if update => ("PUT", format!("/v2/groups/{id}")),
         (Value::Object(_), true) => ("POST", "/v2/groups".to_owned()),
         (Value::Object(_), false) if id.is_empty() => {
-            return Err(
-                FailureKind::Usage.error("the service has no id, such as \"id\": \"/shop/web\"")
-            );
+            return Err(FailureKind::Usage
+                .error("the service definition needs an id, such as \"id\": \"/shop/web\""));
         }
         (Value::Object(_), false) if update => ("PUT", format!("/v2/apps/{id}")),
         (Value::Object(_), false) => ("POST", "/v2/apps".to_owned()),
-        _ => return Err(FailureKind::Usage.error("expected an object with the id of a service")),
+        _ => {
+            return Err(FailureKind::Usage
+                .error("the file must contain a service, a list of services or a group"));
+        }
     };
     Ok(DeployRequest {
         method,

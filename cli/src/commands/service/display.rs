@@ -114,7 +114,7 @@ pub(super) async fn list(
     for app in &mut apps {
         app["state"] = service_state(app, queue.get(text(app, "id"))).into();
     }
-    let empty_message = "there are no services; `tepui service create -f FILE` runs one";
+    let empty_message = "no services found; create one with `tepui service create -f FILE`";
     Ok(output::print_table_or(
         context,
         &apps,
@@ -160,14 +160,14 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
         (
             "instances",
             format!(
-                "{} of {} run",
+                "{} of {} running",
                 u64_field(&app, "tasksRunning"),
                 u64_field(&app, "instances")
             ),
         ),
         ("health", health_summary(&app)),
-        ("runs", image_or_command(&app)),
-        ("each has", amounts.collect::<Vec<_>>().join(", ")),
+        ("image/command", image_or_command(&app)),
+        ("resources", amounts.collect::<Vec<_>>().join(", ")),
         ("labels", labels.collect::<Vec<_>>().join(" ")),
         ("last failure", failure),
         ("versions", versions.collect::<Vec<_>>().join(" ")),
@@ -190,17 +190,17 @@ pub(super) fn print_plan(context: &Context, plan: &Value) -> Result<()> {
     for (number, step) in steps.enumerate() {
         for action in step["actions"].as_array().into_iter().flatten() {
             let verb = match text(action, "action") {
-                "StartApplication" => "make",
-                "ScaleApplication" => "run as many instances as wanted of",
-                "RestartApplication" => "replace all instances of",
-                "StopApplication" => "end",
+                "StartApplication" => "create",
+                "ScaleApplication" => "scale",
+                "RestartApplication" => "restart",
+                "StopApplication" => "stop",
                 other => other,
             };
             lines.push(format!("{}. {verb} {}", number + 1, text(action, "app")));
         }
     }
     if lines.is_empty() {
-        lines.push("nothing would change".to_owned());
+        lines.push("no changes".to_owned());
     }
     Ok(output::print_lines(&lines)?)
 }
@@ -223,16 +223,17 @@ pub(super) async fn explain(context: &Context, client: &MarathonClient, app: &Va
 fn format_explanation(app: &Value, queue_entry: Option<&Value>) -> Vec<String> {
     let id = text(app, "id");
     let (running, desired) = (u64_field(app, "tasksRunning"), u64_field(app, "instances"));
-    let mut lines = vec![format!("{id}: {running} of {desired} instances run")];
+    let mut lines = vec![format!("{id}: {running} of {desired} instances running")];
     if let Some(queue_entry) = queue_entry {
         lines.push(format!(
-            "{} wait to be launched",
+            "{} waiting to launch",
             u64_field(queue_entry, "count")
         ));
         match u64_field(&queue_entry["delay"], "timeLeftSeconds") {
             0 => {}
             seconds_left => lines.push(format!(
-                "  for {seconds_left} s more, since instances ended too soon; `tepui service show {id}` says how"
+                "  restart backoff (crash loop), {seconds_left} s remaining; run `tepui service \
+                 show {id}` for details"
             )),
         }
         if let Some(obstacle) = queue_entry["obstacle"].as_str() {
@@ -247,24 +248,24 @@ fn format_explanation(app: &Value, queue_entry: Option<&Value>) -> Vec<String> {
                 u64_field(offers, "processedOffersCount"),
             );
             lines.push(format!(
-                "  {count} of {total} offers: {}",
+                "  {count} of {total} offers declined: {}",
                 describe_decline_reason(text(step, "reason"))
             ));
         }
         if u64_field(offers, "processedOffersCount") == 0 {
-            lines.push("  no agent has offered anything yet; `tepui explain` says why".to_owned());
+            lines.push("  no offers received yet; run `tepui explain` for the reason".to_owned());
         }
     }
     let deployments = app["deployments"].as_array().into_iter().flatten();
     for deployment in deployments {
         lines.push(format!(
-            "deployment {} is under way",
+            "deployment {} is in progress",
             text(deployment, "id")
         ));
     }
     if let Some(message) = app["lastTaskFailure"]["message"].as_str() {
         let failure_age = format_age(text(&app["lastTaskFailure"], "timestamp"));
-        lines.push(format!("the last failure, {failure_age} ago: {message}"));
+        lines.push(format!("last failure ({failure_age} ago): {message}"));
     }
     lines
 }
@@ -299,9 +300,9 @@ mod tests {
                 {"reason": "InsufficientMemory", "declined": 0, "processed": 1}]}});
         let lines = format_explanation(&app, Some(&item));
         let expected = [
-            "/web: 0 of 2 instances run",
-            "2 wait to be launched",
-            "  3 of 4 offers: too few cpus",
+            "/web: 0 of 2 instances running",
+            "2 waiting to launch",
+            "  3 of 4 offers declined: insufficient CPU",
         ];
         assert_eq!(lines, expected);
     }

@@ -23,16 +23,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// What an instance runs: answers on this machine until somebody ends it.
 pub(crate) async fn serve() -> Result<ExitCode> {
     let env_var = |name: &str| std::env::var(name).unwrap_or_default();
-    let port =
-        env_var("PORT0")
-            .parse::<u16>()
-            .context(FailureKind::Usage.with_message(
-                "PORT0 is no port; services are told theirs: `tepui service create`",
-            ))?;
+    let port = env_var("PORT0")
+        .parse::<u16>()
+        .context(FailureKind::Usage.with_message(
+            "PORT0 is not set to a valid port; run this command as a service (see `tepui service \
+             create`)",
+        ))?;
     let (task, version) = (env_var("MESOS_TASK_ID"), env_var("MARATHON_APP_VERSION"));
     let page = format!(
-        "<!DOCTYPE html>\n<html lang=\"en\"><title>Hello</title>\n\
-         <h1>Hello</h1>\n<p>This is {task}, at port {port}, as it was defined at {version}.</p></html>\n"
+        "<!DOCTYPE html>\n<html lang=\"en\"><title>Hello</title>\n<h1>Hello</h1>\n<p>This is \
+         {task} on port {port}, app version {version}.</p></html>\n"
     );
     let router = Router::new().fallback(get(move || async { Html(page) }));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
@@ -42,7 +42,7 @@ pub(crate) async fn serve() -> Result<ExitCode> {
 
 /// Has it run, and says where it answers.
 pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Result<()> {
-    try_println!("==> running a service: {INSTANCES} instances of a page");
+    try_println!("==> creating a web service with {INSTANCES} instances");
     let started = Instant::now();
     let client = MarathonClient::connect(context, Some(&scheduler_address.to_string())).await?;
     let program = std::env::current_exe()?;
@@ -68,8 +68,8 @@ pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Res
         if started.elapsed() > HEALTHY_TIMEOUT {
             let failure = app["lastTaskFailure"]["message"].as_str();
             bail!(
-                "the service does not answer: {}",
-                failure.unwrap_or("it waits")
+                "timed out waiting for the demo service to become healthy: {}",
+                failure.unwrap_or("no task failure was reported")
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -80,7 +80,7 @@ pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Res
     }
     let seconds = started.elapsed().as_secs_f64();
     try_println!(
-        "==> it answers after {seconds:.1} s; `tepui service scale hello 3` adds an instance"
+        "==> healthy after {seconds:.1} s; add an instance with `tepui service scale hello 3`"
     );
     Ok(())
 }

@@ -26,7 +26,7 @@ use tepui_operator_api::{list, text};
 /// Options of `tepui service`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ServiceOptions {
-    /// Where services are asked for, if not where the masters know of `tepui-marathon`
+    /// Address of the service scheduler, `tepui-marathon` (default: discovered through the masters)
     #[arg(long, global = true, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
     services: Option<String>,
     #[command(subcommand)]
@@ -38,54 +38,55 @@ enum ServiceCommand {
     /// List services
     #[command(visible_alias = "ls")]
     List {
-        /// Only those in this group
+        /// List only the services in this group
         group: Option<String>,
     },
-    /// Print all about a service, and its instances
+    /// Show the details of a service and its instances
     #[command(visible_aliases = ["inspect", "status"])]
     Show(ServiceArg),
-    /// Run what a file describes: a service, or a group of them
+    /// Create a service or a group of services from a file
     #[command(visible_aliases = ["apply", "run"])]
     Create(ServiceCreateOptions),
-    /// Have more or fewer instances; 0 suspends a service
+    /// Set the number of instances; 0 suspends the service
     Scale {
         #[command(flatten)]
         one: ServiceArg,
-        /// So many
+        /// Desired number of instances
         instances: u32,
         #[command(flatten)]
         change: DeploymentOptions,
     },
-    /// Replace all instances, a few at a time
+    /// Perform a rolling restart of all instances
     Restart {
         #[command(flatten)]
         one: ServiceArg,
         #[command(flatten)]
         change: DeploymentOptions,
     },
-    /// Go back to what a service was before its last change
+    /// Roll a service back to a previous version
     Rollback {
         #[command(flatten)]
         one: ServiceArg,
-        /// Go back to this version; `service show` lists them
+        /// Version to roll back to, as listed by `service show` (default: the one before the last
+        /// change)
         version: Option<String>,
         #[command(flatten)]
         change: DeploymentOptions,
     },
-    /// Print what an instance wrote
+    /// Print the logs of the newest instance
     Logs {
         #[command(flatten)]
         one: ServiceArg,
-        /// Go on until it has ended
+        /// Stream the logs until the instance ends
         #[arg(short, long)]
         follow: bool,
-        /// Start at the last so many lines
+        /// Start with this many lines from the end of the logs
         #[arg(short = 'n', long, visible_alias = "tail", value_name = "LINES")]
         lines: Option<usize>,
     },
-    /// Say why a service does not run as it should
+    /// Explain why a service is not running as desired
     Explain(ServiceArg),
-    /// End a service and all its instances
+    /// Delete a service and stop all its instances
     #[command(visible_aliases = ["rm", "remove", "destroy"])]
     Delete {
         #[command(flatten)]
@@ -97,19 +98,19 @@ enum ServiceCommand {
 
 #[derive(Debug, clap::Args)]
 struct ServiceArg {
-    /// Its path, such as /shop/web, or the end of it if no other has that
+    /// Service ID such as /shop/web, or a unique suffix of it
     service: String,
 }
 
 #[derive(Debug, clap::Args)]
 struct ServiceCreateOptions {
-    /// JSON or YAML, as Marathon takes it; - for standard input
+    /// JSON or YAML file with a Marathon app or group definition; - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
-    /// Change services that are there already to what the file says
+    /// Update existing services to match the file
     #[arg(short, long)]
     update: bool,
-    /// Say what would be done to a group, and do nothing
+    /// Print the deployment plan for a group without applying it
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -119,10 +120,10 @@ struct ServiceCreateOptions {
 /// How a change is made.
 #[derive(Debug, clap::Args)]
 struct DeploymentOptions {
-    /// Cancel deployments that are in its way
+    /// Cancel conflicting deployments
     #[arg(long)]
     force: bool,
-    /// Wait until it is done
+    /// Wait for the deployment to finish
     #[arg(short, long)]
     wait: bool,
 }
@@ -143,9 +144,9 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             change,
         } => {
             let id = client.resolve_id(&target.service).await?;
-            let question = format!("Have {instances} instances of {id}?");
+            let question = format!("Scale {id} to {instances} instances?");
             confirm::prompt(context, Impact::Normal, &question)?;
-            let message = format!("{id} gets {instances} instances");
+            let message = format!("scaling {id} to {instances} instances");
             let body = json!({ "instances": instances });
             deploy(
                 context,
@@ -164,7 +165,7 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             let id = client.resolve_id(&target.service).await?;
             confirm::prompt(context, Impact::Normal, &format!("Restart {id}?"))?;
             let path = format!("{}/restart", app_path(&id));
-            let message = format!("{id} restarts");
+            let message = format!("restarting {id}");
             deploy(
                 context,
                 &client,
@@ -197,9 +198,9 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             change,
         } => {
             let id = client.resolve_id(&target.service).await?;
-            let question = format!("End {id} and all its instances?");
+            let question = format!("Delete {id} and stop all its instances?");
             confirm::prompt(context, Impact::Irreversible, &question)?;
-            let message = format!("{id} ends");
+            let message = format!("deleting {id}");
             deploy(
                 context,
                 &client,
@@ -269,7 +270,8 @@ async fn create(
         let supports_dry_run = request.path.starts_with("/v2/groups") && request.method == "PUT";
         ensure!(
             supports_dry_run,
-            FailureKind::Usage.error("--dry_run works for groups, with --update")
+            FailureKind::Usage
+                .error("--dry-run is supported only for groups, and requires --update")
         );
         query.push(("dryRun", "true"));
     }
@@ -290,7 +292,7 @@ async fn create(
         "" => "everything",
         id => id,
     };
-    let message = format!("{subject} is being deployed; `tepui service list` shows how far it is");
+    let message = format!("deploying {subject}; check progress with `tepui service list`");
     await_deployment(context, client, &options.change, &response, &message).await
 }
 
@@ -311,9 +313,9 @@ async fn rollback(
     confirm::prompt(
         context,
         Impact::Normal,
-        &format!("Take {id} back to {version}?"),
+        &format!("Roll back {id} to version {version}?"),
     )?;
-    let message = format!("{id} goes back to what it was at {version}");
+    let message = format!("rolling back {id} to version {version}");
     let body = json!({ "version": version });
     deploy(
         context,
@@ -337,7 +339,7 @@ async fn previous_version(client: &MarathonClient, id: &str, current: &Value) ->
             return Ok(version);
         }
     }
-    Err(FailureKind::NotFound.error(format!("{id} was never anything else")))
+    Err(FailureKind::NotFound.error(format!("{id} has no previous version to roll back to")))
 }
 
 /// The task of the newest instance that runs, or of the last one that did.
@@ -356,13 +358,16 @@ async fn newest_task_id(client: &MarathonClient, service: &str) -> Result<String
     ensure!(
         task.is_some(),
         FailureKind::NotFound.error(format!(
-            "{id} has no instance; `tepui service explain {id}` says why"
+            "{id} has no instances; run `tepui service explain {id}` for the reason"
         ))
     );
     let task = task.unwrap_or_default();
     let name = text(&task, "id");
     if count > 1 {
-        eprintln!("tepui: this is {name}, the newest of {count}; `tepui logs TASK` prints others");
+        eprintln!(
+            "tepui: showing {name}, the newest of {count} instances; use `tepui logs TASK` for \
+             the others"
+        );
     }
     Ok(name.to_owned())
 }

@@ -40,13 +40,13 @@ const MAX_LOG_LINES: usize = 500;
 /// Options of `tepui top`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopOptions {
-    /// What to begin with
+    /// Initial view
     #[arg(value_enum, default_value_t = TopView::Tasks)]
     view: TopView,
-    /// Only rows that meet all conditions, as with `tepui task list`
+    /// Show only rows that match all conditions; same syntax as in `tepui task list`
     #[arg(long = "where", value_name = "CONDITIONS")]
     filter: Option<String>,
-    /// Let keys kill tasks and drain agents, after a question
+    /// Enable the keys that kill tasks and drain agents (with confirmation)
     #[arg(long)]
     write: bool,
 }
@@ -75,8 +75,8 @@ pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCo
         }
     }
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        let message =
-            "top needs a terminal; `tepui status` says it once, `top --json` with every change";
+        let message = "top requires a terminal; use `tepui status` for a one-time summary, or `tepui top \
+             --json` to stream updates";
         return Err(FailureKind::Usage.error(message));
     }
     // The first answer may be an error, which belongs to the usual screen.
@@ -99,7 +99,7 @@ pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCo
     loop {
         draw(&state)?;
         let action = tokio::select! {
-            key = key_presses.recv() => state.handle_key(key.context("the terminal is gone")?),
+            key = key_presses.recv() => state.handle_key(key.context("the terminal was closed")?),
             Some(event) = list_events.recv() => {
                 match event {
                     Ok(event) => {
@@ -112,7 +112,7 @@ pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCo
                 TopAction::None
             }
             event = overview.recv() => {
-                let event = event.context("nobody tells how the cluster is")??;
+                let event = event.context("the cluster overview stream ended")??;
                 if event.name == "page" {
                     state.overview = event.data;
                 }
@@ -139,7 +139,7 @@ pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCo
                     let lines = match result {
                         Ok(Ok(lines)) => lines,
                         Ok(Err(error)) => vec![format!("{error:#}")],
-                        Err(_) => vec!["its agent does not answer".to_owned()],
+                        Err(_) => vec!["timed out reading logs from the agent".to_owned()],
                     };
                     state.set_pager_lines(lines);
                 }

@@ -157,7 +157,7 @@ fn render_footer(state: &TopState) -> String {
                 "" => String::new(),
                 conditions => format!("  where {conditions}"),
             };
-            format!("{count} {list}s{filter}   / filter   Enter more   l logs   ? keys   q out")
+            format!("{count} {list}s{filter}   / filter   Enter details   l logs   ? help   q quit")
         }
     }
 }

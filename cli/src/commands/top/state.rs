@@ -86,15 +86,15 @@ pub(super) struct TopState {
 }
 
 const HELP_LINES: &[&str] = &[
-    "g t, g a, g f, g r   tasks, agents, frameworks, roles",
-    "/                    filter, such as: state=failed since<10m name~web",
-    "up, down, j, k       choose a row; also Page Up, Page Down, Home, End",
-    "Enter                all about it",
-    "l                    what the task writes",
-    "e                    why the framework gets what it gets",
-    "< and >              sort by another column; i turns it round",
-    "x                    kill the task, drain the agent (with --write)",
-    "Esc, q               back, and out",
+    "g t, g a, g f, g r   go to tasks, agents, frameworks, roles",
+    "/                    filter rows, for example: state=failed since<10m name~web",
+    "up, down, j, k       select a row; also Page Up, Page Down, Home, End",
+    "Enter                show details",
+    "l                    show the task's logs",
+    "e                    explain the framework's offers",
+    "< and >              change the sort column; i reverses the order",
+    "x                    kill the task or drain the agent (requires --write)",
+    "Esc, q               go back, or quit",
 ];
 
 impl TopState {
@@ -252,7 +252,7 @@ impl TopState {
                 self.open_pager(id, lines, false);
             }
             (KeyPress::Char('l'), TopView::Tasks) => {
-                self.open_pager(format!("what {id} writes"), Vec::new(), true);
+                self.open_pager(format!("logs of {id}"), Vec::new(), true);
                 return TopAction::OpenLogs(row);
             }
             (KeyPress::Char('e'), TopView::Tasks | TopView::Frameworks) => {
@@ -260,15 +260,15 @@ impl TopState {
                     TopView::Tasks => text(&row, "framework").to_owned(),
                     _ => id,
                 };
-                self.open_pager(format!("offers of {framework}"), Vec::new(), false);
+                self.open_pager(format!("offers to {framework}"), Vec::new(), false);
                 return TopAction::Explain(framework);
             }
             (KeyPress::Char('x'), _) if !self.allow_writes => {
-                self.set_status("nothing is changed from here without --write".to_owned());
+                self.set_status("read-only mode; restart with --write to make changes".to_owned());
             }
             (KeyPress::Char('x'), TopView::Tasks) if !is_terminated(&row) => {
                 self.set_status(format!(
-                    "kill {id} of {}? y, or any other key",
+                    "Kill task {id} of framework {}? [y/N]",
                     text(&row, "framework_name")
                 ));
                 let framework = text(&row, "framework").to_owned();
@@ -279,9 +279,7 @@ impl TopState {
             }
             (KeyPress::Char('x'), TopView::Agents) => {
                 let (host, tasks) = (text(&row, "host"), format_field(&row, "tasks"));
-                self.set_status(format!(
-                    "drain {host}, and end its {tasks} tasks? y, or any other key"
-                ));
+                self.set_status(format!("Drain {host} and stop its {tasks} tasks? [y/N]"));
                 self.pending_operation = Some(ClusterOperation::Drain { agent: id });
             }
             _ => {}

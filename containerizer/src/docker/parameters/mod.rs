@@ -34,7 +34,10 @@ pub struct ParameterFiles<'a> {
 
 impl<'a> ParameterFiles<'a> {
     /// `read` reads a file of the machine, or one that is below the sandbox or a volume.
-    pub fn new(resolver: &'a SandboxView, read: &'a dyn Fn(&ResolvedPath) -> Result<String, String>) -> ParameterFiles<'a> {
+    pub fn new(
+        resolver: &'a SandboxView,
+        read: &'a dyn Fn(&ResolvedPath) -> Result<String, String>,
+    ) -> ParameterFiles<'a> {
         ParameterFiles {
             resolver,
             read,
@@ -54,7 +57,7 @@ impl<'a> ParameterFiles<'a> {
         self.bytes_read.set(self.bytes_read.get() + content.len());
         match self.bytes_read.get() > MAX_TOTAL_FILE_BYTES {
             true => Err(format!(
-                "one of files with at most {MAX_TOTAL_FILE_BYTES} bytes in all"
+                "files of at most {MAX_TOTAL_FILE_BYTES} bytes in total"
             )),
             false => Ok(content),
         }
@@ -78,7 +81,8 @@ pub enum PullPolicy {
 pub fn removes_on_exit(container: Option<&wire::ContainerInfo>) -> bool {
     let parameters = container.and_then(|it| it.docker.as_ref());
     let mut reversed = parameters.into_iter().flat_map(|it| &it.parameters).rev();
-    reversed.find(|it| it.key == "rm")
+    reversed
+        .find(|it| it.key == "rm")
         .is_some_and(|it| values::parse_bool(&it.value) == Some(true))
 }
 
@@ -94,15 +98,19 @@ pub fn apply(
 ) -> Result<(), String> {
     let Some(parameter) = table::find(key) else {
         return Err(format!(
-            "docker parameter {key} is not known: it must be an option of docker run, without \
-             dashes"
+            "unknown docker parameter {key}: expected an option of docker run, without dashes"
         ));
     };
-    let invalid_value = |expected: String| format!("docker parameter {key}={value:?}: must be {expected}");
+    let invalid_value =
+        |expected: String| format!("invalid docker parameter {key}={value:?}: expected {expected}");
     let name = parameter.names[0];
     match parameter.support {
-        ParameterSupport::Supported => apply_option(request, name, value, files).map_err(invalid_value),
-        ParameterSupport::Rejected(reason) => Err(format!("docker parameter {key} is not allowed: {reason}")),
+        ParameterSupport::Supported => {
+            apply_option(request, name, value, files).map_err(invalid_value)
+        }
+        ParameterSupport::Rejected(reason) => {
+            Err(format!("docker parameter {key} is not allowed: {reason}"))
+        }
         ParameterSupport::Ignored([], _) => Ok(()),
         ParameterSupport::Ignored(values, reason) => {
             let boolean = values::parse_bool(value).filter(|_| values[0].parse::<bool>().is_ok());
@@ -115,12 +123,17 @@ pub fn apply(
     }
 }
 
-fn apply_option(request: &mut CreateRequest, name: &str, value: &str, files: &ParameterFiles<'_>) -> Result<(), String> {
-    let number = || value.parse::<i64>().map_err(|_| "a whole number");
+fn apply_option(
+    request: &mut CreateRequest,
+    name: &str,
+    value: &str,
+    files: &ParameterFiles<'_>,
+) -> Result<(), String> {
+    let number = || value.parse::<i64>().map_err(|_| "an integer");
     let flag = || values::parse_bool(value).ok_or("true or false");
     let size = || values::parse_size(value).ok_or("a size such as 64m");
     let pair = || value.split_once('=').unwrap_or((value, ""));
-    let duration = || values::parse_duration(value).ok_or("a time such as 1m30s");
+    let duration = || values::parse_duration(value).ok_or("a duration such as 1m30s");
     // `/dev/sda:<rest>`
     let device = || {
         let parts = value.split_once(':');
@@ -255,16 +268,23 @@ fn apply_option(request: &mut CreateRequest, name: &str, value: &str, files: &Pa
             );
         }
         "gpus" => {
-            let device_request = values::parse_gpus(value).ok_or("all, a number, or \"device=0,1\"")?;
+            let device_request =
+                values::parse_gpus(value).ok_or("all, a number, or \"device=0,1\"")?;
             // It replaces what the task's gpus come to, and no device of a `device`.
             request.gpus = 0;
-            let requests = request.host_config().device_requests.get_or_insert_default();
+            let requests = request
+                .host_config()
+                .device_requests
+                .get_or_insert_default();
             requests.retain(|it| it.driver.as_deref() == Some("cdi"));
             requests.push(device_request);
         }
         // A name of the Container Device Interface: vendor.com/class=device.
         "device" if !value.starts_with('/') && value.contains('=') => {
-            let requests = request.host_config().device_requests.get_or_insert_default();
+            let requests = request
+                .host_config()
+                .device_requests
+                .get_or_insert_default();
             requests.push(DeviceRequest {
                 driver: Some("cdi".to_owned()),
                 device_ids: Some(vec![value.to_owned()]),
@@ -273,12 +293,19 @@ fn apply_option(request: &mut CreateRequest, name: &str, value: &str, files: &Pa
         }
         "device" => {
             let device = values::parse_device(value).ok_or("/dev/x[:/dev/y][:rwm]")?;
-            request.host_config().devices.get_or_insert_default().push(device);
+            request
+                .host_config()
+                .devices
+                .get_or_insert_default()
+                .push(device);
         }
         "blkio-weight-device" => {
             let (path, weight) = device()?;
             let weight = weight.parse().map_err(|_| "/dev/...:10 to 1000")?;
-            let entries = request.host_config().blkio_weight_device.get_or_insert_default();
+            let entries = request
+                .host_config()
+                .blkio_weight_device
+                .get_or_insert_default();
             entries.push(ResourcesBlkioWeightDevice {
                 path: Some(path.to_owned()),
                 weight: Some(weight),
@@ -288,7 +315,7 @@ fn apply_option(request: &mut CreateRequest, name: &str, value: &str, files: &Pa
             let (path, rate) = device()?;
             let rate = match name.ends_with("bps") {
                 true => values::parse_size(rate).ok_or("/dev/...:size, such as 10mb")?,
-                false => rate.parse().map_err(|_| "/dev/...:whole number")?,
+                false => rate.parse().map_err(|_| "/dev/...:integer")?,
             };
             let host = request.host_config();
             let entries = match name {
@@ -308,9 +335,13 @@ fn apply_option(request: &mut CreateRequest, name: &str, value: &str, files: &Pa
 }
 
 /// Options that are one field of the engine's `HostConfig`.
-fn apply_host_config_option(request: &mut CreateRequest, name: &str, value: &str) -> Result<(), String> {
+fn apply_host_config_option(
+    request: &mut CreateRequest,
+    name: &str,
+    value: &str,
+) -> Result<(), String> {
     let host = request.host_config();
-    let number = || value.parse::<i64>().map_err(|_| "a whole number");
+    let number = || value.parse::<i64>().map_err(|_| "an integer");
     let flag = || values::parse_bool(value).ok_or("true or false");
     let size = || values::parse_size(value).ok_or("a size such as 64m");
     let owned_value = || Some(value.to_owned());
@@ -321,7 +352,7 @@ fn apply_host_config_option(request: &mut CreateRequest, name: &str, value: &str
         "dns" => {
             value
                 .parse::<std::net::IpAddr>()
-                .map_err(|_| "an address")?;
+                .map_err(|_| "an IP address")?;
             push(&mut host.dns, value);
         }
         "dns-search" => push(&mut host.dns_search, value),
@@ -374,7 +405,7 @@ fn apply_host_config_option(request: &mut CreateRequest, name: &str, value: &str
         "memory-swappiness" => {
             let percent = number()?;
             if !(-1..=100).contains(&percent) {
-                return Err("0 to 100, or -1 for the machine's own".into());
+                return Err("0 to 100, or -1 for the host's default".into());
             }
             host.memory_swappiness = (percent >= 0).then_some(percent);
         }
@@ -405,7 +436,7 @@ fn apply_host_config_option(request: &mut CreateRequest, name: &str, value: &str
             entries.push(limit);
         }
         // A test applies every entry of the table, so this is never seen.
-        other => return Err(format!("implemented, which {other} is not")),
+        other => return Err(format!("an implemented option; {other} is not implemented")),
     }
     Ok(())
 }
@@ -416,9 +447,12 @@ fn check_port_limits(request: &CreateRequest) -> Result<(), String> {
     let published = host.and_then(|it| it.port_bindings.as_ref());
     let published = published.map_or(0, |it| it.len());
     match exposed > ports::MAX_EXPOSED_PORTS {
-        true => Err(format!("one of at most {} ports in all", ports::MAX_EXPOSED_PORTS)),
+        true => Err(format!(
+            "at most {} ports in total",
+            ports::MAX_EXPOSED_PORTS
+        )),
         false if published > ports::MAX_PUBLISHED_PORTS => Err(format!(
-            "one of at most {} published ports in all",
+            "at most {} published ports in total",
             ports::MAX_PUBLISHED_PORTS
         )),
         false => Ok(()),
@@ -431,7 +465,7 @@ fn health_config(request: &mut CreateRequest) -> &mut HealthConfig {
 
 /// `no`, `always`, `unless-stopped`, `on-failure[:times]`.
 fn parse_restart_policy(value: &str) -> Result<RestartPolicy, String> {
-    let expected = "no, always, unless-stopped or on-failure[:times]";
+    let expected = "no, always, unless-stopped or on-failure[:max-retries]";
     let (name, max_retries) = value.split_once(':').unwrap_or((value, ""));
     let name = match name {
         "" => RestartPolicyNameEnum::NO,
@@ -449,7 +483,11 @@ fn parse_restart_policy(value: &str) -> Result<RestartPolicy, String> {
 }
 
 /// The command line reads profiles itself and knows one word that the engine does not.
-fn apply_security_opt(request: &mut CreateRequest, value: &str, files: &ParameterFiles<'_>) -> Result<(), String> {
+fn apply_security_opt(
+    request: &mut CreateRequest,
+    value: &str,
+    files: &ParameterFiles<'_>,
+) -> Result<(), String> {
     let parts = value.split_once('=').or_else(|| value.split_once(':'));
     let option = match parts {
         None if value == "no-new-privileges" => value.to_owned(),
@@ -463,7 +501,7 @@ fn apply_security_opt(request: &mut CreateRequest, value: &str, files: &Paramete
         Some(("seccomp", profile)) if !matches!(profile, "unconfined" | "builtin") => {
             let content = files.read_file(profile)?;
             let profile: serde_json::Value = serde_json::from_str(&content)
-                .map_err(|error| format!("a profile in JSON: {error}"))?;
+                .map_err(|error| format!("a seccomp profile in JSON: {error}"))?;
             format!("seccomp={profile}")
         }
         Some((name, content)) => format!("{name}={content}"),
@@ -481,7 +519,9 @@ fn set_label(
     let prefix = OWNER_LABEL.split_once('.').map_or("", |it| it.0);
     let rest = name.strip_prefix(prefix);
     if name.is_empty() || rest.is_some_and(|it| it.starts_with('.')) {
-        return Err(format!("a label that does not begin with {prefix}."));
+        return Err(format!(
+            "a non-empty label name that does not start with the reserved prefix {prefix}."
+        ));
     }
     let labels = request.body.labels.get_or_insert_default();
     if replace || !labels.contains_key(name) {

@@ -12,8 +12,12 @@ use std::str::FromStr;
 ///
 /// # Errors
 /// The field that is wrong, and what would be right.
-pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &ParameterFiles<'_>) -> Result<(), String> {
-    let fields = values::split_csv_fields(value).ok_or("fields between commas")?;
+pub(super) fn apply_mount(
+    request: &mut CreateRequest,
+    value: &str,
+    files: &ParameterFiles<'_>,
+) -> Result<(), String> {
+    let fields = values::split_csv_fields(value).ok_or("comma-separated fields")?;
     // As the command line: a volume unless it says otherwise.
     let mut mount = Mount {
         typ: Some(MountType::VOLUME),
@@ -23,7 +27,7 @@ pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &Para
     for field in &fields {
         let (key, value) = field.split_once('=').unwrap_or((field, ""));
         let key = key.to_ascii_lowercase();
-        let invalid_field = |expected: &str| format!("{key}={value:?} in it must be {expected}");
+        let invalid_field = |expected: &str| format!("{expected} for field {key}, got {value:?}");
         match key.as_str() {
             "type" => {
                 let kind = MountType::from_str(&value.to_ascii_lowercase());
@@ -32,7 +36,8 @@ pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &Para
             "source" | "src" => mount.source = Some(value.to_owned()),
             "target" | "dst" | "destination" => mount.target = Some(value.to_owned()),
             "readonly" | "ro" => {
-                mount.read_only = Some(values::parse_bool(value).ok_or_else(|| invalid_field("true or false"))?);
+                mount.read_only =
+                    Some(values::parse_bool(value).ok_or_else(|| invalid_field("true or false"))?);
             }
             "consistency" => mount.consistency = Some(value.to_owned()),
             _ => options.push((key, value)),
@@ -43,7 +48,7 @@ pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &Para
         return Err("a mount with an absolute target".into());
     }
     for (key, value) in options {
-        let invalid_field = |expected: &str| format!("{key}={value:?} in it must be {expected}");
+        let invalid_field = |expected: &str| format!("{expected} for field {key}, got {value:?}");
         let matches_type = match key.split_once('-').map(|it| it.0) {
             Some("bind") => mount.typ == Some(MountType::BIND),
             Some("volume") => mount.typ == Some(MountType::VOLUME),
@@ -52,7 +57,7 @@ pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &Para
             _ => false,
         };
         if !matches_type {
-            return Err(format!("without {key}, which such a mount does not have"));
+            return Err(format!("only fields of this mount type, got {key}"));
         }
         let flag = || values::parse_bool(value).ok_or_else(|| invalid_field("true or false"));
         let bind = &mut mount.bind_options;
@@ -60,10 +65,10 @@ pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &Para
         let tmpfs = &mut mount.tmpfs_options;
         match key.as_str() {
             "bind-propagation" => {
-                bind.get_or_insert_default().propagation = Some(
-                    parse_propagation(value)
-                        .ok_or_else(|| invalid_field("private, shared, slave or one of them with an r"))?,
-                );
+                bind.get_or_insert_default().propagation =
+                    Some(parse_propagation(value).ok_or_else(|| {
+                        invalid_field("private, shared, slave, rprivate, rshared or rslave")
+                    })?);
             }
             "bind-nonrecursive" => bind.get_or_insert_default().non_recursive = Some(flag()?),
             "bind-recursive" => {
@@ -97,11 +102,13 @@ pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &Para
                 options.insert(name.to_owned(), content.to_owned());
             }
             "tmpfs-size" => {
-                let size = values::parse_size(value).ok_or_else(|| invalid_field("a size such as 64m"))?;
+                let size =
+                    values::parse_size(value).ok_or_else(|| invalid_field("a size such as 64m"))?;
                 tmpfs.get_or_insert_default().size_bytes = Some(size);
             }
             "tmpfs-mode" => {
-                let mode = i64::from_str_radix(value, 8).map_err(|_| invalid_field("octal digits"))?;
+                let mode =
+                    i64::from_str_radix(value, 8).map_err(|_| invalid_field("octal digits"))?;
                 tmpfs.get_or_insert_default().mode = Some(mode);
             }
             "image-subpath" => {
@@ -109,11 +116,11 @@ pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &Para
                     subpath: Some(value.to_owned()),
                 });
             }
-            _ => return Err(format!("without {key}, which is not known")),
+            _ => return Err(format!("only known mount fields, got {key}")),
         }
     }
     if mount.typ == Some(MountType::IMAGE) {
-        request.require_api_version("mount of an image", 48..);
+        request.require_api_version("mount with type=image", 48..);
     }
     let source = mount.source.clone().unwrap_or_default();
     if mount.typ == Some(MountType::BIND) && source.is_empty() {
@@ -177,7 +184,7 @@ pub(super) fn apply_volume(
             (_, Some(it)) => mount.bind_options.get_or_insert_default().propagation = Some(it),
             _ => {
                 return Err(format!(
-                    "without the option {option}, which folders of the sandbox do not have"
+                    "ro, rw or a propagation mode for a sandbox directory, got option {option}"
                 ));
             }
         }

@@ -9,14 +9,16 @@ use std::net::IpAddr;
 /// What would be right.
 pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<(), String> {
     let fields = match value.contains('=') {
-        true => values::split_csv_fields(value).ok_or("fields between commas")?,
+        true => values::split_csv_fields(value).ok_or("comma-separated fields")?,
         false => vec![format!("name={value}")],
     };
     // What other parameters say of the container's end is about the first network.
     let first_endpoint = request.has_network.then(|| request.endpoint.take());
     let mut name = None;
     for field in &fields {
-        let (key, value) = field.split_once('=').ok_or("fields name=value")?;
+        let (key, value) = field
+            .split_once('=')
+            .ok_or("fields of the form name=value")?;
         match key.trim().to_ascii_lowercase().as_str() {
             "name" => name = Some(value.to_owned()),
             "driver-opt" => {
@@ -25,7 +27,7 @@ pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<
                 options.insert(option.to_owned(), content.to_owned());
             }
             "gw-priority" => {
-                let priority = value.parse().map_err(|_| "a whole number as gw-priority")?;
+                let priority = value.parse().map_err(|_| "an integer for gw-priority")?;
                 request.endpoint().gw_priority = Some(priority);
                 request.require_api_version("network with gw-priority", 48..);
             }
@@ -33,7 +35,7 @@ pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<
             key => apply_endpoint_option(request, key, value)?,
         }
     }
-    let name = name.filter(|it| !it.is_empty()).ok_or("a network's name")?;
+    let name = name.filter(|it| !it.is_empty()).ok_or("a network name")?;
     match first_endpoint {
         None => {
             request.has_network = true;
@@ -41,8 +43,10 @@ pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<
         }
         Some(first_endpoint) => {
             let extra_endpoint = std::mem::replace(&mut request.endpoint, first_endpoint);
-            request.extra_networks.push((name, extra_endpoint.unwrap_or_default()));
-            request.require_api_version("a second network", 44..);
+            request
+                .extra_networks
+                .push((name, extra_endpoint.unwrap_or_default()));
+            request.require_api_version("attaching to multiple networks", 44..);
         }
     }
     Ok(())
@@ -52,7 +56,11 @@ pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<
 ///
 /// # Errors
 /// What would be right.
-pub(super) fn apply_endpoint_option(request: &mut CreateRequest, key: &str, value: &str) -> Result<(), String> {
+pub(super) fn apply_endpoint_option(
+    request: &mut CreateRequest,
+    key: &str,
+    value: &str,
+) -> Result<(), String> {
     let address = |v6: bool| {
         let address = value.parse::<IpAddr>().ok().filter(|it| it.is_ipv6() == v6);
         let version = if v6 { "IPv6" } else { "IPv4" };
@@ -71,7 +79,7 @@ pub(super) fn apply_endpoint_option(request: &mut CreateRequest, key: &str, valu
             ipam.ipv6_address = address;
         }
         "link-local-ip" => {
-            value.parse::<IpAddr>().map_err(|_| "an address")?;
+            value.parse::<IpAddr>().map_err(|_| "an IP address")?;
             let ipam = request.endpoint().ipam_config.get_or_insert_default();
             let addresses = ipam.link_local_ips.get_or_insert_default();
             addresses.push(value.to_owned());
@@ -84,11 +92,11 @@ pub(super) fn apply_endpoint_option(request: &mut CreateRequest, key: &str, valu
             let bytes: Vec<&str> = value.split([':', '-']).collect();
             let is_hex_byte = |it: &&str| it.len() == 2 && u8::from_str_radix(it, 16).is_ok();
             if bytes.len() != 6 || !bytes.iter().all(is_hex_byte) {
-                return Err("six bytes such as 92:d0:c6:0a:29:33".into());
+                return Err("a MAC address such as 92:d0:c6:0a:29:33".into());
             }
             request.mac_address = Some(value.to_owned());
         }
-        other => return Err(format!("a network without {other}, which is not known")),
+        other => return Err(format!("only known network fields, got {other}")),
     }
     Ok(())
 }

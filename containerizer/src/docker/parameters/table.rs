@@ -64,7 +64,7 @@ pub const TABLE: &[ParameterSpec] = &[
     supported(&["cgroupns"], "private"),
     rejected(
         &["cidfile"],
-        "it would write to the agent's machine; TASK_RUNNING brings the id in `data`",
+        "it would write a file on the agent's host; TASK_RUNNING has the container ID in `data`",
     ),
     supported(&["cpu-period"], "50000"),
     supported(&["cpu-quota"], "25000"),
@@ -78,9 +78,14 @@ pub const TABLE: &[ParameterSpec] = &[
         &["detach", "d"],
         "false",
         &["false"],
-        "a task lasts as long as its container, so true is refused",
+        "a task runs as long as its container, so true is rejected",
     ),
-    ignored(&["detach-keys"], "ctrl-x", &[], "nobody types into a task"),
+    ignored(
+        &["detach-keys"],
+        "ctrl-x",
+        &[],
+        "a task has no interactive input",
+    ),
     supported(&["device"], "/dev/fuse:/dev/fuse:rw"),
     supported(&["device-cgroup-rule"], "c 1:3 rwm"),
     supported(&["device-read-bps"], "/dev/sda:10mb"),
@@ -91,7 +96,7 @@ pub const TABLE: &[ParameterSpec] = &[
         &["disable-content-trust"],
         "true",
         &["true"],
-        "signatures are not checked, so false is refused",
+        "image signatures are not verified, so false is rejected",
     ),
     supported(&["dns"], "10.0.0.2"),
     supported(&["dns-option", "dns-opt"], "ndots:2"),
@@ -124,7 +129,7 @@ pub const TABLE: &[ParameterSpec] = &[
         &["isolation"],
         "default",
         &["default"],
-        "Linux has no other",
+        "Linux supports only the default isolation",
     ),
     supported(&["kernel-memory"], "64m"),
     supported(&["label", "l"], "key=value"),
@@ -139,7 +144,7 @@ pub const TABLE: &[ParameterSpec] = &[
     supported(&["memory-swap"], "-1"),
     supported(&["memory-swappiness"], "10"),
     supported(&["mount"], "type=tmpfs,target=/run"),
-    rejected(&["name"], "the agent finds its containers by their names"),
+    rejected(&["name"], "the agent identifies its containers by name"),
     supported(&["network", "net"], "backend"),
     supported(&["network-alias", "net-alias"], "web"),
     supported(&["no-healthcheck"], "true"),
@@ -156,7 +161,7 @@ pub const TABLE: &[ParameterSpec] = &[
         &["quiet", "q"],
         "true",
         &["true", "false"],
-        "the progress of a pull is not shown",
+        "pull progress is never shown",
     ),
     supported(&["read-only"], "true"),
     supported(&["restart"], "on-failure:3"),
@@ -168,7 +173,7 @@ pub const TABLE: &[ParameterSpec] = &[
         &["sig-proxy"],
         "true",
         &["true", "false"],
-        "signals come by KILL alone",
+        "signals are sent only when the task is killed",
     ),
     supported(&["stop-signal"], "SIGINT"),
     supported(&["stop-timeout"], "20"),
@@ -179,7 +184,7 @@ pub const TABLE: &[ParameterSpec] = &[
     supported(&["ulimit"], "nofile=1024:2048"),
     rejected(
         &["use-api-socket"],
-        "it gives the credentials of the agent to the task; a volume can bring the socket",
+        "it would give the agent's credentials to the task; mount the socket as a volume instead",
     ),
     supported(&["user", "u"], "1000:1000"),
     supported(&["userns"], "host"),
@@ -205,30 +210,31 @@ pub fn render_docs_page() -> String {
             .join(", ")
     };
     let mut page = String::from(
-        "# Docker parameters\n\n\
-         `container.docker.parameters` of a task are options of `docker run` without their dashes: \
-         `{\"key\": \"ulimit\", \"value\": \"nofile=1024:2048\"}`. Values are written as on the \
-         command line; a switch takes `true`, `false` or nothing. A parameter that is unknown or \
-         malformed fails the task with its name and what would be right.\n\n\
-         Files that a parameter names (`env-file`, `label-file`, `seccomp=...` of `security-opt`) \
-         and folders that begin with `./` are those of the sandbox; absolute files are read with \
-         the rights of the task's user.\n\n\
-         `log-driver` is about the engine's log alone: the sandbox gets the output in any case. \
-         `restart` restarts the container within the task, \
-         which ends when the engine gives up. `rm` removes the container at its end, whatever \
-         `--docker_remove_delay` says.\n\n\
-         ## These work\n\n| parameter | example |\n|---|---|\n",
+        "# Docker parameters\n\n`container.docker.parameters` of a task are options of `docker \
+         run` without their dashes: `{\"key\": \"ulimit\", \"value\": \"nofile=1024:2048\"}`. \
+         Values are written as on the command line; a boolean option takes `true`, `false` or an \
+         empty value. An unknown or malformed parameter fails the task, with a message that names \
+         the parameter and the expected value.\n\nFiles that a parameter names (`env-file`, \
+         `label-file`, `seccomp=...` of `security-opt`) and directories that start with `./` are \
+         relative to the sandbox. Absolute file paths are read with the permissions of the task's \
+         user.\n\n`log-driver` affects only Docker's own log; the sandbox always gets the output. \
+         `restart` restarts the container within the task, which ends when the engine gives up. \
+         `rm` removes the container when it exits, regardless of `--docker_remove_delay`.\n\n## \
+         Supported\n\n| parameter | example |\n|---|---|\n",
     );
-    for it in TABLE.iter().filter(|it| it.support == ParameterSupport::Supported) {
+    for it in TABLE
+        .iter()
+        .filter(|it| it.support == ParameterSupport::Supported)
+    {
         page += &format!("| {} | `{}` |\n", long_names(it), it.example);
     }
-    page += "\n## These are taken, and change nothing\n\n| parameter | why |\n|---|---|\n";
+    page += "\n## Accepted and ignored\n\n| parameter | why |\n|---|---|\n";
     for it in TABLE {
         if let ParameterSupport::Ignored(_, reason) = it.support {
             page += &format!("| {} | {reason} |\n", long_names(it));
         }
     }
-    page += "\n## These are refused\n\n| parameter | why |\n|---|---|\n";
+    page += "\n## Rejected\n\n| parameter | why |\n|---|---|\n";
     for it in TABLE {
         if let ParameterSupport::Rejected(reason) = it.support {
             page += &format!("| {} | {reason} |\n", long_names(it));

@@ -12,7 +12,7 @@ fn read_fake_file(location: &ResolvedPath) -> Result<String, String> {
         "/sandbox/long" => Ok(format!("LONG={}", "x".repeat(1 << 20))),
         "/sandbox/labels" => Ok("team=a b\nempty\n".to_owned()),
         "/sandbox/profile.json" => Ok("{ \"defaultAction\":\n \"SCMP_ACT_ALLOW\" }".to_owned()),
-        _ => Err("a file that is there".to_owned()),
+        _ => Err("an existing file".to_owned()),
     }
 }
 
@@ -58,7 +58,7 @@ fn assert_rejected(key: &str, value: &str, expected: &str) {
 
 #[test]
 fn every_table_entry_behaves_as_declared() {
-    let baseline = build_body(&[], 50).expect("a call");
+    let baseline = build_body(&[], 50).expect("valid parameters");
     for parameter in table::TABLE {
         for name in parameter.names {
             let minor = if *name == "kernel-memory" { 41 } else { 50 };
@@ -109,10 +109,10 @@ fn docs_page_matches_the_table() {
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&file, table::render_docs_page()).expect("write");
     }
-    let written = std::fs::read_to_string(&file).expect("the page");
+    let written = std::fs::read_to_string(&file).expect("read the docs page");
     assert!(
         written == table::render_docs_page(),
-        "docs/docker-parameters.md is old: run this test with UPDATE=1"
+        "docs/docker-parameters.md is out of date: run this test with UPDATE=1"
     );
 }
 
@@ -127,14 +127,14 @@ fn errors_name_the_parameter_and_expected_value() {
     assert_rejected("memory", "much", "64m");
     assert_rejected("read-only", "maybe", "true or false");
     assert_rejected("label", "tepui.owner=x", "tepui.");
-    assert_rejected("label-file", "nowhere", "a file that is there");
+    assert_rejected("label-file", "nowhere", "an existing file");
     assert_rejected("env-file", "../vars.env", "inside the sandbox");
     assert_rejected("ulimit", "nofile=2:1", "nofile=1024:2048");
     assert_rejected("publish", "h:1:2", "container port");
     assert_rejected("device", "fuse", "/dev/x");
     assert_rejected("restart", "always:3", "on-failure");
     assert_rejected("ip", "::1", "IPv4");
-    assert_rejected("mac-address", "12:34", "six bytes");
+    assert_rejected("mac-address", "12:34", "MAC address");
     assert_rejected("mount", "type=bind,source=/a", "target");
     assert_rejected("mount", "type=bind,target=/b", "source");
     assert_rejected(
@@ -166,7 +166,7 @@ fn boolean_options_accept_empty_and_literal_values() {
 #[test]
 fn log_size_is_limited_unless_overridden() {
     let log = |parameters: &[(&str, &str)]| {
-        let body = build_body(parameters, 50).expect("a call");
+        let body = build_body(parameters, 50).expect("valid parameters");
         let log = &body["HostConfig"]["LogConfig"];
         let size = log["Config"]["max-size"].as_str().unwrap_or("-");
         format!("{} {size}", log["Type"].as_str().unwrap_or_default())
@@ -195,24 +195,28 @@ fn env_and_label_files_have_lowest_precedence() {
         ],
         50,
     )
-    .expect("a call");
+    .expect("valid parameters");
     assert_eq!(
         body["Env"],
         serde_json::json!(["OWN=task", "LAST=2", "ALONE", "FROM_FILE=1"])
     );
-    assert_eq!(body["Labels"], serde_json::json!({"team": "b", "empty": ""}));
+    assert_eq!(
+        body["Labels"],
+        serde_json::json!({"team": "b", "empty": ""})
+    );
 }
 
 #[test]
 fn total_file_size_is_limited() {
     assert!(build_body(&[("env-file", "long"); 3], 50).is_ok());
     let error = build_body(&[("env-file", "long"); 4], 50).expect_err("too long");
-    assert!(error.contains("4194304 bytes in all"), "{error}");
+    assert!(error.contains("4194304 bytes in total"), "{error}");
 }
 
 #[test]
 fn exposed_and_published_ports_are_limited() {
-    let body = build_body(&[("expose", "1-65535"), ("publish", "1-1000")], 50).expect("a call");
+    let body =
+        build_body(&[("expose", "1-65535"), ("publish", "1-1000")], 50).expect("valid parameters");
     let exposed = body["ExposedPorts"].as_object().map(serde_json::Map::len);
     assert_eq!(exposed, Some(65_535));
     let error = build_body(&[("expose", "1-65535"); 4], 50).expect_err("too many");
@@ -233,7 +237,7 @@ fn endpoint_options_apply_to_the_network() {
         ],
         50,
     )
-    .expect("a call");
+    .expect("valid parameters");
     let endpoint = &body["NetworkingConfig"]["EndpointsConfig"]["mine"];
     assert_eq!(body["HostConfig"]["NetworkMode"], "mine");
     assert_eq!(endpoint["Aliases"], serde_json::json!(["web", "www"]));
@@ -241,7 +245,7 @@ fn endpoint_options_apply_to_the_network() {
     assert_eq!(endpoint["MacAddress"], "92:d0:c6:0a:29:33");
     assert_eq!(endpoint["Links"], serde_json::json!(["db:db"]));
     let older = build_body(&[("mac-address", "92:d0:c6:0a:29:33"), ("net", "host")], 41);
-    let older = older.expect("a call");
+    let older = older.expect("valid parameters");
     assert_eq!(older["MacAddress"], "92:d0:c6:0a:29:33");
     assert!(older.get("NetworkingConfig").is_none_or(|it| it.is_null()));
 }
@@ -253,7 +257,7 @@ fn second_network_gets_its_own_endpoint() {
         ("network", "Name=other,Alias=web"),
         ("ip", "172.30.0.5"),
     ];
-    let body = build_body(&parameters, 44).expect("a call");
+    let body = build_body(&parameters, 44).expect("valid parameters");
     let endpoints = &body["NetworkingConfig"]["EndpointsConfig"];
     assert_eq!(body["HostConfig"]["NetworkMode"], "mine");
     assert_eq!(endpoints["mine"]["IPAMConfig"]["IPv4Address"], "172.30.0.5");
@@ -289,7 +293,7 @@ fn mounts_reach_persistent_volumes_through_the_sandbox() {
 #[test]
 fn older_engines_get_binds_so_that_they_create_directories() {
     let host = |path: &str| {
-        let body = build_body(&[("volume", path)], 41).expect("a call");
+        let body = build_body(&[("volume", path)], 41).expect("valid parameters");
         body["HostConfig"].clone()
     };
     let host_config = host("./new:/new:ro,rslave");
@@ -308,7 +312,10 @@ fn options_unsupported_by_the_api_version_are_rejected() {
         ("mount", "source=v,target=/v,volume-subpath=a", 45),
     ] {
         let error = build_body(&[(key, text)], min_minor - 1).expect_err(key);
-        assert!(error.contains("not known to this engine"), "{error}");
+        assert!(
+            error.contains("not supported by this Docker engine"),
+            "{error}"
+        );
         assert!(build_body(&[(key, text)], min_minor).is_ok(), "{key}");
     }
     assert!(build_body(&[("kernel-memory", "64m")], 42).is_err());
@@ -336,7 +343,7 @@ fn security_opt_reads_seccomp_profiles_and_unmasks_system_paths() {
         ),
         serde_json::json!([])
     );
-    assert_rejected("security-opt", "seccomp=nowhere", "a file that is there");
+    assert_rejected("security-opt", "seccomp=nowhere", "an existing file");
 }
 
 #[test]

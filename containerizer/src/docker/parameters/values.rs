@@ -193,7 +193,7 @@ pub fn parse_env_file(text: &str) -> Result<Vec<(String, Option<String>)>, Strin
                 None => (line.trim_end(), None),
             };
             match name.is_empty() || name.contains(char::is_whitespace) {
-                true => Err(format!("{line:?} is not NAME=value")),
+                true => Err(format!("lines of the form NAME=value, got {line:?}")),
                 false => Ok((name.to_owned(), value)),
             }
         })
@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn parses_env_files() {
         let text = "\u{feff}# a comment\n\n  A=1 \nB=x=y\nC\n";
-        let variables = parse_env_file(text).expect("good lines");
+        let variables = parse_env_file(text).expect("valid lines");
         let value = |text: &str| Some(text.to_owned());
         assert_eq!(
             variables,

@@ -31,8 +31,9 @@ pub fn jobs(data: &[u8]) {
                 continue;
             };
             let job = parsed.job;
-            let record = serde_json::to_vec(&job).expect("plain data with texts as keys");
-            let decoded: Job = serde_json::from_slice(&record).expect("what was written is read");
+            let record = serde_json::to_vec(&job).expect("plain data with string keys serializes");
+            let decoded: Job =
+                serde_json::from_slice(&record).expect("the stored record deserializes");
             assert_eq!(decoded, job);
             let uri_format = UriFormat::Stored;
             let json = JobJson {
@@ -40,13 +41,13 @@ pub fn jobs(data: &[u8]) {
                 api_version,
                 uri_format,
             };
-            let json = serde_json::to_value(json).expect("the same");
+            let json = serde_json::to_value(json).expect("the job serializes to API JSON");
             let context = JobParseContext {
                 existing: Some(&job),
                 ..context
             };
             let resubmitted =
-                job::parse_job(&json, &context).expect("what clients are shown can be sent back");
+                job::parse_job(&json, &context).expect("the API JSON is a valid definition");
             let resubmitted = Job {
                 // Clients of version 2 are always shown one.
                 epsilon: job.epsilon.clone(),
@@ -69,8 +70,9 @@ pub fn schedules(data: &[u8]) {
         upcoming.is_sorted_by(|earlier, later| earlier < later),
         "{upcoming:?}"
     );
-    let record = serde_json::to_vec(&schedule).expect("plain data with texts as keys");
-    let decoded: Schedule = serde_json::from_slice(&record).expect("what was written is read");
+    let record = serde_json::to_vec(&schedule).expect("plain data with string keys serializes");
+    let decoded: Schedule =
+        serde_json::from_slice(&record).expect("the stored record deserializes");
     assert_eq!(decoded, schedule);
     let in_one_year = Timestamp(NOW.0 + 365 * 24 * 3_600_000);
     let turn = schedule.take_due_times(in_one_year, &MisfireConfig::default());

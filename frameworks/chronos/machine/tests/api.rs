@@ -57,7 +57,10 @@ fn status_codes_match_chronos() {
     let expected = json!({ "message": "Job 'none' not found", "status": "Bad Request" });
     assert_eq!(serde_json::from_str::<Value>(&error).unwrap(), expected);
     let (_, error) = harness.request("GET /scheduler/jobs/search?limit=", None);
-    assert!(error.starts_with("[{"), "an empty number is none: {error}");
+    assert!(
+        error.starts_with("[{"),
+        "an empty limit counts as unset: {error}"
+    );
 }
 
 #[test]
@@ -94,11 +97,11 @@ fn progress_reports_are_validated() {
         ("ct:1:0:a", &full_report, 204, ""),
         ("ct:1:0:a:x:y", &json!({}), 204, ""),
         ("ct:1:0:a:", &json!({ "elements": 5 }), 400, "elements: "),
-        ("ct:1:0:a:", &json!([]), 400, "cannot be read"),
-        ("ct:1", &increment, 400, "'ct:1' is no task id"),
-        ("ct:x:0:a:", &increment, 400, "is no task id"),
-        ("ct:1:0::", &increment, 400, "is no task id"),
-        ("1:0:a:", &increment, 400, "is no task id"),
+        ("ct:1:0:a:", &json!([]), 400, "invalid request body"),
+        ("ct:1", &increment, 400, "'ct:1' is not a task ID"),
+        ("ct:x:0:a:", &increment, 400, "is not a task ID"),
+        ("ct:1:0::", &increment, 400, "is not a task ID"),
+        ("1:0:a:", &increment, 400, "is not a task ID"),
     ] {
         let request_line = format!("POST /v1/scheduler/job/a/task/{task}/progress");
         let (actual, text) = harness.request(&request_line, Some(body));

@@ -48,7 +48,11 @@ fn schedule_rewinds_after_clock_was_days_ahead() {
         // For two and a half hours somebody believes in another day.
         let correct_time = harness.now.wall;
         set_wall_clock(&mut harness, correct_time.after(30 * DAY));
-        assert_eq!(harness.end_tasks("a", TaskFinished), 1, "nobody can tell");
+        assert_eq!(
+            harness.end_tasks("a", TaskFinished),
+            1,
+            "the scheduler cannot detect the wrong clock"
+        );
         harness.advance(HOUR / 2);
         let correct_time = correct_time.after(5 * HOUR / 2);
         if with_failover {

@@ -163,7 +163,7 @@ fn task_survives_if_agent_returns_during_failover() {
         .cluster
         .agents
         .get_mut("one")
-        .expect("it")
+        .expect("the agent exists")
         .is_reachable = false;
     harness.cluster.report_task(&task, None);
     harness.deliver_updates();
@@ -173,7 +173,7 @@ fn task_survives_if_agent_returns_during_failover() {
         .cluster
         .agents
         .get_mut("one")
-        .expect("it")
+        .expect("the agent exists")
         .is_reachable = true;
     harness.fail_over();
     harness.deliver_updates();

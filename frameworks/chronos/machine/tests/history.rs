@@ -55,7 +55,7 @@ fn previous_version_can_be_restored() {
     harness.launch_pending();
     assert!(
         harness.tasks().is_empty(),
-        "what it was not due for is not made up for"
+        "due times from before the restore must not run"
     );
     harness.advance(HOUR);
     harness.launch_pending();
@@ -178,7 +178,7 @@ fn run_can_override_arguments_and_environment() {
     assert_eq!(
         harness.request(request_line, Some(&overrides)),
         (201, first),
-        "it waits already"
+        "an identical run is already queued"
     );
     assert_eq!(harness.request(request_line, None).0, 201);
     let assert_overrides_applied = |harness: &ChronosHarness| {
@@ -259,13 +259,13 @@ fn calendars_exclude_days_for_jobs_that_use_them() {
     job["excludedCalendars"] = json!(["closed"]);
     let (status, text) = harness.request("POST /v1/scheduler/iso8601", Some(&job));
     assert!(
-        status == 400 && text.contains("no calendar 'closed'"),
+        status == 400 && text.contains("calendar 'closed' does not exist"),
         "{text}"
     );
     let request_line = "PUT /v1/scheduler/calendars/closed";
     let (status, text) = harness.request(request_line, Some(&json!(["SATURN"])));
     assert_eq!(status, 400);
-    assert!(text.contains("'SATURN' is no day like SAT"), "{text}");
+    assert!(text.contains("'SATURN' is not a valid day"), "{text}");
     assert_eq!(
         harness
             .request(request_line, Some(&json!(["2026-01-01"])))
@@ -326,11 +326,11 @@ fn counters_in_legacy_record_format_are_read() {
             continue;
         }
         // Its counters were among its fields.
-        let mut job: Value = serde_json::from_slice(&record.value).expect("a row");
+        let mut job: Value = serde_json::from_slice(&record.value).expect("a valid job record");
         let job = job.as_object_mut().expect("fields");
-        let counters = job.remove("tally").expect("its counters");
+        let counters = job.remove("tally").expect("the job has counters");
         job.extend(counters.as_object().expect("counters").clone());
-        record.value = serde_json::to_vec(job).expect("a row").into();
+        record.value = serde_json::to_vec(job).expect("the job serializes").into();
     }
     harness.fail_over();
     assert_eq!(harness.get_json("job/a"), before);

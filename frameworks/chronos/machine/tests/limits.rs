@@ -104,7 +104,7 @@ fn large_jobs_due_together_are_written_in_separate_steps() {
         let bytes: usize = record_sizes.sum();
         assert!(bytes < 4 << 20, "a step of {bytes} bytes");
         steps += 1;
-        assert!(steps < 100, "some never have their turn");
+        assert!(steps < 100, "some jobs are never started");
     }
 }
 
@@ -125,6 +125,6 @@ fn at_most_1000_runs_are_queued_per_job() {
     assert_eq!(
         start(json!({ "arguments": ["7"] })),
         201,
-        "it waits already"
+        "an identical run is already queued"
     );
 }

@@ -122,12 +122,15 @@ fn assert_one_live_task_per_run(harness: &ChronosHarness, seed: u64) {
 fn assert_due_times_accounted_for(harness: &ChronosHarness, seed: u64) {
     let state = harness.scheduler.view().state;
     let schedule = state.jobs["a"].schedule().expect("a schedule");
-    let next = schedule.next_due().expect("it never ends");
+    let next = schedule.next_due().expect("the schedule has no end");
     let expected = next.since(START).as_millis() / PERIOD.as_millis();
     let mut due = 0;
     let mut workflows: BTreeMap<RunId, BTreeMap<String, u32>> = BTreeMap::new();
     for (id, run) in &state.runs {
-        assert!(run.is_finished(), "seed {seed}: {id} is not over: {run:?}");
+        assert!(
+            run.is_finished(),
+            "seed {seed}: {id} has not ended: {run:?}"
+        );
         if let RunCause::Schedule(it) = run.cause {
             due += u128::from(it.count);
         }
@@ -136,7 +139,7 @@ fn assert_due_times_accounted_for(harness: &ChronosHarness, seed: u64) {
     }
     assert_eq!(
         due, expected,
-        "seed {seed}: due times with a run or an entry"
+        "seed {seed}: due times with a run or a recorded skip"
     );
     for (workflow, runs) in workflows {
         assert!(

@@ -72,7 +72,7 @@ fn missed_due_times_run_once_and_rest_is_recorded_as_skipped() {
     assert_eq!(harness.end_tasks("a", TaskFinished), 1);
     harness.advance(29 * MINUTE);
     harness.launch_pending();
-    assert_eq!(harness.runs("a").len(), 2, "the next one is due at six");
+    assert_eq!(harness.runs("a").len(), 2, "the next run is due at 06:00");
     harness.advance(MINUTE);
     harness.launch_pending();
     assert_eq!(harness.tasks_of("a").len(), 1);
@@ -104,7 +104,10 @@ fn failed_run_uses_all_retries_and_counts_as_one_error() {
         harness.launch_pending();
         assert_eq!(harness.end_tasks("a", TaskFailed), 1);
         harness.launch_pending();
-        assert!(harness.tasks().is_empty(), "it pauses");
+        assert!(
+            harness.tasks().is_empty(),
+            "the retry delay has not elapsed"
+        );
         harness.advance(MINUTE);
         harness.launch_pending();
         let task = harness.tasks_of("a").remove(0);
@@ -136,7 +139,7 @@ fn non_concurrent_job_waits_for_previous_run() {
     assert_eq!(
         harness.tasks_of("a").len(),
         1,
-        "one for both times that have passed"
+        "one run should cover both missed due times"
     );
     harness.end_tasks("a", TaskFinished);
     harness.launch_pending();
@@ -203,7 +206,7 @@ fn a_diamond_runs_once_in_each_workflow_run() {
     assert_eq!(
         harness.request(&request_line, None).0,
         409,
-        "once is enough"
+        "a run can be retried only once"
     );
     harness.fail_over();
     harness.launch_pending();
@@ -295,7 +298,7 @@ fn unreachable_task_is_replaced_only_after_timeout() {
         .cluster
         .agents
         .get_mut("one")
-        .expect("it")
+        .expect("the agent exists")
         .is_reachable = false;
     harness
         .cluster
@@ -315,7 +318,7 @@ fn unreachable_task_is_replaced_only_after_timeout() {
         .cluster
         .agents
         .get_mut("one")
-        .expect("it")
+        .expect("the agent exists")
         .is_reachable = true;
     harness.cluster.report_task(&a, None);
     harness.deliver_updates();
@@ -329,7 +332,7 @@ fn unreachable_task_is_replaced_only_after_timeout() {
     harness.deliver_updates();
     assert!(
         harness.cluster.tasks[&b].is_killed,
-        "its run has another task"
+        "the task has been replaced"
     );
     assert!(!harness.cluster.tasks[&a].is_killed);
 }
@@ -517,7 +520,7 @@ fn queued_run_does_not_use_up_repetitions() {
         assert_eq!(
             harness.end_tasks("a", TaskFinished),
             1,
-            "{remaining} are left"
+            "{remaining} runs remaining"
         );
         assert_eq!(harness.get_json("job/a")["disabled"], remaining == 0);
         harness.advance(60 * MINUTE);

@@ -46,7 +46,7 @@ fn job_has_at_most_1000_open_runs() {
     assert_eq!(last, Some(RunOutcome::Skipped(SkipReason::TooMany)));
     assert!(
         harness.runs("a").len() < 1_010,
-        "one entry says it of several"
+        "one record should cover several skipped runs"
     );
     let (status, text) = harness.request("POST /v1/scheduler/job/a/runs", None);
     assert_eq!(status, 409, "{text}");
@@ -90,7 +90,7 @@ fn endlessly_failing_jobs_stay_within_quota() {
     }
     assert!(
         used_bytes(&harness) < 20_000,
-        "news for their owners are left"
+        "only notifications should remain"
     );
 }
 

@@ -17,7 +17,7 @@ fn scheduled_job(name: &str, schedule: &str) -> Value {
 }
 
 fn parse_event(event: Option<Vec<u8>>) -> Value {
-    serde_json::from_slice(&event.expect("news")).expect("JSON")
+    serde_json::from_slice(&event.expect("an event")).expect("JSON")
 }
 
 fn request_json(harness: &mut ChronosHarness, request_line: &str, body: Option<&Value>) -> Value {
@@ -269,7 +269,11 @@ fn running_and_queued_runs_can_be_stopped() {
         harness.end_tasks(job, TaskKilled);
         let lane = timeline_lane(&mut harness, job);
         assert_eq!(lane["runs"][0]["state"], end, "{job}");
-        assert_eq!(harness.request(&request_line, None).0, 409, "{job} is over");
+        assert_eq!(
+            harness.request(&request_line, None).0,
+            409,
+            "{job} has already ended"
+        );
     }
     let request_line = "DELETE /v1/scheduler/job/a/runs/1";
     assert_eq!(harness.request(request_line, None).0, 400);

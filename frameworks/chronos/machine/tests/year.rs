@@ -64,7 +64,7 @@ fn run_counts_match_schedules() {
 
 /// `cargo test --release -p tepui-chronos-machine --test year -- --ignored`
 #[test]
-#[ignore = "a minute of work for a release build"]
+#[ignore = "takes about a minute in a release build"]
 fn run_counts_match_schedules_for_1000_jobs_over_a_year() {
     simulate(1_000, 365);
 }

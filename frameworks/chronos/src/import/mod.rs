@@ -44,25 +44,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Parser)]
 #[command(name = "tepui-chronos import", bin_name = "tepui-chronos import")]
 struct JobImportArgs {
-    /// The Chronos to take from: http://[USER:PASSWORD@]HOST:PORT
+    /// The Chronos to import from (the source): http://[USER:PASSWORD@]HOST:PORT
     #[arg(value_name = "URL")]
     from: String,
-    /// The tepui-chronos that takes them
+    /// The tepui-chronos to import into (the target)
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:4400")]
     to: String,
-    /// Only this job; may be repeated
+    /// Import only this job; can be repeated
     #[arg(long, value_name = "JOB")]
     only: Vec<String>,
-    /// Disable each job there, and then let it run here
+    /// Disable each job on the source, then enable it on the target
     #[arg(long, alias = "hand_over")]
     hand_over: bool,
-    /// Let jobs run here while they run there, too: for when that one is about to end
+    /// Enable jobs on the target without disabling them on the source; use this when the source is
+    /// about to be shut down
     #[arg(long, conflicts_with = "hand_over")]
     enabled: bool,
-    /// Replace jobs that are different here, too
+    /// Also replace jobs whose definition differs on the target
     #[arg(long)]
     replace: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -84,7 +85,7 @@ async fn import(args: JobImportArgs) -> Result<bool> {
         "{source} (Chronos {}) -> {target}\n\n",
         session.source_version()
     ));
-    ensure!(!source_jobs.jobs.is_empty(), "there is nothing to take");
+    ensure!(!source_jobs.jobs.is_empty(), "there is nothing to import");
     let target_jobs = JobInventory::new(&session.list_jobs(&session.target).await?, &[]);
     let policy = JobImportPolicy {
         enable_on_target: args.enabled || args.hand_over,
@@ -100,7 +101,7 @@ async fn import(args: JobImportArgs) -> Result<bool> {
     print_stdout(&plan.to_string());
     let mut is_complete = plan.is_complete();
     if plan.is_up_to_date() {
-        print_stdout("\nnothing is left to be done\n");
+        print_stdout("\nnothing to do\n");
     } else if confirm(args.yes)? {
         // Parents first: older ones want them to be there.
         let order = source_jobs.dependency_order();
@@ -117,7 +118,9 @@ async fn import(args: JobImportArgs) -> Result<bool> {
                 }
             }
         }
-        print_stdout(&format!("\n{count} taken; `tepui job list` shows them\n"));
+        print_stdout(&format!(
+            "\n{count} imported; run `tepui job list` to see them\n"
+        ));
     }
     Ok(is_complete)
 }
@@ -156,7 +159,8 @@ async fn import_job(
         if let Err(error) = disable_result
             && error.downcast_ref::<RequestRejected>().is_none()
         {
-            let message = "nobody knows whether it runs there, so it stays disabled at the old one";
+            let message = "cannot determine whether the job is enabled on the target, so it stays disabled \
+                 on the source";
             return Err(error.context(message));
         }
     }
@@ -180,7 +184,10 @@ impl ImportSession {
     async fn connect(source: ImportClient, target: ImportClient) -> Result<ImportSession> {
         let probe = target.get("/tepui/v1/timeline?from=0&to=1").await;
         if let Err(error) = probe {
-            bail!("--to: {} is no tepui-chronos: {error:#}", target.url);
+            bail!(
+                "--to: {} is not a tepui-chronos server: {error:#}",
+                target.url
+            );
         }
         let mut prefix = "/v1/scheduler";
         if source.get("/v1/scheduler/jobs/summary").await.is_err() {
@@ -199,7 +206,7 @@ impl ImportSession {
             (leader(&session.source).await, leader(&session.target).await);
         ensure!(
             source_leader.is_empty() || source_leader != target_leader,
-            "{} and {} are the same",
+            "source {} and target {} are the same scheduler",
             session.source.url,
             session.target.url
         );
@@ -246,7 +253,7 @@ impl ImportSession {
             let mut jobs = jobs.as_array().into_iter().flatten();
             let current = jobs.find(|it| text(it, "name") == body.name());
             let Some(current) = current.map(JobBody::new) else {
-                bail!("it is gone there");
+                bail!("the job no longer exists on the source");
             };
             let now = Timestamp((system::now() * 1000.0) as i64);
             let is_due_soon = current

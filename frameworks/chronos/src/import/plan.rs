@@ -46,8 +46,8 @@ impl JobImportPolicy {
         let enabled = self.enable_on_target && !source.is_disabled();
         match target {
             None if enabled => JobImportAction::Start,
-            None if source.is_disabled() => JobImportAction::Define("disabled there, too"),
-            None => JobImportAction::Define("disabled here until it is handed over"),
+            None if source.is_disabled() => JobImportAction::Define("also disabled on the source"),
+            None => JobImportAction::Define("disabled until --hand-over"),
             Some(target) if source.has_same_definition(target) => {
                 match target.is_disabled() && enabled {
                     true => JobImportAction::Start,
@@ -59,7 +59,7 @@ impl JobImportPolicy {
                 enabled: enabled || !target.is_disabled(),
             },
             Some(_) => {
-                JobImportAction::Skip("it is another one here; --replace takes that of there")
+                JobImportAction::Skip("differs on the target; use --replace to overwrite it")
             }
         }
     }
@@ -130,7 +130,7 @@ impl fmt::Display for JobImportPlan {
             .count()
         {
             0 => Ok(()),
-            unchanged => writeln!(f, "  {unchanged} already here"),
+            unchanged => writeln!(f, "  {unchanged} already up to date"),
         }
     }
 }

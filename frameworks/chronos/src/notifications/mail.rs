@@ -33,19 +33,19 @@ impl Mailer {
         };
         let (host, port) = server.rsplit_once(':').unwrap_or((server, "25"));
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let port: u16 = port
-            .parse()
-            .with_context(|| format!("--mail_server: {server:?} is not HOST:PORT"))?;
+        let port: u16 = port.parse().with_context(|| {
+            format!("--mail_server: invalid value {server:?}, expected HOST:PORT")
+        })?;
         let from = flags.mail_from.as_deref();
         let from = from.context("--mail_server needs --mail_from, the sender's address")?;
         let from: Mailbox = from
             .parse()
-            .with_context(|| format!("--mail_from: {from:?} is no address"))?;
+            .with_context(|| format!("--mail_from: {from:?} is not a valid email address"))?;
         let credentials = match (&flags.mail_user, &flags.mail_password) {
             (Some(user), Some(password)) => {
                 Some(Credentials::new(user.clone(), password.0.clone()))
             }
-            (None, Some(_)) => bail!("--mail_password is of nobody: --mail_user says of whom"),
+            (None, Some(_)) => bail!("--mail_password needs --mail_user"),
             // As in Chronos, where both make an account.
             (_, None) => None,
         };
@@ -72,9 +72,12 @@ impl Mailer {
             is_permanent,
         };
         let to = envelope.to.as_deref().unwrap_or_default();
-        let to = to
-            .parse::<Mailbox>()
-            .map_err(|error| failure(format!("{to:?} is no address: {error}"), true))?;
+        let to = to.parse::<Mailbox>().map_err(|error| {
+            failure(
+                format!("{to:?} is not a valid email address: {error}"),
+                true,
+            )
+        })?;
         let message = &envelope.message;
         let mail = lettre::Message::builder()
             .from(self.from.clone())
@@ -101,7 +104,7 @@ fn tls_config(host: &str, is_implicit_tls: bool, has_password: bool) -> Result<T
     let parameters = TlsParameters::builder(host.to_owned())
         .dangerous_accept_invalid_certs(!verifies_certificate)
         .build()
-        .context("--mail_server: TLS cannot be spoken")?;
+        .context("--mail_server: cannot initialize TLS")?;
     Ok(match (is_implicit_tls, verifies_certificate) {
         (true, _) => Tls::Wrapper(parameters),
         (false, true) => Tls::Required(parameters),

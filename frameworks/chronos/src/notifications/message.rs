@@ -34,7 +34,8 @@ impl NotificationMessage {
         let job = &notification.job;
         let (summary, body) = match &notification.event {
             NotificationEvent::Removed => {
-                let body = "It runs no more, and a task that it had is ended.\n".to_owned();
+                let body = "The job will not run again, and its running tasks are being killed.\n"
+                    .to_owned();
                 (format!("Your job '{}' was deleted!", job.name), body)
             }
             NotificationEvent::Disabled(cause) => {
@@ -93,10 +94,11 @@ impl NotificationMessage {
 fn disabled_body(job: &Job, cause: DisableReason) -> String {
     match cause {
         DisableReason::Completed => {
-            "Its schedule has ended, and the last run has succeeded.\n".to_owned()
+            "The job's schedule has ended, and its last run succeeded.\n".to_owned()
         }
         DisableReason::Failures(count) => format!(
-            "{count} of its runs in a row have failed. When it is mended, `tepui job enable {}` lets it run again.\n",
+            "The job has failed {count} consecutive runs. After fixing the cause, run `tepui job \
+             enable {}` to enable it again.\n",
             job.name
         ),
     }
@@ -105,32 +107,32 @@ fn disabled_body(job: &Job, cause: DisableReason) -> String {
 fn failed_body(job: &Job, run: &Run, url: &str) -> String {
     let mut text = match &run.cause {
         Why::Schedule(due) | Why::Early(due) => format!("The run that was due at {}", due.last),
-        Why::Parent(parent) => format!("The run after '{}'", parent.job),
-        Why::Manual | Why::Marked | Why::Repeat(_) => "A run that somebody had started".to_owned(),
+        Why::Parent(parent) => format!("The run triggered by '{}'", parent.job),
+        Why::Manual | Why::Marked | Why::Repeat(_) => "A manually started run".to_owned(),
     };
     // Nothing fails that writes into a text.
     let _ = match (run.stop, job.max_completion_time) {
         (Some(StopReason::TimedOut), Some(limit)) => {
             writeln!(text, " took longer than {limit} s (maxCompletionTime).")
         }
-        _ if run.failures == 1 => writeln!(text, " has failed."),
-        _ => writeln!(text, " has failed {} times.", run.failures),
+        _ if run.failures == 1 => writeln!(text, " failed."),
+        _ => writeln!(text, " failed {} times.", run.failures),
     };
     if let Some(attempt) = run.last_attempt() {
         let last = attempt.last.as_ref();
-        let reason = last.map_or("nothing was heard of it", |it| it.message.as_str());
+        let reason = last.map_or("no status update was received", |it| it.message.as_str());
         let _ = writeln!(text, "\nLast task: {}", attempt.task_id);
         let _ = writeln!(text, "Agent: {}", attempt.hostname);
         if !reason.is_empty() {
             let _ = writeln!(text, "Reason: {reason}");
         }
         if !attempt.last_lines.is_empty() {
-            let _ = writeln!(text, "\nIt wrote last:\n\n{}", attempt.last_lines);
+            let _ = writeln!(text, "\nLast output:\n\n{}", attempt.last_lines);
         }
     }
     let _ = writeln!(
         text,
-        "\n`tepui job logs {}` prints all of it, and {} shows it.",
+        "\nRun `tepui job logs {}` or open {} for the full output.",
         job.name,
         urls::run_page(url, &run.id)
     );

@@ -227,16 +227,27 @@ async fn deliver(channel: &Arc<NotificationChannel>, envelope: Envelope) {
             is_permanent,
         }) = channel.send(&envelope).await
         else {
-            tracing::debug!(way = name, subject, "told");
+            tracing::debug!(way = name, subject, "notification sent");
             return;
         };
         let delay = delays.next().filter(|_| !is_permanent);
         let Some(delay) = delay else {
             let to = envelope.to.as_deref();
-            tracing::error!(way = name, subject, to, reason, "nobody was told");
+            tracing::error!(
+                way = name,
+                subject,
+                to,
+                reason,
+                "failed to send notification; giving up"
+            );
             return;
         };
-        tracing::warn!(way = name, subject, reason, "not taken, and sent again");
+        tracing::warn!(
+            way = name,
+            subject,
+            reason,
+            "failed to send notification; will retry"
+        );
         tokio::time::sleep(*delay).await;
     }
 }

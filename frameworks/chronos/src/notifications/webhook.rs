@@ -93,7 +93,10 @@ impl Webhook {
                 let status = response.status();
                 let is_retryable =
                     status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
-                failure(format!("the answer was {status}"), !is_retryable)
+                failure(
+                    format!("the webhook responded with {status}"),
+                    !is_retryable,
+                )
             }
         }
     }

@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(killed_ids(&mut kills, 0), ["a", "b"]);
         assert_eq!(killed_ids(&mut kills, 1), [""; 0]);
         kills.remove("a");
-        assert_eq!(killed_ids(&mut kills, 2), ["c"], "there is room for it");
+        assert_eq!(killed_ids(&mut kills, 2), ["c"], "a slot is free");
         assert_eq!(kills.next_deadline(), Some(at(30)));
         assert_eq!(killed_ids(&mut kills, 31), ["b"]);
         kills.handle_subscribed();
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(
             kills.take_due_calls(at(30)).len(),
             4,
-            "two again, and two others"
+            "two retries and two new kills"
         );
         assert_eq!(kills.take_due_calls(at(60)).len(), 5);
         for task in ["a", "b", "c", "d", "e"] {

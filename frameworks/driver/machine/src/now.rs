@@ -41,7 +41,7 @@ impl fmt::Display for Timestamp {
 
 /// A text that is no moment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is no time like 2026-12-17T17:28:48.518Z")]
+#[error("invalid timestamp '{0}': expected a format like 2026-12-17T17:28:48.518Z")]
 pub struct InvalidTimestamp(pub String);
 
 impl FromStr for Timestamp {

@@ -135,7 +135,7 @@ impl OfferDemand {
         );
         if size.0 > MAX_ROLES || size.1 > MAX_LEVELS {
             let reason = format!(
-                "the masters take {MAX_ROLES} roles of one framework, and others were there before '{role}'"
+                "role '{role}' exceeds the masters' limit of {MAX_ROLES} roles per framework"
             );
             Arc::make_mut(&mut self.rejected).insert(role.to_owned(), reason);
             return;

@@ -81,7 +81,7 @@ impl fmt::Debug for StoredRecord {
 
 /// A row that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the stored row '{name}' cannot be read: {reason}")]
+#[error("cannot decode the stored record '{name}': {reason}")]
 pub struct InvalidRecord {
     /// Which one.
     pub name: String,

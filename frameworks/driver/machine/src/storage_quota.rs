@@ -27,8 +27,8 @@ const REMOVAL_LIMIT_PERCENT: u64 = 95;
 /// From here on nothing is launched: what runs needs the rest to end, and clients to remove something.
 const LAUNCH_LIMIT_PERCENT: u64 = 95;
 /// What those hear who wait for that.
-pub const QUOTA_FULL_MESSAGE: &str = "nothing is started until something is deleted: what the masters keep of this scheduler is full \
-                        (--state_quota, here and there)";
+pub const QUOTA_FULL_MESSAGE: &str = "launches are paused because this scheduler's storage quota is full: delete definitions, or \
+     raise --state_quota on both the scheduler and the masters";
 /// Of all that a client causes in a step.
 const STEP_LIMIT_PERCENT: u64 = 98;
 /// So much more is stored as long as the masters take it: a run, a task that is to end.
@@ -38,7 +38,7 @@ const SMALL_WRITE_BYTES: u64 = 16 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageLimitError {
     /// A value that no row can have.
-    #[error("{name} would have {bytes} bytes: expected at most {MAX_VALUE_BYTES}")]
+    #[error("record {name} would be {bytes} bytes: expected at most {MAX_VALUE_BYTES}")]
     ValueTooLarge {
         /// The beginning of its name.
         name: String,
@@ -53,8 +53,8 @@ pub enum StorageLimitError {
     },
     /// The masters keep no more.
     #[error(
-        "there is no room for {needed} more bytes: the masters keep {quota} of this scheduler (--state_quota, \
-         here and there), and {used} are used"
+        "storage quota exceeded: {needed} more bytes are needed, but {used} of {quota} are in \
+         use; delete definitions, or raise --state_quota on both the scheduler and the masters"
     )]
     QuotaExceeded {
         /// What it needs.
@@ -272,10 +272,7 @@ mod tests {
             .check_writes(&[put("secrets/a", MAX_VALUE_BYTES + 1)])
             .unwrap_err();
         let long = long.to_string();
-        assert!(
-            long.contains("secrets/a would have 1048577 bytes"),
-            "{long}"
-        );
+        assert!(long.contains("secrets/a would be 1048577 bytes"), "{long}");
         for name in ["secrets/a\nb", &"x".repeat(401)] {
             assert!(quota.check_writes(&[put(name, 1)]).is_err());
         }

@@ -48,7 +48,7 @@ impl Scheduler for Counter {
         // All rows of a step, and none of another one.
         assert!(
             values.windows(2).all(|it| it[0][..8] == it[1][..8]),
-            "half of a step"
+            "a step was only partly stored"
         );
         let count = values
             .first()
@@ -160,7 +160,7 @@ impl Harness {
         let (journal, output) = Journal::<Counter>::recover((), records.collect(), NOW, 1).unwrap();
         assert!(
             journal.machine().count >= self.highest_visible,
-            "what was heard is true"
+            "a value that was visible has been lost"
         );
         self.apply_output(output);
         journal
@@ -185,7 +185,7 @@ impl Harness {
             self.rejected.push((poisoned.request_id, poisoned.error));
         }
         for (request_id, count) in replies {
-            assert!(count >= self.highest_visible, "in order");
+            assert!(count >= self.highest_visible, "replies are out of order");
             self.highest_visible = count;
             self.replies.push(request_id);
         }
@@ -193,7 +193,10 @@ impl Harness {
             self.highest_visible = self.highest_visible.max(it);
         }
         if let Some(commit) = next_commit {
-            assert!(self.in_flight.replace(commit).is_none(), "one at a time");
+            assert!(
+                self.in_flight.replace(commit).is_none(),
+                "two commits are in flight"
+            );
         }
     }
 
@@ -208,7 +211,10 @@ impl Harness {
                 RecordWrite::Remove(name) => 200 + name.len(),
             })
             .sum();
-        assert!(size <= 4 << 20, "the state service refuses {size} bytes");
+        assert!(
+            size <= 4 << 20,
+            "the state service would reject {size} bytes"
+        );
         let used = self.used();
         for write in commit.iter().flatten() {
             match write {
@@ -222,7 +228,7 @@ impl Harness {
         let used_after = self.used();
         assert!(
             used_after <= QUOTA.max(used),
-            "the state service keeps no {used_after} bytes"
+            "{used_after} bytes exceed the quota"
         );
         commit.is_some()
     }
@@ -313,7 +319,7 @@ proptest! {
         }
         prop_assert_eq!(harness.replies.last(), Some(&RequestId(0)));
         prop_assert_eq!(harness.highest_visible, journal.machine().count);
-        prop_assert_eq!(harness.records.len(), 7, "nothing is left over");
+        prop_assert_eq!(harness.records.len(), 7, "no redo log records should remain");
     }
 }
 
@@ -346,7 +352,10 @@ fn repeated_writes_to_a_record_are_coalesced() {
     for _ in 0..100 {
         let _ = journal.step(NOW, SchedulerInput::Disconnected);
     }
-    assert!(!journal.is_full(), "all but the first are one commit");
+    assert!(
+        !journal.is_full(),
+        "all steps but the first should share one commit"
+    );
 }
 
 #[test]
@@ -367,7 +376,10 @@ fn background_steps_wait_for_group_commit() {
     let mut journal = Harness::default().recover();
     let running = |task| status(TaskState::TaskRunning, task, Some("new"));
     let first = journal.step(after_ms(100), running("a"));
-    assert!(first.commit.is_some(), "the first one has no company");
+    assert!(
+        first.commit.is_some(),
+        "the first step should be committed immediately"
+    );
     let held = journal.step(after_ms(101), running("b"));
     assert!(held.commit.is_none());
     let output = journal.handle_committed(after_ms(102).monotonic);
@@ -422,7 +434,10 @@ fn command_over_storage_limits_is_rejected_without_partial_writes() {
             let output = journal.step(NOW, SchedulerInput::Command(RequestId(request_id), width));
             harness.apply_output(output);
         }
-        assert!(journal.is_full(), "it takes nothing more");
+        assert!(
+            journal.is_full(),
+            "a poisoned journal should accept no input"
+        );
         assert_eq!(journal.next_deadline(), None);
         while harness.complete_commit() {
             let output = journal.handle_committed(NOW.monotonic);

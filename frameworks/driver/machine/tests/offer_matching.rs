@@ -148,7 +148,7 @@ fn first_mismatch_reason_is_reported() {
             assert_eq!(
                 remaining_offer.remaining("cpus"),
                 Scalar::from_units(1),
-                "nothing is taken"
+                "a failed match must not consume resources"
             );
             placed.unwrap_err()
         };

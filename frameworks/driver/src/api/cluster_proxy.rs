@@ -52,8 +52,8 @@ pub async fn proxy_request<S: SendScheduler>(
     }
     let query: Vec<_> = parse_urlencoded(parts.uri.query().unwrap_or_default()).collect();
     if !is_allowed(path, &query, framework_id.unwrap_or_default()) {
-        let reason = "expected /tepui/v1/agents/ID/PATH, where PATH shows files or output of a task of this \
-                      scheduler";
+        let reason = "expected /tepui/v1/agents/ID/PATH, where PATH refers to the files or output of one \
+             of this scheduler's tasks";
         return text(StatusCode::NOT_FOUND, reason);
     }
     let query: Vec<_> = query.iter().map(|(it, value)| (&**it, &**value)).collect();

@@ -99,10 +99,10 @@ pub struct AuthenticatedRequest {
 #[derive(Debug, thiserror::Error)]
 pub enum ApiSetupError {
     /// Files of certificates.
-    #[error("the leader's certificate cannot be checked")]
+    #[error("cannot set up TLS for connections to the leader")]
     Tls(#[source] tepui_tls::Error),
     /// The system.
-    #[error("no connections can be made")]
+    #[error("cannot create the HTTP client for forwarding to the leader")]
     Http(#[source] reqwest::Error),
 }
 
@@ -164,7 +164,8 @@ impl<S: SendScheduler> SchedulerApi<S> {
         let forwarded_client =
             forwarded_auth::take_forwarded_client(self.handle.own_record(), request.headers_mut());
         let forwarded_client = forwarded_client.map_err(|forwarded_auth::WrongLeaderSecret| {
-            let reason = "who passes this on means another process of this address\n";
+            let reason =
+                "this request was forwarded to a different leader process at this address\n";
             Box::new(respond::text(StatusCode::MISDIRECTED_REQUEST, reason))
         })?;
         if let Some(client) = forwarded_client.clone().filter(|it| it.principal.is_some()) {
@@ -241,7 +242,7 @@ impl<S: SendScheduler> SchedulerApi<S> {
             let leader = match &location {
                 LeaderLocation::Remote(leader) => leader,
                 LeaderLocation::NoLeader if !is_read || self.handle.view().is_none() => {
-                    return Err(bad_gateway("nobody leads at the moment"));
+                    return Err(bad_gateway("no leader is currently elected"));
                 }
                 _ => return Ok(Request::from_parts(parts, Body::from(body))),
             };
@@ -255,11 +256,11 @@ impl<S: SendScheduler> SchedulerApi<S> {
                     Err(error) if error.is_connect() => None,
                     Err(error) => Some(error.without_url().to_string()),
                 },
-                () = self.wait_until_deposed(&location) => Some("another process leads".to_owned()),
+                () = self.wait_until_deposed(&location) => Some("the leader changed".to_owned()),
             };
             match failure {
                 Some(failure) if !is_read => {
-                    let reason = "the leader did not answer, and may have done it or not";
+                    let reason = "the leader did not respond, so the request may or may not have been applied";
                     return Err(bad_gateway(&format!("{reason}: {failure}")));
                 }
                 _ => {
@@ -269,7 +270,7 @@ impl<S: SendScheduler> SchedulerApi<S> {
                         .await
                         .is_err()
                     {
-                        return Err(bad_gateway("the leader is not reached"));
+                        return Err(bad_gateway("cannot reach the leader"));
                     }
                 }
             }
@@ -301,7 +302,7 @@ impl<S: SendScheduler> SchedulerApi<S> {
         let mut hops = hops.flat_map(|it| it.split(',')).map(str::trim);
         if hops.any(|it| it == node) {
             return Err(bad_gateway(
-                "the request goes in circles: nobody knows who leads",
+                "forwarding loop detected: the processes disagree on the leader",
             ));
         }
         if let Ok(node) = HeaderValue::from_str(node) {

@@ -156,7 +156,11 @@ async fn follower_forwards_requests_to_the_leader() {
     assert_eq!(text, "PUT /v2/apps?force=true Some(\"me:1\") None {}");
 
     let (status, text) = send(&api, put().header("x-via", "you:1, me:1"), "{}").await;
-    assert_eq!((status, text.contains("circles")), (502, true), "{text}");
+    assert_eq!(
+        (status, text.contains("forwarding loop")),
+        (502, true),
+        "{text}"
+    );
 
     // It has ended, and this process is elected.
     stop.stop();
@@ -190,8 +194,8 @@ async fn serving_process_requires_authentication() {
     let (shared, api) = new_api("me:1", authority);
     drop(shared.begin_term(1));
     for (password, expected) in [
-        (None, (401, "expecting")),
-        (Some("Basic b3BzOndyb25n"), (401, "the principal")),
+        (None, (401, "missing 'Authorization")),
+        (Some("Basic b3BzOndyb25n"), (401, "unknown principal")),
         (Some("Basic b3BzOnNlY3JldA=="), (200, "here for ops")),
     ] {
         let request = http::Request::get("/");

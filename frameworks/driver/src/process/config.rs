@@ -112,7 +112,7 @@ impl ProcessConfig {
             if let Some(leader) = detector.leader() {
                 return vec![leader];
             }
-            tracing::info!(%url, "waiting for a master that is published in ZooKeeper");
+            tracing::info!(%url, "waiting for a master to be published in ZooKeeper");
             detector.changed().await;
         }
     }
@@ -161,7 +161,7 @@ fn build_authority(
 ) -> Result<Reloadable<BasicAuthenticator>> {
     match (&flags.http_credentials, &flags.credentials) {
         (Some(_), Some(_)) => {
-            anyhow::bail!("--http_credentials and --credentials: give one of them")
+            anyhow::bail!("--http_credentials and --credentials are mutually exclusive")
         }
         (Some(BasicCredentials { principal, secret }), None) => {
             let single_account =
@@ -193,10 +193,10 @@ fn mesos_credentials(flags: &ProcessFlags) -> Result<Option<Credentials>> {
     match (flags.mesos_authentication_principal.clone(), secret) {
         (Some(principal), Some(secret)) => Ok(Some(Credentials { principal, secret })),
         (None, Some(_)) => {
-            anyhow::bail!("the secret is of nobody: --mesos_authentication_principal says of whom")
+            anyhow::bail!("a Mesos authentication secret requires --mesos_authentication_principal")
         }
         (_, None) if flags.mesos_authentication == Some(true) => {
-            anyhow::bail!("--mesos_authentication needs --mesos_authentication_secret_file")
+            anyhow::bail!("--mesos_authentication requires --mesos_authentication_secret_file")
         }
         (_, None) => Ok(None),
     }

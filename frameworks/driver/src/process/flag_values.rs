@@ -110,9 +110,7 @@ pub(super) fn read_secret(
             let display_path = path.display();
             let text = std::fs::read_to_string(path);
             let text = text.map_err(|error| {
-                format!(
-                    "--mesos_authentication_secret_file: {display_path} cannot be read: {error}"
-                )
+                format!("--mesos_authentication_secret_file: cannot read {display_path}: {error}")
             })?;
             Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
         }

@@ -226,13 +226,14 @@ async fn serve<P: SchedulerProgram>(program: P) -> Result<()> {
     if is_unauthenticated && !address.ip().is_loopback() {
         tracing::warn!(
             %address,
-            "without an account everybody may run commands here: --credentials closes this"
+            "authentication is off, so anyone who can reach this address can run commands on the \
+             cluster; set --credentials to require it"
         );
     }
     startup::print_line(&match address.ip().is_loopback() {
         true => format!(
-            "{binary} listens on {scheme}://{address}, for this machine alone (to open it to the \
-             network: --credentials, or --http_address=0.0.0.0)"
+            "{binary} listens on {scheme}://{address}, loopback only (to accept remote \
+             connections, set --credentials or --http_address=0.0.0.0)"
         ),
         false => format!("{binary} listens on {scheme}://{address}"),
     });

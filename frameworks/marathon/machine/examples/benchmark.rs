@@ -119,7 +119,7 @@ fn main() {
     };
     let mut world = Harness {
         services: MarathonScheduler::recover(settings.clone(), Vec::new(), now, 1)
-            .expect("a birth"),
+            .expect("recovery should succeed"),
         records: BTreeMap::new(),
         now,
         steps: 0,
@@ -141,7 +141,7 @@ fn main() {
     for app in 0..apps {
         world.submit(update(format!("/group{}/app{app}", app % 10), body.clone()));
     }
-    world.report("apps are made");
+    world.report("create apps");
     let (mut launched, mut offers) = (Vec::new(), 0);
     while launched.len() < apps * instances {
         let batch = (offers..offers + 100).map(make_offer).collect();
@@ -152,28 +152,28 @@ fn main() {
         let launches = launches.filter_map(|it| it.launch);
         launched.extend(launches.flat_map(|it| it.task_infos));
     }
-    world.report("instances are launched");
+    world.report("launch instances");
     for task in &launched {
         let _ = world.step(running_update(task));
     }
-    world.report("they run");
+    world.report("handle TASK_RUNNING updates");
     for app in 0..apps.min(100) {
         let body = json!({"instances": instances + 1});
         world.submit(update(format!("/group{}/app{app}", app % 10), body));
     }
-    world.report("apps are scaled");
+    world.report("scale apps");
     let records: Vec<StoredRecord> = world.records.into_values().collect();
     let bytes: usize = records
         .iter()
         .map(|it| it.name.len() + it.value.len())
         .sum();
-    println!("{} rows with {bytes} bytes", records.len());
+    println!("{} records, {bytes} bytes", records.len());
     for _ in 0..3 {
         let (records, started_at) = (records.clone(), cpu_time_nanos());
-        let services =
-            MarathonScheduler::recover(settings.clone(), records, now, 2).expect("a birth");
+        let services = MarathonScheduler::recover(settings.clone(), records, now, 2)
+            .expect("recovery should succeed");
         println!(
-            "a birth: {:.1} ms",
+            "recovery: {:.1} ms",
             (cpu_time_nanos() - started_at) as f64 / 1e6
         );
         drop(services);

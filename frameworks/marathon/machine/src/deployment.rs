@@ -23,7 +23,7 @@ impl fmt::Display for DeploymentId {
 
 /// A text that names no deployment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is no UUID")]
+#[error("'{0}' is not a valid UUID")]
 pub struct InvalidDeploymentId(pub String);
 
 impl FromStr for DeploymentId {

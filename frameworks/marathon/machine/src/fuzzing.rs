@@ -24,7 +24,7 @@ pub fn services(data: &[u8]) {
     };
     let built = pipeline::build_and_validate(draft, &PathId::root(), &Settings::default(), &roles);
     if let Ok(app) = built {
-        let decoded = from_record(&to_record(&app)).expect("what was written is read");
+        let decoded = from_record(&to_record(&app)).expect("a stored app can be decoded");
         assert_eq!(decoded, app);
     }
 }

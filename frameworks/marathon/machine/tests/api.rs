@@ -145,7 +145,7 @@ fn get(state: State, path: &str) -> (StatusCode, Value) {
             let body = serde_json::from_slice(response.body()).unwrap();
             (response.status(), body)
         }
-        _ => panic!("{path} has no answer"),
+        _ => panic!("{path}: expected an immediate response"),
     }
 }
 
@@ -306,7 +306,7 @@ fn tasks_are_killed_by_id() {
     let request = format!("DELETE /v2/apps/web/tasks/{TASK}?wipe=true");
     let ApiAction::Submit(command, render_reply) = send_request(state.clone(), &request, &[], None)
     else {
-        panic!("nothing is asked");
+        panic!("expected a command to be submitted");
     };
     let change = RequestedChange::Kill {
         instances: vec![running.id.clone()],
@@ -331,7 +331,7 @@ fn tasks_are_killed_by_id() {
     ] {
         match send_request(state.clone(), request, &[], Some("{}")) {
             ApiAction::Respond(response) => assert_eq!(response.status(), status, "{request}"),
-            _ => panic!("{request} is not answered"),
+            _ => panic!("{request}: expected an immediate response"),
         }
     }
 }
@@ -360,7 +360,7 @@ fn parse_errors_and_validation_errors_have_different_messages() {
                     update::compute_update(&state, &settings(), &command, Version(NOW + 1));
                 render_reply(CommandReply::Rejected(result.unwrap_err().rejection))
             }
-            _ => panic!("{request} is not answered"),
+            _ => panic!("{request}: expected a response or a command"),
         };
         let error: Value = serde_json::from_slice(response.body()).unwrap();
         assert_eq!(response.status(), 422, "{request} {body}");
@@ -375,7 +375,7 @@ fn lock_conflict_lists_the_blocking_deployments() {
     let body = Some("{\"instances\": 2}");
     let ApiAction::Submit(_, render_reply) = send_request(state, "PUT /v2/apps/web", &[], body)
     else {
-        panic!("nothing is asked");
+        panic!("expected a command to be submitted");
     };
     let response = render_reply(CommandReply::Rejected(CommandRejection::Locked(vec![
         DeploymentId(7),
@@ -473,7 +473,7 @@ fn plan_format_parameter_selects_heavy_plans() {
         let request = format!("GET /v2/events{query}");
         match send_request(state_with_app(web_app()), &request, &stream, None) {
             ApiAction::StreamEvents(filter) => assert_eq!(filter.is_heavy, is_heavy, "{query}"),
-            _ => panic!("{query} is no stream"),
+            _ => panic!("{query}: expected an event stream"),
         }
     }
 }
@@ -522,7 +522,7 @@ fn system_and_removed_endpoints_return_expected_responses() {
     ) {
         ApiAction::Respond(response) => (response.status().as_u16(), response.into_body()),
         ApiAction::RunInShell(action) => (0, format!("{action:?}").into()),
-        _ => panic!("{request} is no question"),
+        _ => panic!("{request}: expected a response or a shell action"),
     };
     for (request, status) in [
         ("GET /config", 200),
@@ -582,7 +582,7 @@ fn system_and_removed_endpoints_return_expected_responses() {
     assert!(status == 0 && action.starts_with(b"Abdicate"));
     let body = r#"{"logger": "ROOT", "level": "debug", "durationSeconds": 60}"#;
     let (_, action) = send("POST /logging", &[], Some(body));
-    assert!(action.starts_with(b"Log"), "{action:?}");
+    assert!(action.starts_with(b"SetLogLevel"), "{action:?}");
     for (filter, count) in [
         ("cmd=SLEEP", 1),
         ("cmd=wake", 0),
@@ -621,7 +621,7 @@ fn logging_endpoint_echoes_the_normalized_request() {
                 Ok(read(response))
             }
             ApiAction::Respond(response) => Err(read(response)["details"][0]["path"].clone()),
-            _ => panic!("{body} is no question"),
+            _ => panic!("{body}: expected a log level change or an error"),
         };
         assert_eq!(actual, expected.map_err(Value::from), "{body}");
     }

@@ -23,7 +23,7 @@ impl SeededRng {
     fn below(&mut self, limit: usize) -> usize {
         self.1 += 1;
         let number = hash::bytes(self.0, &self.1.to_le_bytes());
-        usize::try_from(number >> 8).expect("56 bits") % limit
+        usize::try_from(number >> 8).expect("56 bits fit in usize") % limit
     }
 
     fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
@@ -44,7 +44,10 @@ fn random_operations_keep_invariants_and_converge() {
     );
     for seed in first..first + count {
         let run = panic::catch_unwind(|| run(seed, 150, count == 1));
-        assert!(run.is_ok(), "SEED={seed} SEEDS=1 shows the last steps");
+        assert!(
+            run.is_ok(),
+            "rerun with SEED={seed} SEEDS=1 to see the last steps"
+        );
     }
 }
 
@@ -75,17 +78,17 @@ fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
     let view = world.scheduler.view();
     match rng.below(20) {
         0..=3 => {
-            let id = rng.pick(&APPS).expect("an app");
+            let id = rng.pick(&APPS).expect("list is not empty");
             let options = rng.pick(&["", "force", "queue", ""]).expect("options");
             world.put_app(id, random_definition(id, rng), options);
         }
         4 => {
-            let id = PathId::new(rng.pick(&APPS).expect("an app"));
+            let id = PathId::new(rng.pick(&APPS).expect("list is not empty"));
             let change = rng.pick(&[
                 RequestedChange::RestartApp(id.clone()),
                 RequestedChange::DeleteApp(id),
             ]);
-            world.send_command(change.expect("a change"), "force");
+            world.send_command(change.expect("list is not empty"), "force");
         }
         5 => {
             let instances = view.state.instances.values().flat_map(|it| it.values());
@@ -111,12 +114,12 @@ fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
         7..=9 => drop(world.send_offers()),
         10..=15 => random_task_transition(world, rng),
         16 => {
-            let agent = rng.pick(&AGENTS).expect("an agent");
+            let agent = rng.pick(&AGENTS).expect("list is not empty");
             let is_reached = &mut world
                 .cluster
                 .agents
                 .get_mut(agent)
-                .expect("an agent")
+                .expect("agent exists")
                 .is_reachable;
             *is_reached = !*is_reached;
             for task in world.cluster.tasks_on_agent(agent) {
@@ -135,7 +138,7 @@ fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
 
 fn random_definition(id: &str, rng: &mut SeededRng) -> Value {
     let capacities = [(1.0, 1.0), (0.5, 0.0), (0.0, 0.0), (1.0, 0.0), (0.3, 0.4)];
-    let (minimum, maximum) = rng.pick(&capacities).expect("a strategy");
+    let (minimum, maximum) = rng.pick(&capacities).expect("list is not empty");
     let mut body = json!({
         "cmd": "sleep 1000", "cpus": 0.1, "mem": 16,
         "instances": rng.below(5),
@@ -194,7 +197,7 @@ fn assert_converges(world: &mut SchedulerHarness) {
             .cluster
             .agents
             .get_mut(agent)
-            .expect("an agent")
+            .expect("agent exists")
             .is_reachable = true;
     }
     // The masters tell what changed while nobody listened.
@@ -215,10 +218,14 @@ fn assert_converges(world: &mut SchedulerHarness) {
     let view = world.scheduler.view();
     assert!(
         view.state.deployments.is_empty(),
-        "still under way: {:?}",
+        "unfinished deployments: {:?}",
         view.state.deployments
     );
-    assert!(view.queue.is_empty(), "still waiting: {:?}", view.queue);
+    assert!(
+        view.queue.is_empty(),
+        "launch queue is not empty: {:?}",
+        view.queue
+    );
     let mut tasks = BTreeSet::new();
     for app in view.state.apps.values() {
         let instances = view.state.instances.get(&app.id);
@@ -230,13 +237,13 @@ fn assert_converges(world: &mut SchedulerHarness) {
             true => AGENTS.len(),
             false => app.instances as usize,
         };
-        assert_eq!(up.len(), expected, "of {}: {up:#?}", app.id);
+        assert_eq!(up.len(), expected, "app {}: {up:#?}", app.id);
         tasks.extend(up.iter().map(|it| it.task_id()));
     }
     let running: BTreeSet<String> = world.cluster.tasks.keys().cloned().collect();
     assert_eq!(
         running, tasks,
-        "tasks that nobody wants, or that are not there"
+        "running tasks differ from the tasks of instances that are up"
     );
     check_reservations(world, &view);
     check_recovery(world, &view);
@@ -257,7 +264,7 @@ fn check_reservations(world: &SchedulerHarness, view: &SchedulerView) {
     assert_eq!(
         reserved_on_agents.collect::<BTreeSet<String>>(),
         known,
-        "what is reserved"
+        "reservations on agents differ from those of instances"
     );
 }
 

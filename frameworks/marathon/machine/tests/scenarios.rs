@@ -40,8 +40,8 @@ use tepui_model::{
 #[test]
 fn scenarios() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
-    let files = fs::read_dir(&dir).expect("the folder of scenarios");
-    let files = files.map(|it| it.expect("an entry").path());
+    let files = fs::read_dir(&dir).expect("scenario directory is readable");
+    let files = files.map(|it| it.expect("directory entry is readable").path());
     let mut files: Vec<_> = files
         .filter(|it| it.extension().is_some_and(|it| it == "txt"))
         .collect();
@@ -56,12 +56,12 @@ fn scenarios() {
         .iter()
         .filter(|it| it.to_string_lossy().contains(&only))
     {
-        let before = fs::read_to_string(path).expect("a scenario");
+        let before = fs::read_to_string(path).expect("scenario file is readable");
         let after = run_scenario(&path.display().to_string(), &before);
         let has_panicked = after.contains("\npanicked\n");
         if before != after || has_panicked {
             match update {
-                true => fs::write(path, after).expect("a scenario can be written"),
+                true => fs::write(path, after).expect("scenario file is writable"),
                 false => failures.push(describe_first_difference(path, &before, &after)),
             }
         }
@@ -73,7 +73,7 @@ fn describe_first_difference(path: &Path, before: &str, after: &str) -> String {
     let mut lines = before.lines().zip(after.lines()).enumerate();
     let first_match = lines.find(|(_, (before, after))| before != after);
     let first_match = first_match.map_or_else(
-        || "the number of lines".to_owned(),
+        || "the number of lines differs".to_owned(),
         |(number, (before, after))| format!("line {}\n  - {before}\n  + {after}", number + 1),
     );
     format!("{}: {first_match}", path.display())
@@ -121,8 +121,8 @@ impl ScenarioRunner {
         match command {
             "agent" => world.cluster.add_agent(word(0), word(1), word(2)),
             "put" | "group" | "patch" => {
-                let (id, rest) = rest.split_once(' ').expect("an id and a body");
-                let end = rest.rfind('}').expect("a body") + 1;
+                let (id, rest) = rest.split_once(' ').expect("command has an ID and a body");
+                let end = rest.rfind('}').expect("command has a JSON body") + 1;
                 let body: Value = serde_json::from_str(&rest[..end]).expect("JSON");
                 match command {
                     "put" => drop(world.put_app(id, body, &rest[end..])),
@@ -170,7 +170,7 @@ impl ScenarioRunner {
             "task" => {
                 let task = self.instance(word(0)).task_id();
                 let state = format!("TASK_{}", word(1));
-                let state = TaskState::from_str_name(&state).expect("a state");
+                let state = TaskState::from_str_name(&state).expect("valid task state");
                 self.world
                     .cluster
                     .set_task_state(&task, state, &words[2..].join(" "));
@@ -186,7 +186,7 @@ impl ScenarioRunner {
                     ..ProbeStatus::default()
                 };
                 let cluster = &mut self.world.cluster;
-                let probes = &mut cluster.tasks.get_mut(&task).expect("a task").probes;
+                let probes = &mut cluster.tasks.get_mut(&task).expect("task exists").probes;
                 probes.retain(|it| it.name != status.name);
                 probes.push(status);
                 cluster.report_task(&task, None);
@@ -198,7 +198,7 @@ impl ScenarioRunner {
                 cluster
                     .agents
                     .get_mut(agent)
-                    .expect("an agent")
+                    .expect("agent exists")
                     .is_reachable = command == "return";
                 for task in cluster.tasks_on_agent(agent) {
                     cluster.report_task(&task, None);
@@ -230,7 +230,7 @@ impl ScenarioRunner {
                 let info = format_task_info(&self.world.cluster.tasks[&task].info);
                 return self.names.shorten(&info);
             }
-            other => panic!("there is no command '{other}'"),
+            other => panic!("unknown command '{other}'"),
         }
         let output = std::mem::take(&mut self.world.output);
         trace::format_output(&mut self.names, &output)
@@ -238,7 +238,9 @@ impl ScenarioRunner {
 
     /// `/web.1`: the oldest instance of an app that is there; `/web.-1`: the newest.
     fn instance(&self, name: &str) -> Arc<Instance> {
-        let (app, position) = name.rsplit_once('.').expect("an app and a place");
+        let (app, position) = name
+            .rsplit_once('.')
+            .expect("instance name is APP.POSITION");
         let view = self.world.scheduler.view();
         let instances = view.state.instances.get(app).expect("instances").values();
         pick_by_position(instances, position).clone()
@@ -294,12 +296,12 @@ impl ScenarioRunner {
 
 /// The first by 1, the last by -1.
 fn pick_by_position<T>(mut items: impl DoubleEndedIterator<Item = T>, position: &str) -> T {
-    let position: isize = position.parse().expect("a place");
+    let position: isize = position.parse().expect("position is an integer");
     let first_match = match position > 0 {
         true => items.nth(position.unsigned_abs() - 1),
         false => items.nth_back(position.unsigned_abs() - 1),
     };
-    first_match.expect("there are not so many")
+    first_match.expect("position is in range")
 }
 
 /// A task, one line for each part. Its variables are shown as shells write them.
@@ -309,7 +311,7 @@ fn format_task_info(task: &TaskInfo) -> String {
         .pointer_mut("/command/environment/variables")
         .map(Value::take);
     let mut out = String::new();
-    for (name, value) in json.as_object().expect("an object") {
+    for (name, value) in json.as_object().expect("TaskInfo is a JSON object") {
         let _ = writeln!(out, "{name} {value}");
     }
     for it in variables.iter().filter_map(Value::as_array).flatten() {

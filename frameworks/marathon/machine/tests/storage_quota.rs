@@ -33,10 +33,10 @@ fn oversized_deployment_record_is_rejected() {
     let body = json!({ "apps": apps }).into();
     world.send_command(RequestedChange::UpdateGroup(PathId::new("/g"), body), "");
     let CommandRejection::Malformed(reason) = last_rejection(&mut world) else {
-        panic!("another refusal");
+        panic!("unexpected kind of rejection");
     };
     assert!(
-        reason.starts_with("deployments/") && reason.contains("expected at most 1048576"),
+        reason.starts_with("record deployments/") && reason.contains("expected at most 1048576"),
         "{reason}"
     );
     assert!(world.records.is_empty() && world.scheduler.view().state.apps.is_empty());
@@ -62,7 +62,7 @@ fn secrets_leave_quota_for_instances() {
     });
     assert_eq!(count, Some(15));
     let CommandRejection::QuotaExceeded(reason) = last_rejection(&mut world) else {
-        panic!("another refusal");
+        panic!("unexpected kind of rejection");
     };
     assert!(reason.contains("--state_quota"), "{reason}");
     world.put_app("/web", json!({ "cmd": "true", "instances": 3 }), "");
@@ -130,10 +130,10 @@ fn get_launch_queue(world: &SchedulerHarness) -> Value {
         scheme: "http",
     };
     let request = http::Request::get("/v2/queue").body(Bytes::new());
-    let request = request.expect("a request");
+    let request = request.expect("valid request");
     match api::handle(&ServerInfo::default(), &snapshot, &client, &request) {
         ApiAction::Respond(response) => serde_json::from_slice(response.body()).expect("JSON"),
-        _ => panic!("no answer"),
+        _ => panic!("expected an immediate response"),
     }
 }
 
@@ -159,7 +159,7 @@ fn new_launches_wait_until_quota_is_available() {
     world.cluster.add_agent("b", resources, "rack:b");
     // Who has a row runs again.
     let task = world.cluster.tasks.keys().next().cloned();
-    let task = task.expect("a task");
+    let task = task.expect("one task is running");
     world
         .cluster
         .set_task_state(&task, TaskState::TaskFailed, "");

@@ -72,7 +72,7 @@ pub(super) fn serve_event_stream(
         .as_deref()
         .and_then(|it| it.parse().ok());
     let Some(scheduler_events) = state.handle().subscribe_events(after) else {
-        let reason = "this process does not lead any more: come again";
+        let reason = "this process is no longer the leader; retry the request";
         return super::error_response(StatusCode::SERVICE_UNAVAILABLE, reason);
     };
     let attached = events::encode_attached(&address, now());

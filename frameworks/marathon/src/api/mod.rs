@@ -183,7 +183,7 @@ impl ApiState {
     async fn dispatch_with_limit(self: Arc<Self>, authenticated: AuthenticatedRequest) -> Response {
         let permit = self.request_permits.as_ref().map(Semaphore::try_acquire);
         if let Some(Err(_)) = permit {
-            let reason = "too many requests at a time: --http_max_concurrent_requests";
+            let reason = "too many concurrent requests (limit: --http_max_concurrent_requests)";
             return error_response(StatusCode::SERVICE_UNAVAILABLE, reason);
         }
         let state = self.clone();
@@ -315,9 +315,10 @@ impl ApiState {
                 let metrics = self.metrics.snapshot(&view, self.event_streams.count());
                 json_response(options, &metrics.to_json(&self.metrics_prefix))
             }
-            ShellAction::Prometheus if !self.has_prometheus => {
-                error_response(StatusCode::NOT_FOUND, "--disable_metrics_prometheus")
-            }
+            ShellAction::Prometheus if !self.has_prometheus => error_response(
+                StatusCode::NOT_FOUND,
+                "Prometheus metrics are disabled by --disable_metrics_prometheus",
+            ),
             ShellAction::Prometheus => {
                 let view = self.view();
                 let metrics = self.metrics.snapshot(&view, self.event_streams.count());

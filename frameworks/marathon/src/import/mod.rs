@@ -34,22 +34,22 @@ use tepui_driver::import::{ImportAuthArgs, ImportClient, confirm, print_stdout};
 #[derive(Debug, Parser)]
 #[command(name = "tepui-marathon import", bin_name = "tepui-marathon import")]
 struct ImportArgs {
-    /// The Marathon to take from: http://[USER:PASSWORD@]HOST:PORT
+    /// Marathon to import from: http://[USER:PASSWORD@]HOST:PORT
     #[arg(value_name = "URL")]
     from: String,
-    /// The tepui-marathon that takes them
+    /// tepui-marathon to import into
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080")]
     to: String,
-    /// Only this group or app, with all that is in it; may be repeated
+    /// Import only this app, or this group and its contents; can be repeated
     #[arg(long, value_name = "ID")]
     only: Vec<String>,
-    /// Define apps without any instance; the same command without this starts them later
+    /// Create apps with zero instances; run the import again without this flag to start them
     #[arg(long, conflicts_with = "replace")]
     suspended: bool,
-    /// Replace definitions that are different here, too
+    /// Also replace apps whose definition differs on the target
     #[arg(long)]
     replace: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -89,14 +89,15 @@ async fn import(args: ImportArgs) -> Result<bool> {
     for pod in pods.as_array().into_iter().flatten() {
         let id = json_str(pod, "id");
         if selection.contains(id) {
-            let reason = "a pod: give each of its containers an app of its own, in one group";
+            let reason =
+                "pods are not supported: define each container as a separate app in one group";
             plan.actions
                 .insert(id.to_owned(), ImportAction::Reject(reason.to_owned()));
         }
     }
     ensure!(
         !plan.actions.is_empty() || !plan.groups.is_empty(),
-        "there is nothing to take"
+        "no groups or apps found to import"
     );
     print_stdout(&plan.to_string());
     print_stdout(&describe_missing_secrets(&plan, &source, &target_client).await?);
@@ -106,7 +107,7 @@ async fn import(args: ImportArgs) -> Result<bool> {
         .values()
         .any(|it| matches!(it, ImportAction::Reject(_)));
     if plan.is_up_to_date() {
-        print_stdout("\nnothing is left to be done\n");
+        print_stdout("\nnothing to import\n");
     } else if confirm(args.yes)? {
         is_complete &= plan.apply(policy, &source, &target_client).await;
     }
@@ -122,12 +123,12 @@ async fn verify_endpoints(
     let target_info = target_client.get("/v2/info").await.context("--to")?;
     // It would do what it is only asked about.
     if !json_str(&target_info, "buildref").starts_with("tepui-") {
-        bail!("--to: {} is no tepui-marathon", target_client.url);
+        bail!("--to: {} is not a tepui-marathon", target_client.url);
     }
     let id = json_str(&target_info, "frameworkId");
     if !id.is_empty() && id == json_str(&source_info, "frameworkId") {
         bail!(
-            "{} and {} are the same",
+            "{} and {} are the same scheduler; set --to to the import target",
             source_client.url,
             target_client.url
         );
@@ -196,7 +197,8 @@ async fn describe_missing_secrets(
     }
     let lines = missing.iter().map(|it| {
         format!(
-            "  secret  {it}  is missing here: curl -T FILE {}/v2/secrets/{it}\n",
+            "  secret  {it}  is missing on the target; set it with: curl -T FILE \
+             {}/v2/secrets/{it}\n",
             target_client.url
         )
     });
@@ -214,10 +216,10 @@ impl std::fmt::Display for ImportPlan {
         for (id, group) in &self.groups {
             write!(f, "  group   {id}")?;
             if !group.dependencies.is_empty() {
-                write!(f, "  after {}", group.dependencies.join(", "))?;
+                write!(f, "  depends on {}", group.dependencies.join(", "))?;
             }
             if group.enforces_role {
-                write!(f, "  with its name as role")?;
+                write!(f, "  enforces its role")?;
             }
             writeln!(f)?;
         }
@@ -271,7 +273,7 @@ impl ImportPlan {
             }
         }
         print_stdout(&format!(
-            "\n{count} taken; `tepui service list` shows how they do\n"
+            "\n{count} imported; run `tepui service list` to see their status\n"
         ));
         failed == 0
     }

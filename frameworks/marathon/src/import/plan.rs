@@ -34,10 +34,8 @@ impl ImportPolicy {
     /// How many instances an app is to have that is not here, and why none.
     fn initial_instances(self, app: &SourceApp) -> (u64, &'static str) {
         match () {
-            () if app.instances == 0 => (0, "suspended there, too"),
-            () if app.has_stateful_volumes() => {
-                (0, "its volumes, and the data on them, stay there")
-            }
+            () if app.instances == 0 => (0, "suspended on the source"),
+            () if app.has_stateful_volumes() => (0, "volume data is not imported"),
             () if self.suspended => (0, "--suspended"),
             () => (app.instances, ""),
         }
@@ -74,14 +72,14 @@ impl ImportPolicy {
         match (differs, target_instances) {
             (true, _) if self.replace => ImportAction::Replace(target_instances),
             (true, _) => ImportAction::Skip(
-                "its definition is another one here; --replace takes that of there".into(),
+                "definition differs on the target; use --replace to overwrite it".into(),
             ),
             (false, 0) if desired > 0 => ImportAction::Start(desired),
             (false, _) if target_instances == app.instances || target_instances == desired => {
                 ImportAction::Unchanged
             }
             (false, _) => ImportAction::Skip(format!(
-                "runs here with {}, there with {}",
+                "has {} on the target and {} on the source",
                 format_instance_count(target_instances),
                 app.instances
             )),
@@ -103,7 +101,7 @@ impl ImportAction {
     fn columns(&self) -> (&'static str, String) {
         match self {
             ImportAction::Start(instances) => ("start", format_instance_count(*instances)),
-            ImportAction::Define(reason) => ("define", format!("no instance: {reason}")),
+            ImportAction::Define(reason) => ("define", format!("0 instances: {reason}")),
             ImportAction::Replace(instances) => (
                 "replace",
                 format!("keeps {}", format_instance_count(*instances)),
@@ -140,7 +138,7 @@ pub(super) fn format_actions(actions: &BTreeMap<String, ImportAction>) -> String
         .filter(|it| **it == ImportAction::Unchanged)
         .count();
     if unchanged > 0 {
-        let _ = writeln!(text, "  {unchanged} already here");
+        let _ = writeln!(text, "  {unchanged} already imported");
     }
     text
 }
@@ -192,28 +190,28 @@ mod tests {
             &three,
             Some(5),
             &no_steps,
-            "leave runs here with 5 instances, there with 3",
+            "leave has 5 instances on the target and 3 on the source",
         );
         check(
             default_policy,
             &none,
             Some(5),
             &no_steps,
-            "leave runs here with 5 instances, there with 0",
+            "leave has 5 instances on the target and 0 on the source",
         );
         check(
             default_policy,
             &none,
             None,
             &has_steps,
-            "define no instance: suspended there, too",
+            "define 0 instances: suspended on the source",
         );
         check(
             policy(true, false),
             &three,
             None,
             &has_steps,
-            "define no instance: --suspended",
+            "define 0 instances: --suspended",
         );
         check(policy(true, false), &three, Some(0), &no_steps, "same");
         check(
@@ -226,8 +224,7 @@ mod tests {
         let rejected = default_policy.choose_action(&three, None, Err("/cpus: too few".into()));
         assert_eq!(rejected, ImportAction::Reject("/cpus: too few".into()));
         let disk = app(1, disk);
-        let expected_for_volumes =
-            "define no instance: its volumes, and the data on them, stay there";
+        let expected_for_volumes = "define 0 instances: volume data is not imported";
         check(
             default_policy,
             &disk,

@@ -116,7 +116,11 @@ impl MasterHarness {
             id_state,
             self.config.clone(),
         );
-        assert_eq!(machine.master_id(), master_id, "one term, one master id");
+        assert_eq!(
+            machine.master_id(),
+            master_id,
+            "the master ID must not change within a term"
+        );
         self.install_machine(machine, &recovered);
         self.volatile = VolatileState {
             offers: Vec::new(),
@@ -125,7 +129,10 @@ impl MasterHarness {
         let (now, wall) = (self.now, self.wall());
         let restored = self.machine().restore_volatile_state(now, wall, volatile);
         for (before, now) in counters_before.iter().zip(self.machine().counters().iter()) {
-            assert!(now.1 >= before.1, "{now:?} was {before:?}");
+            assert!(
+                now.1 >= before.1,
+                "counter {now:?} decreased from {before:?}"
+            );
         }
         self.replicate(&restored);
         vec![recovered, restored]
@@ -207,7 +214,9 @@ impl MasterHarness {
     }
 
     pub fn machine(&mut self) -> &mut Machine {
-        self.machine.as_mut().expect("a scenario begins with birth")
+        self.machine
+            .as_mut()
+            .expect("a scenario must begin with `birth`")
     }
 
     pub fn step(&mut self, input: MasterInput) -> MasterOutput {
@@ -237,12 +246,12 @@ impl MasterHarness {
             }
             for pong in pongs {
                 let output = self.step(pong);
-                assert!(output.is_empty(), "a pong does something: {output:?}");
+                assert!(output.is_empty(), "a pong produced output: {output:?}");
             }
             steps += 1;
             assert!(
                 steps < 100_000,
-                "the machine is due again and again at {next:?}"
+                "the state machine is stuck on the deadline {next:?}"
             );
         }
         self.now = end;
@@ -279,7 +288,7 @@ impl MasterHarness {
     /// what the machine's state is.
     fn replicate(&mut self, output: &MasterOutput) {
         let now = self.now;
-        let machine = self.machine.as_mut().expect("born");
+        let machine = self.machine.as_mut().expect("a term has been started");
         if !output.operations.is_empty() || output.needs_timestamp {
             let stamp = machine.cluster_time(now);
             machine.advance_cluster_time(stamp);
@@ -289,12 +298,14 @@ impl MasterHarness {
                 operations: output.operations.clone(),
                 ..log::Entry::default()
             };
-            self.replica.apply_entry(&entry).expect("known operations");
+            self.replica
+                .apply_entry(&entry)
+                .expect("the entry has only known operations");
         }
         assert_eq!(
             machine.state_hash(),
             self.replica.hash(),
-            "the machine changed its state past the log"
+            "the state machine changed its state without logging the change"
         );
         machine.check_invariants();
         for change in &output.view_changes {

@@ -56,7 +56,7 @@ pub(crate) fn reserve_store_id(store_dir: &Path) -> Result<String> {
         .and_then(|()| std::fs::write(&path, format!("{store_id}\n")))
         .and_then(|()| std::fs::File::open(&path)?.sync_all())
         .and_then(|()| std::fs::File::open(&staging_dir)?.sync_all())
-        .with_context(|| format!("{} cannot be written", path.display()))?;
+        .with_context(|| format!("cannot write {}", path.display()))?;
     Ok(store_id)
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Res
     let (mut local_matches, mut exact_matches) = (Vec::new(), Vec::new());
     for peer in peers {
         let Some((_, peer_port)) = peer.rsplit_once(':') else {
-            bail!("--peers: {peer:?} is not of the form HOST:RAFT_PORT");
+            bail!("--peers: invalid address {peer:?}: expected HOST:RAFT_PORT");
         };
         if peer_port != port.to_string() {
             continue;
@@ -96,9 +96,9 @@ pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Res
         if !addresses.is_empty() {
             ensure!(
                 reachable,
-                "--ip: this master listens on {bound}, for this machine alone, and others look for \
-                 it at {peer}: give it --ip=ADDRESS or --ip=0.0.0.0, and a --cluster_key_file that \
-                 keeps strangers away"
+                "--ip: this master listens on the loopback address {bound}, but its peers \
+                 connect to {peer}: set --ip=ADDRESS or --ip=0.0.0.0, and --cluster_key_file to \
+                 authenticate peers"
             );
             local_matches.push(peer.clone());
         }
@@ -111,13 +111,13 @@ pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Res
     match local_matches.as_slice() {
         [one] => Ok(one.clone()),
         [] => bail!(
-            "--peers={}: none of them is this master, which has --raft_port={port}; name every \
-             master, this one included (or say which one it is with --raft_advertise)",
+            "--peers={}: no entry matches this master, which has --raft_port={port}; list every \
+             master, including this one (or identify it with --raft_advertise)",
             peers.join(",")
         ),
         _ => bail!(
-            "--peers: {} are all this master, which listens on {bound}; name every master once (or \
-             say which one it is with --raft_advertise)",
+            "--peers: {} all match this master, which listens on {bound}; list every master once \
+             (or identify this one with --raft_advertise)",
             local_matches.join(" and ")
         ),
     }
@@ -143,7 +143,7 @@ pub(crate) async fn bootstrap_or_join(
     loop {
         let outcome = match join {
             Some("wait") => Err(anyhow::anyhow!(
-                "waiting to be invited: `tepui master add {}`",
+                "waiting to be added to a cluster: run `tepui master add {}`",
                 peers.local_info().raft_address
             )),
             Some(address) => join_via(peers, address).await.map(|()| true),
@@ -156,7 +156,7 @@ pub(crate) async fn bootstrap_or_join(
             Err(error) => {
                 let error = format!("{error:#}");
                 if error != last_error || attempts.is_multiple_of(ATTEMPTS_PER_REPEATED_LOG) {
-                    tracing::info!("no store yet: {error}");
+                    tracing::info!("not a cluster member yet: {error}");
                     last_error = error;
                 }
             }
@@ -209,19 +209,22 @@ async fn try_bootstrap(
     let mut initial_members = vec![local_info.clone()];
     for (address, greeting) in others.iter().zip(greetings) {
         let greeting = greeting.with_context(|| {
-            format!("all of --peers must answer before the cluster is founded; {address} does not")
+            format!(
+                "all masters in --peers must be reachable to bootstrap the cluster, and \
+                 {address} is not"
+            )
         })?;
         ensure!(
             greeting.founders == peers.initial_peers,
-            "master {address} was started with --peers={}, this one with --peers={}: they must \
-             name the same masters",
+            "master {address} was started with --peers={}, this one with --peers={}: both must \
+             list the same masters",
             greeting.founders.join(","),
             peers.initial_peers.join(",")
         );
         let member = greeting.member.unwrap_or_default();
         ensure!(
             member.raft_address == **address,
-            "at {address} answers a master that calls itself {}",
+            "the master at {address} advertises a different address: {}",
             member.raft_address
         );
         initial_members.push(member);
@@ -232,7 +235,7 @@ async fn try_bootstrap(
         .first()
         .filter(|it| **it != local_info.raft_address)
     {
-        bail!("waiting for {first} to found the cluster");
+        bail!("waiting for {first} to bootstrap the cluster");
     }
     if let Some(zookeeper) = zookeeper {
         claim_zookeeper_path(zookeeper, &local_info, &peers.initial_peers).await?;
@@ -257,7 +260,7 @@ pub(super) async fn greet(peers: &PeerContext, address: &str) -> Result<Greeting
     };
     tokio::time::timeout(super::PEER_REQUEST_TIMEOUT, request)
         .await
-        .with_context(|| format!("master {address} does not answer"))?
+        .with_context(|| format!("request to master {address} timed out"))?
 }
 
 async fn create_initial_store(peers: &Arc<PeerContext>, founding: Founding) -> Result<()> {
@@ -268,7 +271,8 @@ async fn create_initial_store(peers: &Arc<PeerContext>, founding: Founding) -> R
         .find(|(_, it)| it.store_id == local_info.store_id);
     let Some((node_id, _)) = own_entry else {
         bail!(
-            "cluster {} was founded with another store of master {}: this one has to join",
+            "cluster {} was bootstrapped with a different store for master {}: this master must \
+             join as a new member",
             founding.cluster_id,
             local_info.raft_address
         );
@@ -283,7 +287,7 @@ async fn create_initial_store(peers: &Arc<PeerContext>, founding: Founding) -> R
     tracing::info!(
         cluster_id = identity.cluster_id,
         node_id,
-        "this master is a founder"
+        "bootstrapping the cluster as an initial member"
     );
     create_store(peers, identity, members, None).await
 }
@@ -314,7 +318,7 @@ async fn join_via(peers: &Arc<PeerContext>, address: &str) -> Result<()> {
         };
         let response = tokio::time::timeout(Duration::from_secs(30), client.join(candidate)).await;
         let admission = response
-            .with_context(|| format!("master {address} does not answer"))?
+            .with_context(|| format!("request to master {address} timed out"))?
             .map_err(|status| describe_rpc_error(peers, &address, &status))?
             .into_inner();
         if !admission.leader.is_empty() {
@@ -323,7 +327,7 @@ async fn join_via(peers: &Arc<PeerContext>, address: &str) -> Result<()> {
         }
         return create_store_from_leader(peers, &address, admission).await;
     }
-    bail!("master {address} does not lead: nobody does at the moment")
+    bail!("master {address} is not the leader: the cluster currently has none")
 }
 
 async fn create_store_from_leader(
@@ -342,7 +346,7 @@ async fn create_store_from_leader(
         cluster_id = identity.cluster_id,
         node_id = identity.node_id,
         leader,
-        "admitted as a learner; fetching the rows"
+        "admitted as a learner; fetching a snapshot"
     );
     let header = Ends {
         cluster_id: identity.cluster_id.clone(),
@@ -366,7 +370,7 @@ async fn create_store_from_leader(
     let members = snapshot.origin.members.clone();
     ensure!(
         members.ids().contains(&identity.node_id),
-        "master {leader} sent rows of before this one was admitted"
+        "master {leader} sent a snapshot from before this master was admitted"
     );
     create_store(peers, identity, members, Some(snapshot)).await
 }
@@ -377,11 +381,12 @@ fn describe_rpc_error(peers: &PeerContext, address: &str, status: &tonic::Status
     let is_transport_error = std::error::Error::source(status).is_some();
     match &peers.security {
         PeerSecurity::Open if is_transport_error => anyhow::anyhow!(
-            "master {address} closed the connection: does it ask for a --cluster_key_file or for \
-             certificates, which this one lacks?"
+            "master {address} closed the connection: check whether it requires a \
+             --cluster_key_file or peer TLS certificates, which this master does not have"
         ),
         PeerSecurity::Tls { .. } if is_transport_error => anyhow::anyhow!(
-            "master {address} closed the connection: is this one's certificate of its authority?"
+            "master {address} closed the connection: check that this master's certificate is \
+             signed by the CA that it trusts"
         ),
         _ => anyhow::anyhow!("master {address}: {}", status.message()),
     }
@@ -427,14 +432,14 @@ pub(crate) async fn restore_state_from_peers(
                     tracing::info!(
                         from = member.raft_address,
                         index = snapshot.origin.index,
-                        "the rows of another master take the place of those that were lost"
+                        "replacing the local state with a snapshot from another master"
                     );
                     return Ok(tokio::task::spawn_blocking(|| snapshot.replace_state_db()).await??);
                 }
                 Err(error) => {
                     let error = format!("{error:#}");
                     if error != last_error {
-                        tracing::warn!("no rows yet: {error}");
+                        tracing::warn!("cannot fetch a snapshot yet: {error}");
                         last_error = error;
                     }
                 }
@@ -489,7 +494,7 @@ mod tests {
         // Documentation addresses are nobody's.
         let remote = peers("203.0.113.1:7,203.0.113.2:7");
         let error = own_address(&remote, "127.0.0.1:7").await.unwrap_err();
-        assert!(error.contains("none of them"), "{error}");
+        assert!(error.contains("no entry matches"), "{error}");
         let twice = peers("127.0.0.1:7,localhost:7");
         let error = own_address(&twice, "127.0.0.1:7").await.unwrap_err();
         assert!(error.contains("once"), "{error}");

@@ -161,14 +161,13 @@ impl PeerSecurity {
     pub(crate) fn from_key_file(path: &Path, reload: &Reloader) -> Result<PeerSecurity> {
         let file = path.to_owned();
         let read = move || -> Result<hmac::Key> {
-            let contents = std::fs::read(&file).with_context(|| {
-                format!("--cluster_key_file: {} cannot be read", file.display())
-            })?;
+            let contents = std::fs::read(&file)
+                .with_context(|| format!("--cluster_key_file: cannot read {}", file.display()))?;
             let key = contents.trim_ascii();
             ensure!(
                 key.len() >= 16,
-                "--cluster_key_file: the key in {} is shorter than 16 bytes; \
-                 `openssl rand -hex 32` makes one",
+                "--cluster_key_file: the key in {} is shorter than 16 bytes; generate one with \
+                 `openssl rand -hex 32`",
                 file.display()
             );
             Ok(hmac::Key::new(hmac::HMAC_SHA256, key))
@@ -227,7 +226,7 @@ impl PeerSecurity {
                 match connected {
                     Ok(Ok(connection)) => Ok(TokioIo::new(connection)),
                     Ok(Err(error)) => Err(io::Error::other(format!("{error:#}"))),
-                    Err(_) => Err(io::Error::other("it does not answer")),
+                    Err(_) => Err(io::Error::other("connection timed out")),
                 }
             }
         });
@@ -240,7 +239,7 @@ impl PeerSecurity {
         };
         // The scheme is not looked at: the connection is made above.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .with_context(|| format!("{address:?} is not of the form host:port"))?
+            .with_context(|| format!("invalid address {address:?}: expected host:port"))?
             .initial_stream_window_size(stream_window)
             .initial_connection_window_size(connection)
             .http2_keep_alive_interval(Duration::from_secs(2))
@@ -248,7 +247,7 @@ impl PeerSecurity {
         let connected = endpoint.connect_with_connector(connector).await;
         connected.map_err(|error| {
             let error = tepui_errors::chain(&error);
-            anyhow::anyhow!("master {address} cannot be reached: {error}")
+            anyhow::anyhow!("cannot connect to master {address}: {error}")
         })
     }
 
@@ -272,11 +271,12 @@ impl PeerSecurity {
             PeerSecurity::Tls(configs) => {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let host = host.trim_matches(['[', ']']).to_owned();
-                let name = ServerName::try_from(host).context("no name for a certificate")?;
+                let name = ServerName::try_from(host)
+                    .context("the host is not a valid TLS server name")?;
                 let stream = TlsConnector::from(configs.current().1.clone())
                     .connect(name, socket)
                     .await
-                    .context("its certificate was not accepted, or ours was not")?;
+                    .context("TLS handshake failed: the peer's or this master's certificate was rejected")?;
                 Ok(PeerConnection(Box::new(stream)))
             }
         }
@@ -288,7 +288,7 @@ impl PeerSecurity {
     ) -> Result<(ConnectionPurpose, PeerConnection)> {
         let mut connection = self.authenticate_incoming(socket).await?;
         let prefix = read_prefix(&mut connection, FORWARDING_PREAMBLE).await?;
-        let mut prefix = prefix.context("it said nothing")?;
+        let mut prefix = prefix.context("the peer closed the connection without sending data")?;
         let purpose = match prefix.starts_with(FORWARDING_PREAMBLE) {
             true => ConnectionPurpose::Forwarding,
             false => ConnectionPurpose::Raft,
@@ -345,7 +345,7 @@ impl PeerSecurity {
                 let (socket, peer) = match next {
                     Ok(next) => next,
                     Err(error) => {
-                        tracing::warn!(%error, "a master's connection could not be accepted");
+                        tracing::warn!(%error, "cannot accept a connection on the Raft port");
                         tokio::time::sleep(Duration::from_millis(20)).await;
                         continue;
                     }
@@ -372,10 +372,10 @@ impl PeerSecurity {
                         })),
                         Ok(Err(error)) => {
                             let error = format!("{error:#}");
-                            tracing::warn!(%peer, error, "a connection to the masters' port is refused");
+                            tracing::warn!(%peer, error, "rejected a connection on the Raft port");
                         }
                         Err(_) => {
-                            tracing::warn!(%peer, "a connection to the masters' port said nothing")
+                            tracing::warn!(%peer, "handshake timed out on the Raft port")
                         }
                     }
                 });
@@ -406,7 +406,7 @@ impl PendingHandshakes {
             .iter()
             .position(|(it, _)| Some(count(*it)) == max_count);
         if let Some((peer, task)) = oldest.and_then(|it| self.0.remove(it)) {
-            tracing::warn!(%peer, "too many silent connections to the masters' port: the oldest is closed");
+            tracing::warn!(%peer, "too many pending handshakes on the Raft port; closing the oldest connection");
             task.abort();
         }
     }
@@ -445,14 +445,14 @@ fn verify_challenge(
 fn generate_nonce() -> Result<[u8; NONCE_LEN]> {
     let mut bytes = [0; NONCE_LEN];
     let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| anyhow::anyhow!("the system has no random numbers"))?;
+    filled.map_err(|_| anyhow::anyhow!("cannot get random bytes from the operating system"))?;
     Ok(bytes)
 }
 
 /// The client's part: proves that it knows the key, and that the server does.
 async fn client_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
     let no_challenge_error =
-        "it does not ask for the cluster's key: does it have --cluster_key_file?";
+        "the peer sent no cluster key challenge; check that it runs with --cluster_key_file";
     let own_nonce = generate_nonce()?;
     socket.write_all(KEY_AUTH_MAGIC).await?;
     socket.write_all(&own_nonce).await?;
@@ -469,7 +469,10 @@ async fn client_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result
     let mut verdict = [0; KEY_ACCEPTED.len()];
     let read_result = socket.read_exact(&mut verdict).await;
     if !server_verified || read_result.is_err() || &verdict != KEY_ACCEPTED {
-        bail!("its cluster key is another one: is it a master of this cluster?");
+        bail!(
+            "cluster key mismatch; check that the peer is a master of this cluster and has the \
+             same --cluster_key_file"
+        );
     }
     Ok(())
 }
@@ -481,7 +484,8 @@ async fn server_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result
     let (magic, peer_nonce) = request.split_at(KEY_AUTH_MAGIC.len());
     ensure!(
         magic == KEY_AUTH_MAGIC,
-        "it did not offer a cluster key; every master needs the same --cluster_key_file"
+        "the peer did not authenticate with a cluster key; every master needs the same \
+         --cluster_key_file"
     );
     let own_nonce = generate_nonce()?;
     let mut response = own_nonce.to_vec();
@@ -491,7 +495,7 @@ async fn server_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result
     socket.read_exact(&mut tag).await?;
     if !verify_challenge(key, b"client", peer_nonce, &own_nonce, &tag) {
         let _ = socket.write_all(KEY_REJECTED).await;
-        bail!("its cluster key is another one");
+        bail!("cluster key mismatch");
     }
     socket.write_all(KEY_ACCEPTED).await?;
     Ok(())
@@ -542,7 +546,7 @@ mod tests {
         )
         .await;
         assert!(!server);
-        assert!(client.unwrap_err().contains("another one"));
+        assert!(client.unwrap_err().contains("cluster key mismatch"));
     }
 
     #[tokio::test]

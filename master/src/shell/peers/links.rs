@@ -77,7 +77,7 @@ async fn maintain_link(peers: Arc<PeerContext>, peer: NodeId) {
             let error = format!("{error:#}");
             // Once each, and not for every attempt.
             if error != last_error {
-                tracing::warn!(peer, error, "no link to a master");
+                tracing::warn!(peer, error, "Raft link to a peer is down");
                 last_error = error;
             }
         }
@@ -137,7 +137,7 @@ async fn discover_moved_peer(peers: &PeerContext, local_member: &LocalMember, pe
             tracing::info!(
                 peer,
                 address = member.raft_address,
-                "found a master that has moved"
+                "found a peer at a new address"
             );
             lock(&peers.advertised_members).insert(peer, member);
             return;
@@ -152,7 +152,7 @@ async fn run_link(
     peer: NodeId,
 ) -> Result<()> {
     let Some(member) = peers.resolve_member(peer) else {
-        bail!("its address is not known");
+        bail!("the peer's address is unknown");
     };
     let channel = peers.security.connect(&member.raft_address).await?;
     let mut client = PeerClient::new(channel)
@@ -176,13 +176,17 @@ async fn run_link(
         }
     };
     if replies.message().await?.is_none() {
-        bail!("it closed the link at once");
+        bail!("the peer closed the link immediately");
     }
-    tracing::info!(peer, address = member.raft_address, "linked to a master");
+    tracing::info!(
+        peer,
+        address = member.raft_address,
+        "Raft link to a peer established"
+    );
     queue.open();
     // Nothing more comes: this waits for the end.
     while let Ok(Some(_)) = replies.message().await {}
-    bail!("the link to {} has ended", member.raft_address)
+    bail!("the link to {} was closed", member.raft_address)
 }
 
 fn build_frame(items: Vec<PeerMessage>) -> Frame {
@@ -217,7 +221,9 @@ async fn handle_link_rejection(
             && initial_member.is_some_and(|it| it.store_id == store_id)
         {
             match client.found(founding.clone()).await {
-                Ok(_) => bail!("it has just been told that it is a founder"),
+                Ok(_) => bail!(
+                    "the peer has just received the bootstrap command and is creating its store"
+                ),
                 Err(status) => bail!("{}", status.message()),
             }
         }

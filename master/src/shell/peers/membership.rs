@@ -48,9 +48,9 @@ pub(crate) async fn run(peers: Arc<PeerContext>) {
         if let Some((changes, metadata)) =
             next_automatic_change(&peers, local_member.identity.node_id, &status)
         {
-            tracing::info!(?changes, "the members change");
+            tracing::info!(?changes, "changing the cluster membership");
             if let Err(error) = change_membership(&peers, changes, metadata).await {
-                tracing::warn!(error, "the members could not be changed");
+                tracing::warn!(error, "cannot change the cluster membership");
             }
         }
     }
@@ -170,7 +170,10 @@ pub(crate) async fn change_membership(
     changes: Vec<MemberChange>,
     metadata: BTreeMap<NodeId, bytes::Bytes>,
 ) -> Result<u64, String> {
-    let local_member = peers.local_member.get().ok_or("this master has no store")?;
+    let local_member = peers
+        .local_member
+        .get()
+        .ok_or("this master is not a cluster member yet")?;
     let handle = &local_member.handle;
     let started_at = Instant::now();
     loop {
@@ -184,9 +187,8 @@ pub(crate) async fn change_membership(
                 ChangeOutcome::Ignored => break,
                 ChangeOutcome::Unknown => {
                     return Err(
-                        "this master stopped leading before the change was known to be \
-                                done: it is not known whether it took place, ask `tepui master \
-                                list`"
+                        "this master lost leadership before the membership change was confirmed, \
+                         so its outcome is unknown; check with `tepui master list`"
                             .to_owned(),
                     );
                 }
@@ -194,15 +196,18 @@ pub(crate) async fn change_membership(
             }
             if started_at.elapsed() > MEMBERSHIP_CHANGE_TIMEOUT {
                 return Err(
-                    "the change is proposed but not committed yet, and may still be: too few \
-                     masters answer; ask `tepui master list`"
+                    "the membership change was proposed but is not committed yet, because too \
+                     few masters respond; it may still take effect, check with `tepui master \
+                     list`"
                         .to_owned(),
                 );
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         if started_at.elapsed() > MEMBERSHIP_CHANGE_TIMEOUT {
-            return Err("other changes of the masters came first; try again".to_owned());
+            return Err(
+                "the membership change conflicted with other changes; try again".to_owned(),
+            );
         }
     }
 }
@@ -245,7 +250,7 @@ pub(crate) async fn admit_learner(
     let local_member = peers
         .local_member
         .get()
-        .ok_or("it has no store itself and cannot admit anybody")?;
+        .ok_or("not a cluster member itself, so it cannot admit other masters")?;
     let identity = &local_member.identity;
     if local_member.handle.leader_term().is_none() {
         return match peers.leader_raft_address() {
@@ -253,11 +258,13 @@ pub(crate) async fn admit_learner(
                 leader,
                 ..Admission::default()
             }),
-            _ => Err("it does not lead, and knows nobody who does".to_owned()),
+            _ => Err("not the leader, and no leader is known".to_owned()),
         };
     }
     if candidate.store_id.is_empty() || !candidate.raft_address.contains(':') {
-        return Err("who joins says which store it will have, and where it listens".to_owned());
+        return Err(
+            "a join request must include a store ID and a Raft address (host:port)".to_owned(),
+        );
     }
     let _admission_guard = peers.admission_lock.lock().await;
     let status = replica_status(&local_member.handle)
@@ -290,11 +297,12 @@ pub(crate) async fn admit_learner(
         .find(|(_, it)| it.raft_address == candidate.raft_address);
     if let Some((lost, _)) = lost {
         if *lost == identity.node_id {
-            return Err("it has the address of the leader itself".to_owned());
+            return Err("the joining master has the same address as the leader".to_owned());
         }
         if lock(&peers.inbound_links).contains_key(lost) {
             return Err(format!(
-                "member {lost} runs at {}: give the new master an address of its own (--raft_advertise)",
+                "member {lost} is already running at {}: give the new master a different address \
+                 (--raft_advertise)",
                 candidate.raft_address
             ));
         }
@@ -303,7 +311,7 @@ pub(crate) async fn admit_learner(
             lost,
             new = id,
             address = candidate.raft_address,
-            "a member comes back without its disk: a new one takes its place"
+            "a master rejoined without its store; replacing the old member with a new one"
         );
     }
     let metadata = [(id, encode_member_metadata(&candidate))].into();

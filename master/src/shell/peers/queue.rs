@@ -131,7 +131,7 @@ mod tests {
     #[tokio::test]
     async fn queue_of_a_slow_peer_is_limited_in_bytes() {
         let queue = PeerQueue::default();
-        assert!(!queue.push(message_of_size(1)), "nobody takes it yet");
+        assert!(!queue.push(message_of_size(1)), "the queue is not open yet");
         queue.open();
         let mut queued = 0;
         while queue.push(message_of_size(1 << 20)) {
@@ -162,7 +162,7 @@ mod tests {
             is_snapshot_notice: true,
             ..message_of_size(1)
         });
-        assert!(queue.close(), "a ticket was lost");
+        assert!(queue.close(), "close reports the dropped snapshot notice");
         assert!(!queue.push(message_of_size(1)));
     }
 }

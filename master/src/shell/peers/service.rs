@@ -50,7 +50,7 @@ pub(crate) async fn serve(
         () = stop.stopped() => {}
         server = server => {
             if let Err(error) = server {
-                tracing::error!(%error, "the masters' port is not served any more");
+                tracing::error!(%error, "the server on the Raft port has failed");
             }
         }
     }
@@ -65,7 +65,7 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// Whether the other end may be spoken to, and why not.
 pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId, Status> {
     let Some(LocalMember { identity, .. }) = peers.local_member.get() else {
-        let mut status = Status::failed_precondition("this master has no store yet");
+        let mut status = Status::failed_precondition("this master is not a cluster member yet");
         if let Ok(store_id) = peers.local_info().store_id.parse() {
             status
                 .metadata_mut()
@@ -77,9 +77,9 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
     let remote_info = header.member.clone().unwrap_or_default();
     if header.cluster_id != identity.cluster_id {
         return Err(Status::failed_precondition(format!(
-            "master {} belongs to cluster {}, master {} to cluster {}: masters of different \
-             clusters do not speak to each other; one of them has a wrong --peers or --join, or \
-             the --work_dir of another cluster",
+            "master {} belongs to cluster {}, but master {} to cluster {}: masters of different \
+             clusters cannot communicate; one of them has a wrong --peers or --join, or the \
+             --work_dir of another cluster",
             remote_info.raft_address,
             header.cluster_id,
             local_info.raft_address,
@@ -88,9 +88,9 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
     }
     if header.incarnation != identity.incarnation {
         return Err(Status::failed_precondition(format!(
-            "master {} is of incarnation {} of the cluster, master {} of incarnation {}: the \
-             cluster was restored or recovered in between; move the older one's --work_dir away \
-             and start it with --join",
+            "master {} has cluster incarnation {}, but master {} has incarnation {}: the cluster \
+             has been restored or recovered; move the older master's --work_dir away and start it \
+             with --join",
             remote_info.raft_address,
             header.incarnation,
             local_info.raft_address,
@@ -99,7 +99,7 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
     }
     if header.to != identity.node_id {
         return Err(Status::failed_precondition(format!(
-            "member {} was expected at {}, which is member {}",
+            "expected member {} at {}, but found member {}",
             header.to, local_info.raft_address, identity.node_id
         )));
     }
@@ -108,8 +108,8 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
     // Those that were admitted after what this master has applied are not known yet.
     if is_removed(&members, header.from) {
         let mut status = Status::permission_denied(format!(
-            "master {} (member {}) was removed from the cluster; to take part again, move its \
-             --work_dir away and start it with --join={}",
+            "master {} (member {}) was removed from the cluster; to rejoin, move its --work_dir \
+             away and start it with --join={}",
             remote_info.raft_address, header.from, local_info.raft_address
         ));
         status.metadata_mut().insert(
@@ -122,8 +122,8 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
         && stored.store_id != remote_info.store_id
     {
         return Err(Status::failed_precondition(format!(
-            "member {} was admitted with store {}, and comes with store {}: a store cannot be \
-             exchanged for another",
+            "member {} was admitted with store {}, but connected with store {}: the store of a \
+             member cannot be replaced",
             header.from, stored.store_id, remote_info.store_id
         )));
     }
@@ -180,7 +180,9 @@ impl Peer for PeerService {
     async fn greet(&self, _: Request<Greeting>) -> Result<Response<Greeting>, Status> {
         // It must not pass for a founder while it opens what it has: others would found without it.
         if self.0.local_member.get().is_none() && RaftStore::exists(&self.0.store_dir) {
-            return Err(Status::unavailable("it is opening its state"));
+            return Err(Status::unavailable(
+                "this master is still opening its store",
+            ));
         }
         Ok(Response::new(self.0.greeting()))
     }
@@ -207,7 +209,7 @@ impl Peer for PeerService {
     async fn join(&self, request: Request<Candidate>) -> Result<Response<Admission>, Status> {
         let candidate = request.into_inner().member;
         let candidate =
-            candidate.ok_or_else(|| Status::invalid_argument("member: expected who joins"))?;
+            candidate.ok_or_else(|| Status::invalid_argument("member: missing required field"))?;
         let admission = membership::admit_learner(&self.0, candidate).await;
         Ok(Response::new(admission.map_err(Status::unavailable)?))
     }
@@ -223,7 +225,9 @@ impl Peer for PeerService {
             kind: Some(Kind::Ends(ends)),
         }))) = first
         else {
-            return Err(Status::invalid_argument("a link begins with its ends"));
+            return Err(Status::invalid_argument(
+                "the first frame of a link must be `ends`",
+            ));
         };
         let from = validate_peer(peers, &ends)?;
         if let Some(member) = ends.member {
@@ -235,8 +239,9 @@ impl Peer for PeerService {
                 known_address.filter(|it| is_linked && *it != member.raft_address)
             {
                 return Err(Status::already_exists(format!(
-                    "member {from} is linked from {known_address}, and comes from {}, too: two masters have one store; end \
-                     one of them, move its --work_dir away and start it with --join={}",
+                    "member {from} is already connected from {known_address} and now also \
+                     connects from {}: two masters use the same store; stop one of them, move its \
+                     --work_dir away and start it with --join={}",
                     member.raft_address,
                     peers.local_info().raft_address
                 )));
@@ -262,7 +267,7 @@ impl Peer for PeerService {
                 // It links again, and is told.
                 Ok(_) = members.wait_for(|it| is_removed(it, from)) => {}
             }
-            Err(Status::unavailable("the link has ended"))
+            Err(Status::unavailable("the link was closed"))
         });
         Ok(Response::new(Box::pin(opened.chain(closed))))
     }
@@ -277,10 +282,12 @@ impl Peer for PeerService {
             ends_stream,
             declined,
         } = request.into_inner();
-        let ends = ends.ok_or_else(|| Status::invalid_argument("ends: expected who asks"))?;
+        let ends = ends.ok_or_else(|| Status::invalid_argument("ends: missing required field"))?;
         let from = validate_peer(&self.0, &ends)?;
         let Some(local_member) = self.0.local_member.get() else {
-            return Err(Status::failed_precondition("this master has no store yet"));
+            return Err(Status::failed_precondition(
+                "this master is not a cluster member yet",
+            ));
         };
         lock(&self.0.pending_snapshots).remove(&from);
         if declined {
@@ -300,10 +307,10 @@ impl PeerService {
         let local_info = self.0.local_info();
         let has_store = || {
             Status::failed_precondition(format!(
-                "master {} has a store already{}",
+                "master {} already has a store{}",
                 local_info.raft_address,
                 match self.0.local_member.get() {
-                    Some(it) => format!(", of cluster {}", it.identity.cluster_id),
+                    Some(it) => format!(", which belongs to cluster {}", it.identity.cluster_id),
                     None => String::new(),
                 }
             ))

@@ -51,7 +51,7 @@ pub(crate) fn read_snapshot_chunks(
     });
     handle
         .send_snapshot(min_index, sink)
-        .map_err(|_| "this master is too busy; ask again".to_owned())?;
+        .map_err(|_| "this master is too busy; try again".to_owned())?;
     Ok(chunks)
 }
 
@@ -147,7 +147,11 @@ pub(crate) struct SnapshotDownload {
 
 async fn next_frame(frames: &mut Streaming<RowsFrame>) -> Result<Option<RowsFrame>, Status> {
     let frame = tokio::time::timeout(FRAME_TIMEOUT, frames.message()).await;
-    frame.unwrap_or_else(|_| Err(Status::deadline_exceeded("it stopped sending rows")))
+    frame.unwrap_or_else(|_| {
+        Err(Status::deadline_exceeded(
+            "timed out waiting for snapshot data",
+        ))
+    })
 }
 
 /// Copies the rows of the master at `address` into a new folder of `store`.
@@ -175,7 +179,7 @@ pub(crate) async fn download_snapshot(
         kind: Some(Kind::Origin(origin)),
     }) = next_frame(&mut frames).await?
     else {
-        bail!("master {address} sent rows without saying of when they are");
+        bail!("master {address} sent a snapshot without a header");
     };
     let origin = SnapshotOrigin::decode(&origin)?;
     let (sender, mut pending_frames) = mpsc::channel::<Kind>(CHUNK_QUEUE_CAPACITY);
@@ -192,10 +196,10 @@ pub(crate) async fn download_snapshot(
                     writer.put(&snapshot)?;
                 }
                 Kind::End(end) => return Ok(writer.finish(&identity, end.count, &end.checksum)?),
-                Kind::Origin(_) => bail!("two beginnings"),
+                Kind::Origin(_) => bail!("duplicate snapshot header"),
             }
         }
-        bail!("the transfer was cut off")
+        bail!("the snapshot is truncated")
     });
     let receive = async {
         while let Some(frame) = next_frame(&mut frames).await? {
@@ -210,8 +214,9 @@ pub(crate) async fn download_snapshot(
         Ok::<_, Status>(())
     };
     let (received, written) = tokio::join!(receive, writer);
-    received.with_context(|| format!("rows of master {address}"))?;
-    let snapshot = written?.with_context(|| format!("rows of master {address}"))?;
+    received.with_context(|| format!("cannot receive the snapshot from master {address}"))?;
+    let snapshot =
+        written?.with_context(|| format!("cannot store the snapshot from master {address}"))?;
     Ok(SnapshotDownload {
         snapshot,
         stream: frames,
@@ -263,10 +268,7 @@ pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId
     };
     let mut next = lock(&peers.transfer_slot).begin_or_queue((from, notice));
     while let Some((from, notice)) = next {
-        tracing::info!(
-            from,
-            "this master is behind: it fetches the rows of another"
-        );
+        tracing::info!(from, "this master is too far behind; fetching a snapshot");
         let result = fetch_and_install(&peers, local_member, from, notice).await;
         next = lock(&peers.transfer_slot).finish_transfer();
         match result {
@@ -285,7 +287,11 @@ pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId
                     // No other rows will do.
                     peers.stop_with_error(newer.to_string());
                 }
-                tracing::warn!(from, error = format!("{error:#}"), "rows were not fetched");
+                tracing::warn!(
+                    from,
+                    error = format!("{error:#}"),
+                    "cannot fetch the snapshot"
+                );
             }
         }
     }
@@ -300,7 +306,7 @@ async fn fetch_and_install(
 ) -> Result<bool> {
     let member = peers
         .resolve_member(from)
-        .context("its address is not known")?;
+        .context("the sender's address is unknown")?;
     let SnapshotDownload { snapshot, stream } = download_snapshot(
         &peers.security,
         &member.raft_address,
@@ -350,7 +356,7 @@ async fn decline_snapshot(peers: &Arc<PeerContext>, local_member: &LocalMember, 
     let send_decline = async {
         let member = peers
             .resolve_member(from)
-            .context("its address is not known")?;
+            .context("the sender's address is unknown")?;
         let channel = peers.security.connect(&member.raft_address).await?;
         let request = RowsRequest {
             ends: Some(peers.link_header(local_member, from)),
@@ -361,13 +367,13 @@ async fn decline_snapshot(peers: &Arc<PeerContext>, local_member: &LocalMember, 
         Ok::<_, anyhow::Error>(())
     };
     let send_decline = tokio::time::timeout(PEER_REQUEST_TIMEOUT, send_decline).await;
-    match send_decline.context("it does not answer").and_then(|it| it) {
-        Ok(()) => tracing::info!(from, "a second ticket was not needed"),
+    match send_decline.context("request timed out").and_then(|it| it) {
+        Ok(()) => tracing::info!(from, "declined a redundant snapshot"),
         Err(error) => {
             tracing::info!(
                 from,
                 error = format!("{error:#}"),
-                "a ticket is not declined"
+                "cannot decline a redundant snapshot"
             );
         }
     }
@@ -377,10 +383,10 @@ async fn decline_snapshot(peers: &Arc<PeerContext>, local_member: &LocalMember, 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateLoadError {
     /// The disk does not give them back.
-    #[error("the rows cannot be read")]
+    #[error("cannot read the state records")]
     Unreadable(#[source] RocksDbError),
     /// They are not what a master wrote.
-    #[error("the rows make no state")]
+    #[error("the state records are invalid")]
     Corrupted(#[source] LoadError),
     /// They are whole, and this release is too old for them.
     #[error(transparent)]
@@ -506,7 +512,7 @@ mod tests {
         assert!(stream.next().now_or_never().is_none());
         assert!(
             lock(&outcomes).is_empty(),
-            "told before the rows are in place"
+            "outcome reported before the snapshot was installed"
         );
         drop(stream);
         assert_eq!(*lock(&outcomes), [true]);
@@ -559,7 +565,7 @@ mod tests {
         ] {
             let error = load_error(records);
             assert!(is_recoverable(&error), "{error:#}");
-            assert!(error.to_string().contains("/store are damaged"), "{error}");
+            assert!(error.to_string().contains("/store is corrupted"), "{error}");
         }
         let newer = supported_cluster_version() + 1;
         let records = vec![

@@ -78,7 +78,10 @@ mod tests {
         assert_eq!(lease.renew_at(), Some(at(20)));
         let disconnected = Err(Error::Disconnected(String::new()));
         lease.handle_renewal(at(21), at(20), &disconnected);
-        assert!(lease.is_held(at(21)), "it may still be renewed");
+        assert!(
+            lease.is_held(at(21)),
+            "a failed renewal must not shorten the lease"
+        );
         lease.handle_renewal(at(22), at(21), &disconnected);
         assert_eq!((lease.is_held(at(22)), lease.renew_at()), (false, None));
     }

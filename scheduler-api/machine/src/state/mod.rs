@@ -122,7 +122,7 @@ impl RequestRouter {
             mark: None,
             deadline,
             backoff: Backoff::new(hash::bytes(self.seed, &self.requests.to_be_bytes())),
-            last_error: "no master answered in time".to_owned(),
+            last_error: "no master responded in time".to_owned(),
         }
     }
 
@@ -174,7 +174,7 @@ impl RequestRouter {
                     self.start_new_generation();
                     if !self.masters.follow_redirect(&leader) {
                         self.masters.advance(false);
-                        "the masters do not agree on who leads".clone_into(&mut request.last_error);
+                        "the masters disagree about the leader".clone_into(&mut request.last_error);
                         return request.back_off(now);
                     }
                 }

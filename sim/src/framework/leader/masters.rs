@@ -35,7 +35,9 @@ impl SimFramework {
         };
         match self.new_native_client(core, target, info, &demand) {
             Some(client) => self.start_process(core, SchedulerClient::Native(client), demand),
-            None => core.report_violation("frameworks", "no session can be made".to_owned()),
+            None => {
+                core.report_violation("frameworks", "cannot create a scheduler session".to_owned())
+            }
         }
     }
 

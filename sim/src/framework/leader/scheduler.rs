@@ -177,7 +177,7 @@ impl<S: SimulatedScheduler> JournaledScheduler<S> {
             note!(
                 core,
                 SimHost::Framework(self.framework),
-                "answers {replies:?}"
+                "replies {replies:?}"
             );
             S::on_reply(core, self.framework, &replies);
         }
@@ -268,7 +268,7 @@ impl<S: SimulatedScheduler> DynScheduler for JournaledScheduler<S> {
         }
         let command = S::draw_command(random, spec, &self.journal.machine().view())?;
         let host = SimHost::Framework(self.framework);
-        note!(core, host, "is asked for {command:?}");
+        note!(core, host, "receives command {command:?}");
         self.last_request_id += 1;
         Some(self.step(
             core,

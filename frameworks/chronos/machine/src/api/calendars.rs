@@ -25,7 +25,7 @@ pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
     let (calendars, name) = (&request.view().state.calendars, request.path_name());
     let days = calendars
         .get(&name)
-        .ok_or_else(|| ChronosApiError::bad_request(format!("there is no calendar '{name}'")))?;
+        .ok_or_else(|| ChronosApiError::bad_request(format!("calendar '{name}' not found")))?;
     Ok(response::ok(&**days).into())
 }
 
@@ -34,7 +34,9 @@ pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
 pub(super) fn put(request: &ApiRequest<'_>) -> HandlerResult {
     let name = request.path_name();
     if !is_valid_name(&name, ChronosApiVersion::V3) {
-        let message = format!("'{name}' is not made of letters, digits and _ . - alone");
+        let message = format!(
+            "invalid calendar name '{name}': expected only letters, digits, '_', '.' and '-'"
+        );
         return Err(ChronosApiError::bad_request(message));
     }
     let days: Vec<String> = request.parse_body()?;

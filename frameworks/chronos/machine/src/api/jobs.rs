@@ -123,8 +123,7 @@ pub(super) fn delete(request: &ApiRequest<'_>) -> HandlerResult {
         Some("detach") => OrphanPolicy::Detach,
         Some("refuse") => OrphanPolicy::Reject,
         Some(other) => {
-            let message =
-                format!("children: expected inherit, detach or refuse, and not '{other}'");
+            let message = format!("children: expected inherit, detach or refuse, got '{other}'");
             return Err(ChronosApiError::bad_request(message));
         }
     };

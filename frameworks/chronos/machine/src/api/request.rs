@@ -80,7 +80,7 @@ impl ApiRequest<'_> {
             .and_then(|it| it.strip_prefix('@'))
             .unwrap_or(text);
         let at = time.parse().map_err(|_| {
-            let text = format!("'{text}' is no {kind}: expected a number like 1797000000123");
+            let text = format!("invalid {kind} '{text}': expected a number like 1797000000123");
             ChronosApiError::bad_request(text)
         })?;
         Ok(RunId {
@@ -107,7 +107,7 @@ impl ApiRequest<'_> {
         let body = self.http.body();
         serde_json::from_slice(body).map_err(|error| match body.is_empty() {
             true => ChronosApiError::bad_request("the request has no body"),
-            false => ChronosApiError::bad_request(format!("the body cannot be read: {error}")),
+            false => ChronosApiError::bad_request(format!("invalid request body: {error}")),
         })
     }
 

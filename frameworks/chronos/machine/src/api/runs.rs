@@ -163,14 +163,14 @@ pub(super) fn report_progress(request: &ApiRequest<'_>) -> HandlerResult {
     let body: Map<String, Value> = request.parse_body()?;
     let is_known = |it: &String| it == FIELD || IGNORED_PROGRESS_FIELDS.contains(&it.as_str());
     if let Some(other) = body.keys().find(|it| !is_known(it)) {
-        let message = format!("{other}: is not known; expected {FIELD}");
+        let message = format!("{other}: unknown field; expected {FIELD}");
         return Err(ChronosApiError::bad_request(message));
     }
     let additional = match body.get(FIELD) {
         None | Some(Value::Null) => 0,
         Some(additional) => additional.as_u64().ok_or_else(|| {
             ChronosApiError::bad_request(format!(
-                "{FIELD}: expected a whole number from 0 on, and not {additional}"
+                "{FIELD}: expected a non-negative integer, got {additional}"
             ))
         })?,
     };
@@ -195,7 +195,7 @@ pub(super) fn kill_tasks(request: &ApiRequest<'_>) -> HandlerResult {
 pub(super) fn report_async_result(request: &ApiRequest<'_>) -> HandlerResult {
     let body: Value = request.parse_body()?;
     let Some(status) = body.get("statusCode").and_then(Value::as_i64) else {
-        let message = "statusCode: expected a whole number, 0 for a success";
+        let message = "statusCode: expected an integer (0 for success)";
         return Err(ChronosApiError::bad_request(message));
     };
     request.submit_no_content(ChronosCommand::ReportAsyncResult {

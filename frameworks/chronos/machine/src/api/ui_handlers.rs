@@ -85,7 +85,7 @@ pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
     names.retain(|it| seen.insert(it.clone()));
     if names.len() > MAX_TIMELINE_JOBS {
         return Err(ChronosApiError::bad_request(format!(
-            "job: expected at most {MAX_TIMELINE_JOBS}"
+            "job: expected at most {MAX_TIMELINE_JOBS} jobs"
         )));
     }
     let (from, to) = (
@@ -94,7 +94,7 @@ pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
     );
     if to <= from {
         return Err(ChronosApiError::bad_request(
-            "to: expected a time after from",
+            "to: expected a time later than 'from'",
         ));
     }
     let now = request.snapshot.now;
@@ -125,7 +125,7 @@ pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
 fn query_timestamp(request: &ApiRequest<'_>, name: &str) -> Result<Timestamp, ChronosApiError> {
     let text = request.query_value(name).unwrap_or_default();
     let seconds: i64 = text.parse().map_err(|_| {
-        let text = format!("{name}: expected seconds since the epoch, and not '{text}'");
+        let text = format!("{name}: expected seconds since the epoch, got '{text}'");
         ChronosApiError::bad_request(text)
     })?;
     Ok(Timestamp(seconds.saturating_mul(1000)))
@@ -187,7 +187,7 @@ pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
 pub(super) fn replace(request: &ApiRequest<'_>) -> HandlerResult {
     let (body, name) = (create_update::parse_body(request)?, request.path_name());
     if job::job_name(&body).as_deref() != Some(&*name) {
-        let message = format!("name: expected '{name}', since the name of a job stays");
+        let message = format!("name: expected '{name}'; a job cannot be renamed");
         return Err(ChronosApiError::bad_request(message));
     }
     submit_definition(request, body, WriteMode::ReplaceKeepingCounters)

@@ -82,7 +82,7 @@ pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
     let job = previous.or(Some(current).filter(|it| it.version == id.at));
     let job = job.ok_or_else(|| {
         ChronosApiError::bad_request(format!(
-            "'{}' has no version {} (any more)",
+            "job '{}' has no version {}; it may have been pruned",
             id.job, id.at.0
         ))
     })?;

@@ -49,7 +49,7 @@ impl ParentEdge {
 
 /// A job would wait for itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("parents: '{}' would wait for itself: {}", .0.first().map_or("", |it| it), .0.join(" -> "))]
+#[error("parents: '{}' would be in a dependency cycle: {}", .0.first().map_or("", |it| it), .0.join(" -> "))]
 pub struct DependencyCycle(
     /// The way around, with the same job at both ends.
     pub Vec<JobName>,
@@ -234,7 +234,10 @@ mod tests {
                 .set_parents(&child.into(), &names(parents))
                 .unwrap_err();
             assert!(error.to_string().ends_with(path), "{error}");
-            assert_eq!(graph, before, "a refusal changes nothing");
+            assert_eq!(
+                graph, before,
+                "a rejected change leaves the graph unchanged"
+            );
         }
         assert_eq!(
             graph.set_parents(&"d".into(), &names(&["a", "c"])),

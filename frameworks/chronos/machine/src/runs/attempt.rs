@@ -111,6 +111,6 @@ mod state_name {
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TaskState, D::Error> {
         let name = String::deserialize(deserializer)?;
         let state = TaskState::from_str_name(&name);
-        state.ok_or_else(|| D::Error::custom(format!("there is no task state '{name}'")))
+        state.ok_or_else(|| D::Error::custom(format!("unknown task state '{name}'")))
     }
 }

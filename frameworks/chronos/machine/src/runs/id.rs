@@ -24,7 +24,7 @@ impl fmt::Display for RunId {
 
 /// A text that names no run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is no run like backup@1797000000123")]
+#[error("invalid run ID '{0}': expected JOB@MILLISECONDS, such as backup@1797000000123")]
 pub struct InvalidRunId(pub String);
 
 impl FromStr for RunId {

@@ -177,7 +177,10 @@ mod tests {
         if has_status {
             let running = status(TaskState::TaskRunning, None);
             assert!(run.apply_status(&running, &POLICY, NOW));
-            assert!(!run.apply_status(&running, &POLICY, NOW), "it is no news");
+            assert!(
+                !run.apply_status(&running, &POLICY, NOW),
+                "a repeated status changes nothing"
+            );
         }
         run
     }
@@ -279,7 +282,7 @@ mod tests {
         let mut early = active_run(0, true);
         early.apply_report(true, &policy, NOW);
         early.apply_report(false, &policy, NOW);
-        assert_eq!(early.state, RunState::Active, "its task still runs");
+        assert_eq!(early.state, RunState::Active, "the task is still running");
         early.apply_status(&finished, &policy, NOW);
         assert_eq!(early.outcome(), Some(RunOutcome::Succeeded));
     }

@@ -28,13 +28,13 @@ impl Period {
         let period = Period::parse_components(text).ok_or_else(|| {
             let lacks_time_designator = text.ends_with(['H', 'S']) && !text.contains('T');
             invalid(match lacks_time_designator {
-                true => "; hours, minutes and seconds stand behind a T",
+                true => "; hours, minutes and seconds must follow a T",
                 false => "",
             })
         })?;
         let parts = [period.months, period.days, period.millis];
         match parts.iter().any(|it| *it < 0) && parts.iter().any(|it| *it > 0) {
-            true => Err(invalid("; it goes back and forth")),
+            true => Err(invalid("; positive and negative amounts cannot be mixed")),
             false => Ok(period),
         }
     }
@@ -160,6 +160,6 @@ mod tests {
             assert!(Period::parse(text).is_err(), "{text}");
         }
         let message = Period::parse("P1H").unwrap_err().to_string();
-        assert!(message.contains("behind a T"), "{message}");
+        assert!(message.contains("must follow a T"), "{message}");
     }
 }

@@ -88,7 +88,7 @@ impl ChronosScheduler {
     /// A run that a client names.
     fn require_run(&self, id: &RunId) -> Result<Arc<Run>, ChronosRejection> {
         let found = self.state.runs.get(id).cloned();
-        found.ok_or_else(|| invalid(format!("there is no run {id} (any more)")))
+        found.ok_or_else(|| invalid(format!("run {id} not found; it may have been pruned")))
     }
 
     /// Those that are not over, the oldest first.
@@ -106,7 +106,7 @@ impl ChronosScheduler {
                 return Err(invalid(format!("Job '{name}' not found")));
             }
             (WriteMode::Create, Some(_)) => {
-                let message = format!("name: there is a job '{name}' already");
+                let message = format!("name: job '{name}' already exists");
                 return Err(ChronosRejection::Conflict(message));
             }
             _ => {}
@@ -141,7 +141,10 @@ impl ChronosScheduler {
     fn restore_version(&mut self, id: &VersionId) -> ChronosCommandResult {
         let current = self.require_job(&id.job)?;
         let previous = self.state.versions.get(id).ok_or_else(|| {
-            let message = format!("'{}' has no version {} (any more)", id.job, id.at.0);
+            let message = format!(
+                "job '{}' has no version {}; it may have been pruned",
+                id.job, id.at.0
+            );
             invalid(message)
         })?;
         let job = previous.restored(&current, &self.state.calendars, self.now.wall);
@@ -163,14 +166,15 @@ impl ChronosScheduler {
         let bytes =
             serde_json::to_vec(&job).map_or(0, |it| it.len()) + EDGE_OVERHEAD_BYTES * parents.len();
         if bytes > MAX_JOB_BYTES {
-            let message = format!("the job has {bytes} bytes, and {MAX_JOB_BYTES} are taken");
+            let message =
+                format!("the job definition is {bytes} bytes; the limit is {MAX_JOB_BYTES}");
             return Err(invalid(message));
         }
         self.quota
             .check_writes(&[records::write_job(&name, Some(&job))])?;
         let missing = parents.iter().find(|it| !self.state.jobs.contains_key(*it));
         if let Some(missing) = missing.filter(|_| !allow_missing_parents) {
-            return Err(invalid(format!("parents: there is no job '{missing}'")));
+            return Err(invalid(format!("parents: job '{missing}' not found")));
         }
         let was_scheduled = old.as_ref().is_some_and(|it| it.schedule().is_some());
         if job.schedule().is_none() || !was_scheduled {
@@ -217,7 +221,8 @@ impl ChronosScheduler {
             (None, None) => drop(calendars.remove(name)),
             (None, Some(job)) => {
                 let message = format!(
-                    "the job '{}' does not run on the days of '{name}'",
+                    "calendar '{name}' is in use; remove it from the excludedCalendars of job \
+                     '{}' first",
                     job.name
                 );
                 return Err(ChronosRejection::Conflict(message));
@@ -279,7 +284,7 @@ impl ChronosScheduler {
         let job = self.require_job(name)?;
         let children: Vec<JobName> = self.state.graph.children(name).cloned().collect();
         if orphan_policy == OrphanPolicy::Reject && !children.is_empty() {
-            let message = format!("'{name}' is a parent of {}", children.join(", "));
+            let message = format!("job '{name}' is a parent of {}", children.join(", "));
             return Err(ChronosRejection::Conflict(message));
         }
         // Plain data with texts as keys cannot fail.
@@ -292,8 +297,8 @@ impl ChronosScheduler {
             && bytes_per_child * children.len() > MAX_INHERITED_BYTES
         {
             let message = format!(
-                "'{name}' is a parent of {} jobs, and has too much for each of them to take over: \
-                 children=detach leaves it out",
+                "job '{name}' has {} children, and its schedule or parent list is too large for \
+                 all of them to inherit; use children=detach",
                 children.len()
             );
             return Err(ChronosRejection::Conflict(message));
@@ -321,12 +326,13 @@ impl ChronosScheduler {
         let extra_bytes = extra_bytes * children.len() as u64;
         if is_too_large || !self.quota.allows_rewrite(extra_bytes, step_bytes) {
             let remedy = match orphan_policy {
-                OrphanPolicy::Inherit => "children=detach needs less",
-                _ => "delete some of them first",
+                OrphanPolicy::Inherit => "children=detach needs less space",
+                _ => "delete some of the children first",
             };
             let count = children.len();
             let message = format!(
-                "'{name}' is a parent of {count} jobs, and there is no room to change them: {remedy}"
+                "job '{name}' has {count} children, and updating them would exceed the storage \
+                 limits; {remedy}"
             );
             return Err(ChronosRejection::Conflict(message));
         }
@@ -396,7 +402,8 @@ impl ChronosScheduler {
         let bytes = overrides.encoded_len();
         if bytes > MAX_OVERRIDES_BYTES {
             let message = format!(
-                "what the run is given has {bytes} bytes, and {MAX_OVERRIDES_BYTES} are taken"
+                "the run's arguments and environment variables are {bytes} bytes; the limit is \
+                 {MAX_OVERRIDES_BYTES}"
             );
             return Err(invalid(message));
         }
@@ -430,7 +437,10 @@ impl ChronosScheduler {
     /// Whether a job of which so many runs are not over may have one more.
     fn admit_run(&self, name: &JobName, unfinished: usize) -> Result<(), ChronosRejection> {
         if unfinished >= MAX_UNFINISHED_RUNS {
-            let message = format!("{unfinished} runs of '{name}' are not over yet");
+            let message = format!(
+                "job '{name}' has too many unfinished runs ({unfinished}); wait for some to \
+                 finish or stop them"
+            );
             return Err(ChronosRejection::Conflict(message));
         }
         match self.is_quota_nearly_full() {
@@ -447,11 +457,12 @@ impl ChronosScheduler {
         match run.outcome() {
             None => {
                 return Err(ChronosRejection::Conflict(format!(
-                    "the run {id} is not over"
+                    "run {id} has not finished"
                 )));
             }
             Some(RunOutcome::Succeeded | RunOutcome::Excused) => {
-                let message = format!("the run {id} has succeeded: start the job anew instead");
+                let message =
+                    format!("run {id} succeeded and cannot be retried; start a new run instead");
                 return Err(invalid(message));
             }
             _ => {}
@@ -460,7 +471,7 @@ impl ChronosScheduler {
             |it: &Run| !it.is_finished() || it.outcome() == Some(RunOutcome::Succeeded);
         let is_retry = |it: &Arc<Run>| it.flow == run.flow && is_pending_or_successful(it);
         if self.state.runs_of(&id.job).any(is_retry) {
-            let message = format!("the run {id} is tried again already");
+            let message = format!("run {id} has already been retried");
             return Err(ChronosRejection::Conflict(message));
         }
         self.admit_run(&id.job, self.unfinished_runs(&id.job).len())?;
@@ -508,7 +519,7 @@ impl ChronosScheduler {
         let outcome = match run.state {
             RunState::Over { .. } => {
                 return Err(ChronosRejection::Conflict(format!(
-                    "the run {id} is over already"
+                    "run {id} has already finished"
                 )));
             }
             RunState::Waiting { .. } if run.has_started() => RunOutcome::Killed,
@@ -567,12 +578,12 @@ impl ChronosScheduler {
         let job = self.require_job(name)?;
         if !launch::is_task_id(task_id) {
             return Err(invalid(format!(
-                "'{task_id}' is no task id like ct:1797000000123:0:{name}:"
+                "'{task_id}' is not a task ID like ct:1797000000123:0:{name}:"
             )));
         }
         if !job.data_processing {
             let message =
-                format!("dataProcessingJobType: '{name}' is not a job that counts elements");
+                format!("dataProcessingJobType: must be true for job '{name}' to report progress");
             return Err(invalid(message));
         }
         let has_task = |it: &&Arc<Run>| it.attempts.iter().any(|it| it.task_id == task_id);

@@ -27,36 +27,46 @@ impl ChronosScheduler {
                 RunState::Over { .. } => {}
             }
             let is_tracked = self.state.jobs.contains_key(&id.job) || run.has_task();
-            assert!(is_tracked, "{id} has no job any more, and no task");
+            assert!(is_tracked, "run {id} has neither a job nor a task");
         }
         let busy = activity.into_iter();
         let activity: OrdMap<_, _> = busy
             .filter(|(_, it)| *it != JobActivity::default())
             .collect();
-        assert_eq!(self.activity, activity, "what jobs do is counted wrongly");
+        assert_eq!(
+            self.activity, activity,
+            "job activity counters do not match the runs"
+        );
         assert_eq!(
             self.workflows, workflows,
-            "workflow runs are counted wrongly"
+            "workflow counters do not match the runs"
         );
-        assert_eq!(self.runs_by_task.len(), tasks, "a task is known of no run");
+        assert_eq!(
+            self.runs_by_task.len(),
+            tasks,
+            "the task index does not match the active runs"
+        );
         for id in self.launch_queue.iter() {
             let run = self.state.runs.get(id);
             let is_waiting = run.is_some_and(|it| matches!(it.state, RunState::Waiting { .. }));
-            assert!(is_waiting, "{id} waits for offers, and not for its turn");
+            assert!(
+                is_waiting,
+                "run {id} is in the launch queue but not in the Waiting state"
+            );
             // One whose job has just changed is still to be looked at.
             let is_dirty = self.dirty_jobs.contains(&id.job) || self.backlog.contains(&id.job);
             let has_demand = self.demands.get(&id.job).is_some() || is_dirty;
-            assert!(has_demand, "nobody knows what {id} needs");
+            assert!(has_demand, "queued run {id} has no resource demand");
         }
     }
 
     fn check_task(&self, run: &Run) {
         let task = run.last_attempt().map(|it| it.task_id.as_str());
-        let task = task.unwrap_or_else(|| panic!("{} is under way without a task", run.id));
+        let task = task.unwrap_or_else(|| panic!("run {} is active but has no task", run.id));
         assert_eq!(
             self.runs_by_task.get(task),
             Some(&run.id),
-            "nobody knows {task}"
+            "task {task} is missing from the task index"
         );
     }
 }

@@ -120,7 +120,7 @@ fn load_state(records: &[StoredRecord]) -> Result<ChronosState, InvalidRecord> {
         } else {
             return Err(records::invalid_record(
                 record,
-                "this version knows no such rows",
+                "unknown record type; it may have been written by a newer release",
             ));
         }
     }

@@ -21,7 +21,7 @@ fn samples_cover_every_field_and_variant() {
             Some("runs") => _ = coverage.read::<Run>(value),
             Some("calendars") => _ = coverage.read::<ExcludedDays>(value),
             Some("news") => _ = coverage.read::<OwnerNotification>(value),
-            _ => panic!("{name}: add the type of this row here"),
+            _ => panic!("{name}: add the type of this record here"),
         }
     }
     coverage.assert_complete();
@@ -79,5 +79,5 @@ fn stored_records_round_trip_unchanged() {
         let value = written.remove(&sample.name);
         sample.assert_written(&value.unwrap_or_else(|| panic!("{} is not written", sample.name)));
     }
-    assert!(written.is_empty(), "rows without a sample: {written:?}");
+    assert!(written.is_empty(), "records without a sample: {written:?}");
 }

@@ -81,7 +81,7 @@ fn expression_advances_with_runs_as_in_chronos() {
     assert_eq!(
         run,
         Some(at("2026-12-17T01:30:00Z")),
-        "the last one before it was sent"
+        "expected the last due time before submission"
     );
     assert_eq!(
         daily.current_expression(),
@@ -115,7 +115,7 @@ fn resubmitted_schedule_keeps_its_progress() {
     assert_eq!(
         other.clone().replacing(&old),
         other,
-        "another period begins anew"
+        "a different period starts a new schedule"
     );
 
     // One that is over runs again when somebody sends it again, but not for the same due time.
@@ -203,7 +203,7 @@ proptest! {
     #[test]
     fn forward_and_backward_search_agree(schedule in any_schedule(), minutes in 0..200_000_i64) {
         let now = Timestamp(at("2026-10-23T12:00:00Z").0 + minutes * 60_000 + 1);
-        let next = schedule.next_after(now).expect("it has no end");
+        let next = schedule.next_after(now).expect("the schedule has no end");
         prop_assert!(next > now);
         prop_assert_eq!(schedule.next_after(Timestamp(next.0 - 1)), Some(next));
         // A turn that comes after a long time takes the last one.

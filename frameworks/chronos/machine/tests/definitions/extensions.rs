@@ -73,11 +73,12 @@ fn each_error_names_field_and_expected_value() {
         }),
     );
     let expected = [
-        "name: 'a b' is not made of letters, digits and _ . - alone",
-        "schedule: 'P1H' is no period like P1D or PT12H; hours, minutes and seconds stand behind a T",
-        "constraints[0]: \"rack\" is no list like [\"rack\", \"LIKE\", \"a.*\"]",
-        "constraints[1]: \"LIKE\" is no list like [\"rack\", \"LIKE\", \"a.*\"]",
-        "constraints[2]: \"a\" is no list like [\"rack\", \"LIKE\", \"a.*\"]",
+        "name: 'a b' must consist of letters, digits, '_', '.' and '-'",
+        "schedule: 'P1H' is not a valid period such as P1D or PT12H; hours, minutes and seconds \
+         must follow a T",
+        "constraints[0]: \"rack\" is not a list like [\"rack\", \"LIKE\", \"a.*\"]",
+        "constraints[1]: \"LIKE\" is not a list like [\"rack\", \"LIKE\", \"a.*\"]",
+        "constraints[2]: \"a\" is not a list like [\"rack\", \"LIKE\", \"a.*\"]",
         "container.network: \"bridge\" is not one of BRIDGE, HOST, USER",
         "container.volumes[0].containerPath: is missing",
     ];
@@ -156,12 +157,13 @@ fn input_that_chronos_silently_ignores_causes_warnings() {
     let mut warnings = warnings.unwrap();
     warnings.sort();
     let expected = [
-        "constraints[0]: [\"rack\",\"UNIQUE\"] has no operator of EQUALS, LIKE and UNLIKE, and is left out",
-        "container: is left out, since it has no image",
-        "disabled: \"yes\" is taken for false",
-        "scheduleTimeZone: 'Europe/Roma' is no known zone like Europe/Rome; UTC is taken",
-        "tags: is not known, and left out",
-        "uris: \"http://files.example/a\" is no list, and left out",
+        "constraints[0]: [\"rack\",\"UNIQUE\"] is ignored: the operator must be EQUALS, LIKE or \
+         UNLIKE",
+        "container: ignored because it has no image",
+        "disabled: \"yes\" is interpreted as false",
+        "scheduleTimeZone: 'Europe/Roma' is not a known time zone such as Europe/Rome; using UTC",
+        "tags: unknown field; ignored",
+        "uris: \"http://files.example/a\" is not a list; ignored",
     ];
     assert_eq!(warnings, expected);
 }

@@ -24,7 +24,9 @@ impl JobDefinitionHarness {
     /// The answer to `POST /v1/scheduler/iso8601` and the like: status and JSON.
     pub fn send(&mut self, request: &str, body: &str) -> (u16, Value) {
         let (method, path) = request.split_once(' ').expect("a method and a path");
-        let path = path.strip_prefix("/v1/scheduler/").expect("of version 3");
+        let path = path
+            .strip_prefix("/v1/scheduler/")
+            .expect("a Chronos 3 path");
         let bad_request = |error: JobValidationError| (400, json!({"message": error.to_string()}));
         match (method, path) {
             ("POST", "iso8601") => self
@@ -46,7 +48,7 @@ impl JobDefinitionHarness {
                     None => bad_request(FieldIssue::new("", "unknown job").into()),
                 }
             }
-            _ => panic!("{request} defines nothing"),
+            _ => panic!("unsupported request: {request}"),
         }
     }
 
@@ -88,5 +90,5 @@ pub fn job_to_json(job: &Job, uri_format: UriFormat) -> Value {
         api_version,
         uri_format,
     })
-    .expect("a job has a JSON")
+    .expect("a job serializes to JSON")
 }

@@ -32,17 +32,17 @@ const DEVIATIONS: &[(&str, &str, &str)] = &[
     (
         "gpus",
         "GET /v1/scheduler/job/f",
-        "they are used, as in the builds of INDIGO, so they are shown",
+        "GPUs are supported, as in the INDIGO builds, so the field is returned",
     ),
     (
         "maxCompletionTime",
         "GET /v1/scheduler/job/f",
-        "it has an effect, as from 3.0.3 on, so it is shown",
+        "the field is supported, as in 3.0.3 and later, so it is returned",
     ),
     (
         "18-cron-text",
         "POST /v1/scheduler/iso8601",
-        "cron texts are schedules, too",
+        "cron expressions are valid schedules",
     ),
 ];
 
@@ -51,18 +51,19 @@ fn replay(recording: &str) -> JobDefinitionHarness {
     let (mut scenario, mut harness) = (String::new(), JobDefinitionHarness::default());
     let (mut matching, mut compared, mut report) = (0, 0, String::new());
     for line in recording.lines() {
-        let (request, raw, status, json) = match serde_json::from_str(line).expect("a line") {
-            RecordedLine::Scenario { scenario: name } => {
-                scenario = name;
-                continue;
-            }
-            RecordedLine::Step {
-                r#do,
-                raw,
-                status,
-                json,
-            } => (r#do, raw, status, json),
-        };
+        let (request, raw, status, json) =
+            match serde_json::from_str(line).expect("a valid recorded line") {
+                RecordedLine::Scenario { scenario: name } => {
+                    scenario = name;
+                    continue;
+                }
+                RecordedLine::Step {
+                    r#do,
+                    raw,
+                    status,
+                    json,
+                } => (r#do, raw, status, json),
+            };
         let (actual_status, mut response) = harness.send(&request, &raw);
         let Some(status) = status else { continue };
         compared += 1;
@@ -86,10 +87,10 @@ fn replay(recording: &str) -> JobDefinitionHarness {
             "    {actual_status} instead of {status}: {response:.900}"
         );
     }
-    assert!(compared > 30, "a recording");
+    assert!(compared > 30, "the recording has too few requests");
     assert!(
         report.is_empty(),
-        "{matching} of {compared} are the same\n{report}"
+        "{matching} of {compared} responses match\n{report}"
     );
     harness
 }

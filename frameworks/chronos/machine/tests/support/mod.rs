@@ -77,7 +77,7 @@ impl ChronosHarness {
         };
         ChronosHarness {
             scheduler: ChronosScheduler::recover(settings.clone(), Vec::new(), now, 1)
-                .expect("a birth"),
+                .expect("recovery succeeds"),
             settings,
             records: BTreeMap::new(),
             cluster: FakeCluster::default(),
@@ -153,7 +153,7 @@ impl ChronosHarness {
         let records = self.records.values().cloned().collect();
         let scheduler =
             ChronosScheduler::recover(self.settings.clone(), records, self.now, self.seed);
-        self.scheduler = scheduler.expect("a birth");
+        self.scheduler = scheduler.expect("recovery succeeds");
         self.scheduler.check_invariants();
         self.subscribe();
     }
@@ -196,7 +196,7 @@ impl ChronosHarness {
                 respond(reply.expect("a reply").1)
             }
         };
-        let text = String::from_utf8(response.body().to_vec()).expect("a text");
+        let text = String::from_utf8(response.body().to_vec()).expect("a UTF-8 body");
         (response.status().as_u16(), text)
     }
 

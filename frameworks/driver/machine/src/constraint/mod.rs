@@ -49,13 +49,15 @@ pub enum ConstraintOperator {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidConstraint {
     /// It has too few or too many parts.
-    #[error("a constraint has two or three parts: a field, an operator, and perhaps a value")]
+    #[error(
+        "a constraint must have two or three parts: a field, an operator and an optional value"
+    )]
     WrongPartCount,
     /// It is about nothing.
     #[error("the field is empty; expected hostname, @region, @zone, or the name of an attribute")]
     EmptyField,
     /// The operator is not known.
-    #[error("there is no operator '{0}'; expected one of {names}", names = ConstraintOperator::names())]
+    #[error("unknown operator '{0}'; expected one of {names}", names = ConstraintOperator::names())]
     UnknownOperator(String),
     /// The value does not fit the operator.
     #[error("{operator} {rule}")]
@@ -126,21 +128,21 @@ impl Constraint {
             ConstraintOperator::Unique => (value.is_none(), "takes no value"),
             ConstraintOperator::GroupBy => (
                 value.is_none_or(is_number),
-                "takes a whole number, the least number of groups, or no value",
+                "takes an integer (the minimum number of groups) or no value",
             ),
             ConstraintOperator::MaxPer => (
                 value.is_some_and(is_number),
-                "needs a whole number: how many instances may share a value",
+                "requires an integer: the maximum number of instances per value",
             ),
             ConstraintOperator::Is => (
                 value
                     .unwrap_or_default()
                     .chars()
                     .all(is_allowed_in_is_value),
-                "takes a text of letters, digits and _ / . -",
+                "takes a string of letters, digits and _ / . -",
             ),
             ConstraintOperator::Like | ConstraintOperator::Unlike => {
-                (value.is_some(), "needs a regular expression")
+                (value.is_some(), "requires a regular expression")
             }
         };
         if !is_valid {

@@ -91,7 +91,7 @@ impl ConstraintPattern {
             reason: fault,
         };
         if let Some(unsupported) = find_unsupported_syntax(expression) {
-            return Err(fault(format!("has {unsupported}, which is not supported")));
+            return Err(fault(format!("uses {unsupported}, which is not supported")));
         }
         let pattern = ConstraintPattern(expression.into());
         // Alone first: `a)(b` would be well-formed inside the brackets.
@@ -104,7 +104,7 @@ impl ConstraintPattern {
                 let text = other.to_string();
                 let reason = text.lines().last().unwrap_or_default();
                 fault(format!(
-                    "cannot be read: {}",
+                    "is invalid: {}",
                     reason.trim_start_matches("error: ")
                 ))
             }

@@ -76,7 +76,7 @@ pub(super) fn recover(
     let log = parts.concat();
     let writes = decode(log.into()).ok_or_else(|| InvalidRecord {
         name: SEAL_NAME.to_owned(),
-        reason: "its parts are not whole".to_owned(),
+        reason: "the redo log is truncated or corrupt".to_owned(),
     })?;
     let mut merged: BTreeMap<String, Bytes> =
         records.drain(..).map(|it| (it.name, it.value)).collect();

@@ -123,7 +123,7 @@ fn update_apps(ctx: &RequestContext<'_>, partial: bool, create: bool) -> Handler
     let OrderedJson::Array(apps) = ctx.parse_body()? else {
         return Err(ErrorResponse::unparsable_field(
             "",
-            "expected a list of apps: [{\"id\": ...}]",
+            "expected an array of apps: [{\"id\": ...}]",
         ));
     };
     let change = RequestedChange::UpdateApps {

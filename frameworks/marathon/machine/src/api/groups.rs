@@ -197,7 +197,7 @@ fn validate_path(ctx: &RequestContext<'_>) -> Result<(), ErrorResponse> {
         true => Ok(()),
         false => Err(ErrorResponse::invalid_field(
             "/",
-            format!("'{}' cannot be the path of a group", ctx.id),
+            format!("'{}' is not a valid group id", ctx.id),
         )),
     }
 }

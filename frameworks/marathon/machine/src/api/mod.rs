@@ -178,7 +178,10 @@ fn select_handler(
 ) -> Result<routes::Handler, ErrorResponse> {
     let (method, headers) = (request.method().as_str(), request.headers());
     let Some(handler) = route.handler(method) else {
-        let message = format!("expected one of {}, and not {method}", route.allow_header());
+        let message = format!(
+            "expected one of the methods {}, got {method}",
+            route.allow_header()
+        );
         return Err(ErrorResponse::new(StatusCode::METHOD_NOT_ALLOWED, message));
     };
     let json = "application/json";
@@ -191,7 +194,7 @@ fn select_handler(
         ));
     }
     if route.produces_json && !matches_media_type(headers, header::ACCEPT, json) {
-        let message = "the answer is application/json";
+        let message = "the response is application/json, which the Accept header does not allow";
         return Err(ErrorResponse::new(StatusCode::NOT_ACCEPTABLE, message));
     }
     Ok(handler)

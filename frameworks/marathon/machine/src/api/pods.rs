@@ -27,6 +27,6 @@ fn pod_not_found(id: &str) -> ErrorResponse {
 pub(super) fn reject_unsupported(_: &RequestContext<'_>) -> HandlerResult {
     Err(ErrorResponse::invalid_field(
         "/",
-        "pods are not supported yet: give each container an app of its own, in one group",
+        "pods are not supported yet: define one app per container and put them in the same group",
     ))
 }

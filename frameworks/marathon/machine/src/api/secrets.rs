@@ -21,7 +21,7 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
 pub(super) fn put(ctx: &RequestContext<'_>) -> HandlerResult {
     if ctx.request.body().is_empty() {
         return Err(ErrorResponse::bad_request(
-            "the request has no body: that is the secret's value",
+            "the request has no body: send the secret's value as the body",
         ));
     }
     // It stays, and what it came in does not.

@@ -102,7 +102,8 @@ fn check_length<T>(items: &[T]) -> Result<(), String> {
     match items.len() < MAX_SELECTOR_ITEMS {
         true => Ok(()),
         false => Err(format!(
-            "the label selector can have {MAX_SELECTOR_ITEMS} labels at most, and as many values of each"
+            "the label selector is limited to {MAX_SELECTOR_ITEMS} labels and as many values per \
+             label"
         )),
     }
 }
@@ -145,10 +146,10 @@ impl SelectorParser<'_> {
 
     fn unexpected(&self, expected: &str) -> String {
         let found = match self.0 {
-            "" => "the end",
+            "" => "end of input",
             rest => rest,
         };
-        format!("the label selector should have {expected} where {found} is")
+        format!("invalid label selector: expected {expected}, found {found}")
     }
 
     fn parse_term(&mut self) -> Result<String, String> {

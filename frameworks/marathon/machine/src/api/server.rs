@@ -75,7 +75,7 @@ pub(super) fn set_logger(ctx: &RequestContext<'_>) -> HandlerResult {
     let change = LoggerChangeJson {
         logger: it.required(
             "logger",
-            string_matching(|it| !it.is_empty(), "a name: ROOT is all"),
+            string_matching(|it| !it.is_empty(), "a logger name (ROOT for all loggers)"),
         ),
         level: it.required("level", one_of(LEVELS)),
         duration_seconds: it.optional("durationSeconds", non_negative_int),
@@ -108,7 +108,7 @@ pub(super) fn events(ctx: &RequestContext<'_>) -> HandlerResult {
         true => Ok(ApiAction::StreamEvents(EventFilter::from_request(ctx))),
         false => Err(ErrorResponse::new(
             StatusCode::METHOD_NOT_ALLOWED,
-            "events are for who says Accept: text/event-stream",
+            "the event stream requires the header Accept: text/event-stream",
         )),
     }
 }
@@ -156,7 +156,8 @@ pub(super) fn abdicate(ctx: &RequestContext<'_>) -> HandlerResult {
         .any(|it| ctx.query_value(it).is_some())
     {
         return Err(ErrorResponse::unprocessable(
-            "what is stored is part of the masters' state: `tepui master backup` saves it",
+            "backup and restore are not supported here: the scheduler's state is stored on the \
+             masters, so use `tepui master backup`",
         ));
     }
     let response = response::ok(&json!({ "message": "Leadership abdicated" }));
@@ -170,18 +171,20 @@ pub(super) fn plugins(_: &RequestContext<'_>) -> HandlerResult {
 
 pub(super) fn artifacts(_: &RequestContext<'_>) -> HandlerResult {
     Err(ErrorResponse::gone(
-        "artifacts are not kept here, as since Marathon 1.5: name files of any web server in `fetch`",
+        "the artifact store was removed in Marathon 1.5: host the files on a web server and list \
+         them in `fetch`",
     ))
 }
 
 pub(super) fn subscriptions(_: &RequestContext<'_>) -> HandlerResult {
     Err(ErrorResponse::gone(
-        "nobody is called back, as since Marathon 1.5: follow /v2/events",
+        "event callbacks were removed in Marathon 1.5: subscribe to /v2/events instead",
     ))
 }
 
 pub(super) fn schema(_: &RequestContext<'_>) -> HandlerResult {
     Err(ErrorResponse::gone(
-        "there is no schema, as since Marathon 1.7: POST /v2/apps?dryRun=true checks a definition",
+        "the JSON schema was removed in Marathon 1.7: validate a definition with POST \
+         /v2/apps?dryRun=true",
     ))
 }

@@ -103,8 +103,11 @@ fn wants_plain_text(ctx: &RequestContext<'_>) -> Result<bool, ErrorResponse> {
     }
     let message = match ctx.accepts("text/plain") {
         true if ctx.server.plain_text_tasks => return Ok(true),
-        true => "tasks are told as JSON; --deprecated_features=text_plain_tasks tells them as text",
-        false => "the answer is application/json",
+        true => {
+            "tasks are only available as JSON; start the scheduler with \
+             --deprecated_features=text_plain_tasks to enable text/plain"
+        }
+        false => "the response is application/json, which the Accept header does not allow",
     };
     Err(ErrorResponse::new(StatusCode::NOT_ACCEPTABLE, message))
 }
@@ -202,13 +205,13 @@ pub(super) fn kill_by_ids(ctx: &RequestContext<'_>) -> HandlerResult {
     let Some(OrderedJson::Array(ids)) = body.get("ids") else {
         return Err(ErrorResponse::unparsable_field(
             "",
-            "expected {\"ids\": [\"<id of a task>\"]}",
+            "expected {\"ids\": [\"<task id>\"]}",
         ));
     };
     let mut instance_ids = BTreeSet::new();
     for (index, id) in ids.iter().enumerate() {
         let Some(id) = id.as_str() else {
-            let message = format!("expected the id of a task, a text, and not {id}");
+            let message = format!("expected a task id as a string, not {id}");
             return Err(ErrorResponse::unparsable_field(
                 &format!("({index})"),
                 message,
@@ -216,7 +219,7 @@ pub(super) fn kill_by_ids(ctx: &RequestContext<'_>) -> HandlerResult {
         };
         if !id.contains(['.', '_']) {
             return Err(ErrorResponse::bad_request(format!(
-                "'{id}' is no id of a task"
+                "'{id}' is not a valid task id"
             )));
         }
         instance_ids.extend(InstanceId::from_task_id(id).map(|it| it.0));

@@ -249,16 +249,22 @@ fn build_health_check(
     let protocol = match (draft.protocol, draft.command) {
         (HealthProtocolName::Command, Some(command)) => {
             if draft.path.is_some() || port.number.is_some() {
-                let error = "a COMMAND check has neither path nor port";
+                let error = "a COMMAND health check cannot have a path or a port";
                 return reject_field(&path("command"), error);
             }
             HealthProtocol::Command(command)
         }
         (HealthProtocolName::Command, None) => {
-            return reject_field(&path("command"), "a COMMAND check needs a command");
+            return reject_field(
+                &path("command"),
+                "a COMMAND health check requires a command",
+            );
         }
         (_, Some(_)) => {
-            return reject_field(&path("protocol"), "a check with a command has COMMAND here");
+            return reject_field(
+                &path("protocol"),
+                "must be COMMAND for a health check with a command",
+            );
         }
         (HealthProtocolName::Http | HealthProtocolName::MesosHttp, None) => {
             http(HttpScheme::Http, draft.path)
@@ -288,7 +294,7 @@ fn build_check(draft: CheckDraft) -> Result<Check, CommandRejection> {
         (Some((port, path)), None, None) => CheckKind::Http { port, path },
         (None, Some(port), None) => CheckKind::Tcp { port },
         (None, None, Some(command)) => CheckKind::Command(command),
-        _ => return reject_field("/check", "needs one of http, tcp and exec"),
+        _ => return reject_field("/check", "must specify exactly one of http, tcp and exec"),
     };
     Ok(Check {
         kind,

@@ -198,7 +198,7 @@ pub(crate) fn object(value: &OrderedJson) -> ParseResult<ObjectParser<'_>> {
 pub(crate) fn string(value: &OrderedJson) -> ParseResult<String> {
     match value {
         OrderedJson::String(value_str) => Ok(value_str.clone()),
-        other => parse_error(format!("expected a text, not {}", type_name(other))),
+        other => parse_error(format!("expected a string, not {}", type_name(other))),
     }
 }
 
@@ -220,7 +220,7 @@ pub(crate) fn string_matching(
         let parsed = string(value)?;
         match predicate(&parsed) {
             true => Ok(parsed),
-            false => parse_error(format!("'{parsed}' should be {expected}")),
+            false => parse_error(format!("'{parsed}' must be {expected}")),
         }
     }
 }
@@ -238,7 +238,7 @@ pub(crate) fn number(min: f64) -> impl Fn(&OrderedJson) -> ParseResult<f64> {
     move |value| match value {
         OrderedJson::Number(number) => match number.as_f64().unwrap_or_default() {
             number if number >= min => Ok(number),
-            number => parse_error(format!("{number} is less than {min}")),
+            number => parse_error(format!("{number} is less than the minimum of {min}")),
         },
         other => parse_error(format!("expected a number, not {}", type_name(other))),
     }
@@ -252,7 +252,7 @@ pub(crate) fn integer<T: TryFrom<i64>>(
     move |value| {
         let OrderedJson::Number(number) = value else {
             let actual_type = type_name(value);
-            return parse_error(format!("expected a whole number, not {actual_type}"));
+            return parse_error(format!("expected an integer, not {actual_type}"));
         };
         let float = number.as_f64().filter(|it| it.fract() == 0.0);
         // Beyond 2^53 a float is whole anyway, and far out of any bounds of ours.
@@ -262,7 +262,7 @@ pub(crate) fn integer<T: TryFrom<i64>>(
         match in_range.and_then(|it| T::try_from(it).ok()) {
             Some(in_range) => Ok(in_range),
             None => parse_error(format!(
-                "expected a whole number from {min} to {max}, not {number}"
+                "expected an integer from {min} to {max}, not {number}"
             )),
         }
     }
@@ -308,7 +308,7 @@ pub(crate) fn list<'a, T>(
 ) -> impl Fn(&'a OrderedJson) -> ParseResult<Vec<T>> {
     move |value| {
         let OrderedJson::Array(items) = value else {
-            return parse_error(format!("expected a list, not {}", type_name(value)));
+            return parse_error(format!("expected an array, not {}", type_name(value)));
         };
         let items = items.iter().enumerate();
         collect_results(items.map(|(index, it)| (JsonPathSegment::Index(index), parse_item(it))))
@@ -359,8 +359,8 @@ fn type_name(value: &OrderedJson) -> &'static str {
         OrderedJson::Null => "null",
         OrderedJson::Bool(_) => "a boolean",
         OrderedJson::Number(_) => "a number",
-        OrderedJson::String(_) => "a text",
-        OrderedJson::Array(_) => "a list",
+        OrderedJson::String(_) => "a string",
+        OrderedJson::Array(_) => "an array",
         OrderedJson::Object(_) => "an object",
     }
 }

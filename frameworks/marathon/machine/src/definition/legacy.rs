@@ -34,7 +34,10 @@ pub(crate) fn validate(draft: &AppDraft) -> Result<(), CommandRejection> {
     if draft.container.as_ref().is_some_and(is_docker)
         && draft.ip_address.as_ref().is_some_and(has_discovery)
     {
-        errors.add("/ipAddress", "Docker's containers have no discovery here");
+        errors.add(
+            "/ipAddress",
+            "discovery is not supported for containers of type DOCKER",
+        );
     }
     for (index, it) in draft.uris.iter().flatten().enumerate() {
         if let Err(error) = uri::validate(it) {
@@ -42,7 +45,7 @@ pub(crate) fn validate(draft: &AppDraft) -> Result<(), CommandRejection> {
         }
     }
     let has_both = is_non_empty(&draft.uris) && is_non_empty(&draft.fetch);
-    errors.ensure(!has_both, "/uris", "use either this or fetch");
+    errors.ensure(!has_both, "/uris", "use either uris or fetch");
     validate_ports(draft, &mut errors);
     let has_networks = is_non_empty(&draft.networks);
     let docker_network = draft.container.as_ref().and_then(docker_network);
@@ -66,10 +69,10 @@ fn validate_docker(container: &ContainerDraft, errors: &mut ValidationErrors) {
     let mut reject_if = |is_set: bool, field: &str, error: &str| {
         errors.ensure(!is_set, &format!("/container/docker/{field}"), error);
     };
-    let error = "accounts of registries are secrets now; see pullConfig";
+    let error = "registry credentials are not supported; use pullConfig with a secret";
     reject_if(docker.credential, "credential", error);
     if container.engine == ContainerEngine::Mesos {
-        let error = "is for containers of type DOCKER only";
+        let error = "is only supported for containers of type DOCKER";
         reject_if(docker.network.is_some(), "network", error);
         reject_if(!docker.parameters.is_empty(), "parameters", error);
         reject_if(docker.port_mappings.is_some(), "portMappings", error);
@@ -80,7 +83,7 @@ fn validate_docker(container: &ContainerDraft, errors: &mut ValidationErrors) {
     reject_if(
         has_duplicate_names,
         "portMappings",
-        "names of ports must be unique",
+        "port names must be unique",
     );
 }
 
@@ -94,7 +97,7 @@ fn validate_ports(draft: &AppDraft, errors: &mut ValidationErrors) {
     errors.ensure(
         draft.ip_address.is_none() || !has_ports,
         "/",
-        "an app with ipAddress has no ports on its agent",
+        "an app with ipAddress must not set ports or portDefinitions",
     );
     if let (Some(ports), Some(definitions)) = (&draft.ports, &draft.port_definitions) {
         let defined = definitions.iter().map(|it| i64::from(it.port));
@@ -118,7 +121,7 @@ fn docker_network(container: &ContainerDraft) -> Option<LegacyDockerNetwork> {
 pub(crate) fn migrate(draft: &mut AppDraft, bridge_name: &str) -> Result<(), CommandRejection> {
     if let Some(uris) = draft.uris.take().filter(|it| !it.is_empty()) {
         if is_non_empty(&draft.fetch) {
-            return reject_field("/uris", "use either this or fetch");
+            return reject_field("/uris", "use either uris or fetch");
         }
         draft.fetch = Some(uris.into_iter().map(fetch_from_uri).collect());
     }
@@ -130,7 +133,10 @@ pub(crate) fn migrate(draft: &mut AppDraft, bridge_name: &str) -> Result<(), Com
     let docker = draft.container.as_ref().and_then(docker_network);
     if address.is_some() || docker.is_some() {
         if draft.networks.is_some() {
-            return reject_field("/networks", "use either this or the old fields for it");
+            return reject_field(
+                "/networks",
+                "use either networks or the deprecated ipAddress and container.docker.network",
+            );
         }
         draft.networks = Some(vec![migrate_network(
             address.as_ref(),
@@ -181,7 +187,7 @@ fn migrate_network(
     let labels = address.map(|it| it.labels.clone()).unwrap_or_default();
     let mode = match docker {
         Some(LegacyDockerNetwork::None) => {
-            let error = "NONE has no meaning here; expected BRIDGE, HOST or USER";
+            let error = "NONE is not supported; expected BRIDGE, HOST or USER";
             return reject_field("/container/docker/network", error);
         }
         Some(LegacyDockerNetwork::Host) => NetworkMode::Host,
@@ -207,7 +213,7 @@ fn migrate_container(
         docker.network = None;
         match (docker.port_mappings.take(), &container.port_mappings) {
             (Some(old), Some(_)) if !old.is_empty() => {
-                let error = "use either this or container.portMappings";
+                let error = "use either container.docker.portMappings or container.portMappings";
                 return reject_field("/container/docker/portMappings", error);
             }
             (Some(old), None) => container.port_mappings = Some(old),
@@ -219,7 +225,7 @@ fn migrate_container(
         return Ok(());
     }
     if container.engine == ContainerEngine::Docker || container.port_mappings.is_some() {
-        let error = "ports for discovery go together with neither type DOCKER nor portMappings";
+        let error = "discovery ports cannot be combined with type DOCKER or with portMappings";
         return reject_field("/ipAddress", error);
     }
     container.port_mappings = Some(discovery);

@@ -140,9 +140,9 @@ pub(crate) fn validate_built_app(app: &App, roles: &RoleSettings) -> Result<(), 
     validate::validate_app(app, roles)?;
     // Whoever leads next has to read it.
     let round_trip = from_record(&to_record(app));
-    round_trip
-        .map(drop)
-        .map_err(|error| CommandRejection::Malformed(format!("it cannot be kept: {error}")))
+    round_trip.map(drop).map_err(|error| {
+        CommandRejection::Malformed(format!("the app definition cannot be stored: {error}"))
+    })
 }
 
 /// Like [`finished`], without the second round of looking at it.

@@ -24,7 +24,7 @@ impl RoleSettings {
         (!self.valid.contains(role)).then(|| {
             let valid: Vec<_> = valid.collect();
             format!(
-                "'{role}' is not possible here; expected {}",
+                "'{role}' is not an allowed role for this app; expected {}",
                 valid.join(" or ")
             )
         })

@@ -6,10 +6,10 @@ const ILLEGAL_CHARS: &str = "\"<>\\^`{|}";
 /// # Errors
 /// What is wrong with it.
 pub(crate) fn validate(uri: &str) -> Result<(), String> {
-    let invalid = |error: &str| Err(format!("'{uri}' is no URI: {error}"));
+    let invalid = |error: &str| Err(format!("'{uri}' is not a valid URI: {error}"));
     let is_illegal = |it: char| it.is_whitespace() || it.is_control() || ILLEGAL_CHARS.contains(it);
     if let Some(illegal) = uri.chars().find(|it| is_illegal(*it)) {
-        return invalid(&format!("it has {illegal:?}"));
+        return invalid(&format!("illegal character {illegal:?}"));
     }
     let mut escapes = uri.split('%').skip(1);
     let is_hex = |it: &[u8]| it.iter().all(u8::is_ascii_hexdigit);
@@ -23,10 +23,10 @@ pub(crate) fn validate(uri: &str) -> Result<(), String> {
     let is_scheme_char = |it: char| it.is_ascii_alphanumeric() || "+-.".contains(it);
     let starts_with_letter = scheme.starts_with(|it: char| it.is_ascii_alphabetic());
     if !starts_with_letter || !scheme.chars().all(is_scheme_char) {
-        return invalid(&format!("'{scheme}' is no scheme"));
+        return invalid(&format!("'{scheme}' is not a valid scheme"));
     }
     match &uri[scheme.len() + 1..] {
-        "" | "//" => invalid("nothing follows its scheme"),
+        "" | "//" => invalid("nothing follows the scheme"),
         _ => Ok(()),
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct LaunchContext<'a> {
 
 /// A secret that is not there.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no secret '{0}'")]
+#[error("secret '{0}' does not exist")]
 pub(crate) struct MissingSecret(pub String);
 
 /// What an instance needs of an agent.

@@ -287,7 +287,7 @@ impl MarathonScheduler {
         progress.failures += 1;
         if progress.failures > max_failures {
             let reason = format!(
-                "more than {max_failures} new instances of {} have failed",
+                "more than {max_failures} new instances of {} failed",
                 app.id
             );
             self.roll_back_deployment(id, &reason);
@@ -301,7 +301,7 @@ impl MarathonScheduler {
         if deadline.is_none_or(|it| it > self.now.wall) {
             return;
         }
-        let reply = self.roll_back_deployment(id, "it has not ended before its deadline");
+        let reply = self.roll_back_deployment(id, "deployment deadline exceeded");
         if let CommandReply::Rejected(_) = reply {
             // There may be room later.
             let retry_at = self.now.wall.after(ROLLBACK_RETRY_INTERVAL);

@@ -30,29 +30,26 @@ impl MarathonScheduler {
         for role in instances.chain(apps).chain(others) {
             roles.add(role);
         }
-        assert_eq!(self.roles, roles, "what is of a role is counted wrongly");
+        assert_eq!(self.roles, roles, "role reference counts are wrong");
         let (counted, subscribed) = (self.roles.names(), self.offer_demand.roles());
         assert!(
             counted.eq(subscribed),
-            "the masters are told of other roles"
+            "offer demand tracks a different set of roles"
         );
     }
 
     fn check_instances(&self) {
         for (app, instances) in &self.state.instances {
-            assert!(
-                !instances.is_empty(),
-                "{app} has an empty list of instances"
-            );
+            assert!(!instances.is_empty(), "{app} has an empty instance map");
             assert!(
                 self.app_states.contains_key(app),
-                "nobody looks after instances of {app}"
+                "{app} has instances but no app state"
             );
             for (uuid, instance) in instances {
                 assert_eq!((&instance.id.app, instance.id.uuid), (app, *uuid));
                 assert!(
                     instance.goal != Goal::Decommissioned || instance.condition.has_task(),
-                    "{} is still known, and has nothing any more",
+                    "{} is decommissioned and has no task, but was not expunged",
                     instance.id
                 );
                 let should_stop = instance.goal != Goal::Running || instance.is_restarting;
@@ -61,7 +58,7 @@ impl MarathonScheduler {
                 assert_eq!(
                     self.kills.contains(&instance.task_id()),
                     should_stop && is_killable,
-                    "{instance:?} and what is killed do not agree"
+                    "{instance:?} is inconsistent with the kill queue"
                 );
                 assert!(
                     !instance.condition.has_task()
@@ -82,24 +79,24 @@ impl MarathonScheduler {
             assert_eq!(
                 format!("{:?}", app_state.instance_index),
                 format!("{:?}", rebuilt.instance_index),
-                "instances of {id} are counted wrongly"
+                "instance index of {id} is inconsistent"
             );
             let is_defined = self.state.apps.contains_key(id);
             assert!(
                 is_defined || !app_state.is_idle() || self.dirty_apps.contains(id),
-                "{id} is still looked after, and nothing is left of it"
+                "app state of {id} is idle but was not removed"
             );
             let count = self.queued_apps.get(id).map_or(0, |it| it.count);
             if !self.dirty_apps.contains(id) {
                 assert_eq!(
                     count,
                     app_state.instance_index.waiting_count(),
-                    "what {id} waits for is shown wrongly"
+                    "queued instance count of {id} is wrong"
                 );
             }
         }
         for id in self.state.apps.keys() {
-            assert!(self.app_states.contains_key(id), "nobody looks after {id}");
+            assert!(self.app_states.contains_key(id), "{id} has no app state");
         }
     }
 
@@ -111,23 +108,23 @@ impl MarathonScheduler {
                 let key = (deployment.version, *id);
                 assert!(
                     app_state.is_some_and(|it| it.deployments.contains(&key)),
-                    "{app} does not know of {id}"
+                    "deployment {id} is not registered with {app}"
                 );
             }
             if !deployment.waits_for.is_empty() {
                 let mut waits_for = deployment.waits_for.iter();
                 assert!(
                     waits_for.all(|it| self.state.deployments.contains_key(it)),
-                    "{id} waits for a deployment that is over"
+                    "{id} waits for a deployment that has ended"
                 );
                 continue;
             }
             let Some(progress) = self.deployment_progress.get(id) else {
-                panic!("nobody goes on with {id}");
+                panic!("running deployment {id} has no progress entry");
             };
             assert!(
                 !progress.remaining_apps.is_empty() || self.completed_steps.contains(id),
-                "{id} waits for nothing"
+                "deployment {id} has no remaining apps but its step is not complete"
             );
             for app in &progress.remaining_apps {
                 let active_action = self
@@ -136,7 +133,7 @@ impl MarathonScheduler {
                     .and_then(|it| it.active_action.as_ref());
                 assert!(
                     active_action.is_some_and(|it| it.deployment == *id),
-                    "{app} does nothing for {id}"
+                    "{app} has no active action for deployment {id}"
                 );
             }
         }
@@ -145,11 +142,14 @@ impl MarathonScheduler {
             .chain(self.prunable_versions.iter().copied())
             .collect();
         let changes = self.state.history.changes.keys().copied();
-        assert!(all.into_iter().eq(changes), "changes are not looked after");
+        assert!(
+            all.into_iter().eq(changes),
+            "history versions differ from the active and prunable versions"
+        );
         let known: BTreeSet<_> = self.state.deployments.keys().collect();
         assert!(
             self.deployment_progress.keys().all(|it| known.contains(it)),
-            "a deployment is over and pending"
+            "an ended deployment still has a progress entry"
         );
     }
 }

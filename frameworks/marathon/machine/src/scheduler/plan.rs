@@ -195,7 +195,7 @@ mod tests {
     fn build_tree<'a>(
         entries: impl IntoIterator<Item = (&'a str, bool, Vec<PathId>)>,
     ) -> RootGroup {
-        let app = from_record(br#"{"id": "/app", "cmd": "sleep 1"}"#).expect("an app");
+        let app = from_record(br#"{"id": "/app", "cmd": "sleep 1"}"#).expect("valid app record");
         let mut tree = RootGroup::default();
         for (id, is_app, dependencies) in entries {
             let id = PathId::new(id);

@@ -59,7 +59,12 @@ impl RecordsByKind {
                 "failures" => by_kind.failures.push(record),
                 "released" => by_kind.released.push(record),
                 "secrets" => by_kind.secrets.push(record),
-                _ => return Err(invalid_record(&record, "this version knows no such rows")),
+                _ => {
+                    return Err(invalid_record(
+                        &record,
+                        "unknown record kind for this Tepui version",
+                    ));
+                }
             }
         }
         Ok(by_kind)
@@ -130,7 +135,7 @@ pub(super) fn recover(
     for record in &by_kind.released {
         let id = name_suffix(record, records::RELEASED);
         let (id, _) = InstanceId::from_task_id(&id)
-            .ok_or_else(|| invalid_record(record, "its name is no instance"))?;
+            .ok_or_else(|| invalid_record(record, "record name is not a valid instance ID"))?;
         scheduler.track_orphaned_reservation(id, parse_record(record)?);
     }
     scheduler.resume();
@@ -161,9 +166,12 @@ fn find_definition(
     version: Version,
 ) -> Result<Arc<App>, InvalidRecord> {
     let known = state.history.apps.get(id).and_then(|it| it.get(&version));
-    known
-        .cloned()
-        .ok_or_else(|| invalid_record(record, format!("there is no version {version} of {id}")))
+    known.cloned().ok_or_else(|| {
+        invalid_record(
+            record,
+            format!("version {version} of app {id} is not stored"),
+        )
+    })
 }
 
 fn load_changes(state: &mut State, records: &[StoredRecord]) -> Result<(), InvalidRecord> {
@@ -216,7 +224,7 @@ fn load_instances(state: &mut State, records: &[StoredRecord]) -> Result<(), Inv
     for record in records {
         let id = name_suffix(record, records::INSTANCES);
         let (id, _) = InstanceId::from_task_id(&id)
-            .ok_or_else(|| invalid_record(record, "its name is no instance"))?;
+            .ok_or_else(|| invalid_record(record, "record name is not a valid instance ID"))?;
         let stored: records::InstanceRecord = parse_record(record)?;
         let app = find_definition(state, record, &id.app, stored.version())?;
         let instance = Arc::new(stored.into_instance(id.clone(), app));
@@ -232,8 +240,9 @@ fn load_deployments(state: &mut State, by_kind: &RecordsByKind) -> Result<(), In
         let id: DeploymentId = name.parse().map_err(|it| invalid_record(record, it))?;
         let stored: records::DeploymentRecord = parse_record(record)?;
         let changes = state.history.changes.get(&stored.version);
-        let changes =
-            changes.ok_or_else(|| invalid_record(record, "what it changes is not known"))?;
+        let changes = changes.ok_or_else(|| {
+            invalid_record(record, "the changes record of this deployment is missing")
+        })?;
         let progress = by_kind.progress.get(&name).map(parse_record).transpose()?;
         let deployment = stored.into_deployment(id, changes.clone(), progress);
         state.deployments.insert(id, Arc::new(deployment));

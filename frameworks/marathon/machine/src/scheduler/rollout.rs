@@ -111,7 +111,7 @@ mod tests {
             let RolloutStep { start, stop } = instance_counts.next_step(target, limits);
             assert!(
                 start + stop > 0,
-                "nothing moves: {instance_counts:?} {limits:?}"
+                "rollout is stuck: {instance_counts:?} {limits:?}"
             );
             rounds.push(format!("+{start}-{stop}"));
             instance_counts.old_up -= stop;
@@ -119,11 +119,11 @@ mod tests {
             assert!(
                 instance_counts.old_up + instance_counts.new_up
                     >= limits.0.min(initial + instance_counts.new_up),
-                "too few: {instance_counts:?} {limits:?}"
+                "below minimum capacity: {instance_counts:?} {limits:?}"
             );
             assert!(
                 instance_counts.old_up + stop + instance_counts.new <= limits.1.max(initial),
-                "too many: {instance_counts:?} {limits:?}"
+                "above maximum capacity: {instance_counts:?} {limits:?}"
             );
             instance_counts.new_up = instance_counts.new;
         }

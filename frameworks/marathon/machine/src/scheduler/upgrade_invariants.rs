@@ -60,7 +60,9 @@ fn check_step(
     let mut previously_up = before.values().filter(|it| is_up(it));
     let up = after.values().filter(|it| is_up(it)).count();
     if previously_up.any(|it| was_stopped(&it.id)) && up < min_healthy as usize {
-        return Err(format!("{up} that work, and at least {min_healthy} are to"));
+        return Err(format!(
+            "{up} healthy instances, below the minimum of {min_healthy}"
+        ));
     }
     let exists = |it: &Instance| {
         let is_live = it.goal == Goal::Running || it.condition.has_task();
@@ -69,7 +71,9 @@ fn check_step(
     let total = after.values().filter(|it| exists(it)).count();
     let has_new_instance = after.keys().any(|it| !before.contains_key(it));
     match has_new_instance && total > max_total as usize {
-        true => Err(format!("{total}, and at most {max_total} are to be")),
+        true => Err(format!(
+            "{total} instances, above the maximum of {max_total}"
+        )),
         false => Ok(()),
     }
 }

@@ -73,7 +73,7 @@ impl AppUpdate {
             true => Ok(AppUpdate::Rollback(version)),
             false => reject_field(
                 "/",
-                "a version to go back to goes together with nothing but the id",
+                "version selects a rollback and cannot be combined with any field other than id",
             ),
         }
     }
@@ -136,7 +136,7 @@ pub(super) fn update_all(
     let mut occurrences: HashMap<PathId, usize> = HashMap::new();
     for body in apps {
         let Some(id) = body.get("id").and_then(OrderedJson::as_str) else {
-            let error = "each app of a list needs an id, such as {\"id\": \"/shop/web\"}";
+            let error = "every app in the list must have an id, such as {\"id\": \"/shop/web\"}";
             return Err(CommandRejection::Unprocessable(error.into()));
         };
         let update = match partial {
@@ -147,7 +147,7 @@ pub(super) fn update_all(
         let count = occurrences.entry(id.clone()).or_default();
         *count += 1;
         if *count > MAX_UPDATES_PER_APP {
-            let error = format!("'{id}' is in the list more than {MAX_UPDATES_PER_APP} times");
+            let error = format!("'{id}' appears in the list more than {MAX_UPDATES_PER_APP} times");
             return Err(CommandRejection::Unprocessable(error));
         }
         changes.push((id, update));

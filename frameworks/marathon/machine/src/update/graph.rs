@@ -106,7 +106,8 @@ mod tests {
     /// One by one, these would be ten thousand million dependencies.
     #[test]
     fn detects_cycle_between_large_groups() {
-        let app = from_record(br#"{"id": "/app", "cmd": "sleep 1"}"#).expect("an app");
+        let app = from_record(br#"{"id": "/app", "cmd": "sleep 1"}"#)
+            .expect("the definition should be valid");
         let [a, b] = ["/a", "/b"].map(PathId::new);
         let mut tree = RootGroup::default();
         for group in [&a, &b] {

@@ -14,7 +14,10 @@ use crate::{
 /// It means something to the API.
 pub(super) fn validate_id(id: Option<&str>) -> Result<(), CommandRejection> {
     match id.is_some_and(is_reserved) {
-        true => reject_field("/", "the last segment of its id means something to the API"),
+        true => reject_field(
+            "/",
+            "the last segment of the group id is reserved by the API",
+        ),
         false => Ok(()),
     }
 }
@@ -71,18 +74,18 @@ impl GroupValidator<'_, '_> {
     fn validate(&self, body: &GroupBody, location: &GroupLocation, errors: &mut ValidationErrors) {
         let path = |field: &str| format!("{}/{field}", location.field_path);
         if body.id.as_deref().is_some_and(is_reserved) {
-            errors.add(path("id"), "its last segment means something to the API");
+            errors.add(path("id"), "the last segment is reserved by the API");
         }
         let is_top_level = location.marathon_id.segments().count() == 1;
         if body.enforce_role == Some(true) && !is_top_level {
             let error = format!(
-                "only groups of the top level can have it, not '{}'",
+                "can only be set on top-level groups, and '{}' is not one",
                 location.marathon_id
             );
             errors.add(path("enforceRole"), error);
         }
         let is_only_field = body.field_count() == 1;
-        let exclusive_message = "goes together with nothing else";
+        let exclusive_message = "cannot be combined with other fields";
         let version = body.version.is_none() || is_only_field;
         errors.ensure(version, &path("version"), exclusive_message);
         let scale_by = body.scale_by.is_none() || is_only_field;
@@ -95,7 +98,10 @@ impl GroupValidator<'_, '_> {
             errors.ensure(
                 app.parent().as_ref() == Some(location.marathon_id),
                 &path(&format!("apps({index})/id")),
-                &format!("'{app}' is not in '{}'", location.marathon_id),
+                &format!(
+                    "'{app}' is not a direct child of '{}'",
+                    location.marathon_id
+                ),
             );
         }
         for (index, group) in body.groups.iter().flatten().enumerate() {
@@ -129,8 +135,8 @@ impl GroupValidator<'_, '_> {
         errors.ensure(
             requested == group.enforce_role,
             path,
-            "cannot change together with apps; name a group that is there already in the request's \
-             path, and leave out its id",
+            "cannot be changed together with apps; to update an existing group, put its id in \
+             the request path and omit it from the body",
         );
     }
 }

@@ -131,7 +131,7 @@ pub(super) fn patch(
 ) -> Result<RootGroupUpdate, CommandRejection> {
     let enforce_role = group_body::parse_enforce_role(body)?;
     if id.segments().count() != 1 {
-        return reject_field("/", "only groups of the top level have enforceRole");
+        return reject_field("/", "enforceRole can only be set on top-level groups");
     }
     let Some(group) = txn.tree.groups.get(id) else {
         return Err(group_not_found(id));

@@ -113,7 +113,7 @@ fn apply_change(
         | RequestedChange::CancelDeployment(_)
         | RequestedChange::ResetDelay(_)
         | RequestedChange::SetSecret(..) => Err(CommandRejection::Malformed(
-            "this changes no definitions".into(),
+            "this command does not change any app or group definition".into(),
         )),
     }
 }

@@ -187,7 +187,7 @@ impl<'a> TreeTransaction<'a> {
                 let (first, last) = (range.start(), range.end());
                 return reject_field(
                     "/",
-                    format!("no service port from {first} to {last} is free"),
+                    format!("no free service port in the range {first} to {last}"),
                 );
             }
         }

@@ -32,7 +32,7 @@ pub(super) fn validate(
     {
         errors.add(
             "/",
-            format!("there can be {limit} apps at most (--max_apps)"),
+            format!("the number of apps is limited to {limit} (--max_apps)"),
         );
     }
     let total_instances = |apps: &OrdMap<PathId, Arc<App>>| -> u64 {
@@ -41,7 +41,8 @@ pub(super) fn validate(
     let (count, limit) = (total_instances(&txn.tree.apps), txn.settings.max_instances);
     if count > limit.max(total_instances(&txn.state.apps)) {
         let message = format!(
-            "instances: all apps together would have {count}, and there can be {limit} (--max_instances)"
+            "instances: the total across all apps would be {count}, but the limit is {limit} \
+             (--max_instances)"
         );
         errors.add("/", message);
     }
@@ -56,7 +57,7 @@ pub(super) fn validate(
     });
     let members = groups.flat_map(|(id, _)| txn.tree.apps_within(id));
     if let Some(id) = graph::find_cycle(&txn.tree, changed_apps.chain(members.map(|it| &it.id))) {
-        errors.add("/", format!("'{id}' would have to run before itself"));
+        errors.add("/", format!("dependency cycle: '{id}' depends on itself"));
     }
     collector.into_result()?;
 
@@ -132,12 +133,12 @@ fn check_resident_updates(changes: &RootGroupChanges, to: &mut ValidationErrors)
             to.ensure(
                 persistent_volumes(from) == persistent_volumes(app),
                 &path,
-                "persistent volumes cannot be changed; make another app",
+                "persistent volumes cannot be changed; create a new app instead",
             );
             to.ensure(
                 reserved_resources(from) == reserved_resources(app),
                 &path,
-                "an app that stays where its volumes are keeps its resources and ports",
+                "the resources and ports of an app with persistent volumes cannot be changed",
             );
         }
     }
@@ -176,7 +177,7 @@ fn check_external_volume_conflicts(
         let path = format!("{}/container", group_roles::app_field_path(txn, id));
         errors.add(
             path,
-            format!("'{id}' is not the only one with the volume '{name}'"),
+            format!("'{id}' uses the external volume '{name}', which another app uses exclusively"),
         );
     }
 }

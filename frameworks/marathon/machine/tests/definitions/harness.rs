@@ -83,7 +83,9 @@ impl DefinitionHarness {
         raw: Option<&str>,
     ) -> TestResponse {
         let request = self.substitute_saved(request);
-        let (method, uri) = request.split_once(' ').expect("a method and a path");
+        let (method, uri) = request
+            .split_once(' ')
+            .expect("request has a method and a path");
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
         let body = match (body, raw) {
             (Some(body), _) => serde_json::from_str(&self.substitute_saved(&body.to_string())),
@@ -115,7 +117,9 @@ impl DefinitionHarness {
                 }
             },
             ("POST", "apps", false) => {
-                let app = path.strip_suffix("/restart").expect("a restart");
+                let app = path
+                    .strip_suffix("/restart")
+                    .expect("path ends with /restart");
                 RequestedChange::RestartApp(self.split_path(app).1)
             }
             ("PUT" | "PATCH", "apps", _) => RequestedChange::UpdateApp {
@@ -134,7 +138,7 @@ impl DefinitionHarness {
     }
 
     fn split_path<'a>(&self, path: &'a str) -> (&'a str, PathId) {
-        let path = path.strip_prefix("/v2/").expect("a path of the API");
+        let path = path.strip_prefix("/v2/").expect("path starts with /v2/");
         let (kind, id) = path.split_once('/').unwrap_or((path, ""));
         (kind, PathId::resolve(id, &PathId::root()))
     }

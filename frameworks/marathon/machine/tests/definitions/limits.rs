@@ -19,7 +19,7 @@ fn total_instance_count_is_limited() {
     let response = assert_rejected("POST /v2/apps", &app(2_000_000_000));
     let text = response.json.to_string();
     assert!(
-        text.contains("2000000000, and there can be 100000 (--max_instances)"),
+        text.contains("2000000000, but the limit is 100000 (--max_instances)"),
         "{text}"
     );
     let mut harness = DefinitionHarness::new(&[]);
@@ -130,7 +130,7 @@ fn stored_apps_above_the_limits_still_load() {
         "healthChecks": (0..51).map(check).collect::<Vec<_>>(),
         "portDefinitions": (0..1_001).map(port).collect::<Vec<_>>(),
     });
-    let app = from_record(record.to_string().as_bytes()).expect("an app");
+    let app = from_record(record.to_string().as_bytes()).expect("stored app loads");
     assert_eq!(app.constraints.len(), 101);
     assert_eq!(app.container.as_ref().map(|it| it.volumes.len()), Some(101));
     assert_eq!(app.port_definitions.as_ref().map(Vec::len), Some(1_001));

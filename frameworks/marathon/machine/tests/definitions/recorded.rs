@@ -44,12 +44,12 @@ const KNOWN_DEVIATIONS: &[(&str, &str, &str)] = &[
     (
         "24-enum-lower-case",
         "POST /v2/apps",
-        "all other words are taken in any letter case, so those of constraints are, too",
+        "all other enum values are case-insensitive, so constraint operators are too",
     ),
     (
         "24-enum-lower-case",
         "GET /v2/groups?embed=group.apps&embed=group.groups&embed=group.groups.apps",
-        "the same app",
+        "the response includes the app accepted above",
     ),
 ];
 
@@ -58,7 +58,7 @@ fn replay(recording: &str, flags: &[&str]) {
     let mut harness = DefinitionHarness::new(flags);
     let (mut matching, mut compared, mut report) = (0, 0, String::new());
     for line in recording.lines() {
-        let step = match serde_json::from_str(line).expect("a line of a recording") {
+        let step = match serde_json::from_str(line).expect("valid recording line") {
             RecordingLine::Scenario {
                 scenario: name,
                 ignore,
@@ -95,7 +95,7 @@ fn replay(recording: &str, flags: &[&str]) {
     }
     assert!(
         report.is_empty(),
-        "{matching} of {compared} are the same\n{report}"
+        "{matching} of {compared} responses match\n{report}"
     );
 }
 

@@ -72,7 +72,10 @@ impl FakeCluster {
                 if offered.is_empty() || declined.is_some_and(|it| it.contains(&offered)) {
                     continue;
                 }
-                assert!(agent.free.try_sub(&offered), "{name} has what it offers");
+                assert!(
+                    agent.free.try_sub(&offered),
+                    "{name} offers resources that it does not have"
+                );
                 self.offer_count += 1;
                 let id = format!("O{}", self.offer_count);
                 offers.push(wire::Offer {
@@ -114,25 +117,30 @@ impl FakeCluster {
     /// Does what the framework says. What it may not say is a fault of the test.
     pub fn handle_call(&mut self, call: &Call) {
         match call.r#type() {
-            call::Type::Accept => self.handle_accept(call.accept.as_ref().expect("an ACCEPT")),
+            call::Type::Accept => {
+                self.handle_accept(call.accept.as_ref().expect("ACCEPT has a body"))
+            }
             call::Type::Decline => {
-                let decline = call.decline.as_ref().expect("a DECLINE");
+                let decline = call.decline.as_ref().expect("DECLINE has a body");
                 let filters = decline.filters.as_ref();
                 for offer in &decline.offer_ids {
                     self.decline_offer(&offer.value, filters);
                 }
             }
             call::Type::Revive => {
-                let roles = &call.revive.as_ref().expect("a REVIVE").roles;
+                let roles = &call.revive.as_ref().expect("REVIVE has a body").roles;
                 self.roles.extend(roles.iter().cloned());
                 self.declined.retain(|(role, _), _| !roles.contains(role));
             }
             call::Type::Suppress => {
-                let roles = &call.suppress.as_ref().expect("a SUPPRESS").roles;
+                let roles = &call.suppress.as_ref().expect("SUPPRESS has a body").roles;
                 self.roles.retain(|it| !roles.contains(it));
             }
             call::Type::UpdateFramework => {
-                let update = call.update_framework.as_ref().expect("an update");
+                let update = call
+                    .update_framework
+                    .as_ref()
+                    .expect("UPDATE_FRAMEWORK has a body");
                 // Masters take no other.
                 assert_eq!(update.framework_info.id, Some(framework_id()));
                 let roles = update.framework_info.roles.iter();
@@ -140,7 +148,7 @@ impl FakeCluster {
                 self.roles = unsuppressed.cloned().collect();
             }
             call::Type::Kill => {
-                let id = &call.kill.as_ref().expect("a KILL").task_id.value;
+                let id = &call.kill.as_ref().expect("KILL has a body").task_id.value;
                 match self.tasks.get_mut(id) {
                     Some(task) => task.is_killed = true,
                     None => self.queue_status_update(
@@ -152,7 +160,7 @@ impl FakeCluster {
                 }
             }
             call::Type::Reconcile => {
-                let requested = &call.reconcile.as_ref().expect("a question").tasks;
+                let requested = &call.reconcile.as_ref().expect("RECONCILE has a body").tasks;
                 let all_tasks: Vec<String> = self.tasks.keys().cloned().collect();
                 let requested: Vec<String> = match requested.is_empty() {
                     true => all_tasks,
@@ -166,7 +174,7 @@ impl FakeCluster {
                     .for_each(|it| self.report_task(it, Some(Reason::Reconciliation)));
             }
             call::Type::Acknowledge => {}
-            other => panic!("nobody expects {other:?}"),
+            other => panic!("unexpected call {other:?}"),
         }
     }
 
@@ -207,7 +215,11 @@ impl FakeCluster {
                 for info in &launch.task_infos {
                     let used = Resources::from_wire(&info.resources).expect("resources");
                     let used = used.unallocate();
-                    assert!(pool.try_sub(&used), "{} takes {used} of {pool}", info.name);
+                    assert!(
+                        pool.try_sub(&used),
+                        "{} needs {used}, but the offer has {pool}",
+                        info.name
+                    );
                     assert_eq!(info.agent_id.value, agent);
                     let task = FakeTask {
                         info: Arc::new(info.clone()),
@@ -226,15 +238,13 @@ impl FakeCluster {
                 continue;
             }
             let operation = OfferOperation::from_wire(operation.clone(), None);
-            let conversion = operation
-                .conversion()
-                .expect("an operation that makes sense");
+            let conversion = operation.conversion().expect("valid operation");
             let conversion = tepui_model::resources::Conversion {
                 consumed: conversion.consumed.unallocate(),
                 converted: conversion.converted.unallocate(),
             };
             pool.apply(&conversion)
-                .expect("an operation on what was offered");
+                .expect("operation applies to the offered resources");
         }
         let refuse_seconds = accept.filters.as_ref().and_then(|it| it.refuse_seconds);
         if refuse_seconds.is_some_and(|it| it > 0.0) {
@@ -248,7 +258,7 @@ impl FakeCluster {
         let task = self
             .tasks
             .get_mut(id)
-            .unwrap_or_else(|| panic!("there is no task {id}"));
+            .unwrap_or_else(|| panic!("unknown task {id}"));
         task.state = state;
         self.report_task(id, None);
         if let Some(status) = self

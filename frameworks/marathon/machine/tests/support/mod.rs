@@ -90,7 +90,7 @@ impl SchedulerHarness {
         };
         SchedulerHarness {
             scheduler: MarathonScheduler::recover(settings.clone(), Vec::new(), now, 1)
-                .expect("a birth"),
+                .expect("recovery from an empty store succeeds"),
             settings,
             records: BTreeMap::new(),
             cluster: FakeCluster::default(),
@@ -168,7 +168,7 @@ impl SchedulerHarness {
         let records = self.records.values().cloned().collect();
         let scheduler =
             MarathonScheduler::recover(self.settings.clone(), records, self.now, self.seed);
-        self.scheduler = scheduler.expect("a birth");
+        self.scheduler = scheduler.expect("recovery succeeds");
         self.scheduler.check_invariants();
         self.subscribe();
     }
@@ -261,7 +261,7 @@ impl SchedulerHarness {
                 return;
             }
         }
-        panic!("it does not come to rest");
+        panic!("the cluster did not become idle within 1000 rounds");
     }
 
     /// All checks of running tasks succeed. Answers whether that is news.

@@ -28,13 +28,13 @@ impl IdShortener {
     pub fn new() -> IdShortener {
         let uuid = r"(instance-)?([0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12})(\._app\.)?";
         IdShortener {
-            uuid: Regex::new(uuid).expect("an expression"),
-            time: Regex::new(r"\d{4}-\d\d-\d\dT[0-9:.]+Z").expect("an expression"),
+            uuid: Regex::new(uuid).expect("valid regex"),
+            time: Regex::new(r"\d{4}-\d\d-\d\dT[0-9:.]+Z").expect("valid regex"),
             reservation: Regex::new(concat!(
                 r"\(reservations: \[\(DYNAMIC,([^,]*),",
                 r"\{framework_id: framework, instance_id: ([^}]*)\}\)\]\)"
             ))
-            .expect("an expression"),
+            .expect("valid regex"),
             numbers: BTreeMap::new(),
         }
     }
@@ -49,7 +49,7 @@ impl IdShortener {
             format!("#{number}{task}")
         });
         let text = self.time.replace_all(&text, |captures: &Captures<'_>| {
-            let time: Timestamp = captures[0].parse().expect("a time");
+            let time: Timestamp = captures[0].parse().expect("valid timestamp");
             format!("@{}", time.since(START).as_secs_f64())
         });
         self.reservation
@@ -90,35 +90,38 @@ pub fn format_output(
 fn format_call(call: &Call) -> String {
     match call.r#type() {
         call::Type::Accept => {
-            let accept = call.accept.as_ref().expect("an ACCEPT");
+            let accept = call.accept.as_ref().expect("ACCEPT has a body");
             let operations: Vec<String> = accept.operations.iter().map(format_operation).collect();
             let offer = &accept.offer_ids[0].value;
             format!("ACCEPT {offer} {}", operations.join(" "))
         }
         call::Type::Decline => {
-            let decline = call.decline.as_ref().expect("a DECLINE");
+            let decline = call.decline.as_ref().expect("DECLINE has a body");
             let offers: Vec<&str> = decline.offer_ids.iter().map(|it| &*it.value).collect();
             format!("DECLINE {}", offers.join(" "))
         }
         call::Type::Kill => {
-            let kill = call.kill.as_ref().expect("a KILL");
+            let kill = call.kill.as_ref().expect("KILL has a body");
             format!("KILL {}", kill.task_id.value)
         }
         call::Type::Reconcile => {
-            let tasks = &call.reconcile.as_ref().expect("a question").tasks;
+            let tasks = &call.reconcile.as_ref().expect("RECONCILE has a body").tasks;
             let tasks: Vec<&str> = tasks.iter().map(|it| &*it.task_id.value).collect();
             format!("RECONCILE [{}]", tasks.join(" "))
         }
         call::Type::Revive => {
-            let revive = call.revive.as_ref().expect("a REVIVE");
+            let revive = call.revive.as_ref().expect("REVIVE has a body");
             format!("REVIVE {}", revive.roles.join(" "))
         }
         call::Type::Suppress => {
-            let suppress = call.suppress.as_ref().expect("a SUPPRESS");
+            let suppress = call.suppress.as_ref().expect("SUPPRESS has a body");
             format!("SUPPRESS {}", suppress.roles.join(" "))
         }
         call::Type::UpdateFramework => {
-            let update = call.update_framework.as_ref().expect("an update");
+            let update = call
+                .update_framework
+                .as_ref()
+                .expect("UPDATE_FRAMEWORK has a body");
             let (roles, suppressed) = (&update.framework_info.roles, &update.suppressed_roles);
             format!("UPDATE_FRAMEWORK roles={roles:?} suppressed={suppressed:?}")
         }

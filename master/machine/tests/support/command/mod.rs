@@ -49,7 +49,7 @@ impl<'a> CommandArgs<'a> {
         self.positional
             .get(index)
             .copied()
-            .unwrap_or_else(|| panic!("word {index} is missing: {:?}", self.positional))
+            .unwrap_or_else(|| panic!("argument {index} is missing: {:?}", self.positional))
     }
 
     pub fn optional_arg(&self, index: usize) -> Option<&'a str> {
@@ -93,12 +93,18 @@ pub fn parse_duration(text: &str) -> Duration {
         "ms" => Duration::from_millis(number),
         "s" => Duration::from_secs(number),
         "m" => Duration::from_secs(number * 60),
-        other => panic!("{text}: no unit {other}"),
+        other => panic!("{text}: unknown unit {other}"),
     }
 }
 
 pub fn uuid(number: &str) -> bytes::Bytes {
-    vec![number.parse::<u8>().expect("a small number"); 16].into()
+    vec![
+        number
+            .parse::<u8>()
+            .expect("uuid is a number from 0 to 255");
+        16
+    ]
+    .into()
 }
 
 pub fn configure(harness: &mut MasterHarness, args: &CommandArgs<'_>) {
@@ -115,7 +121,7 @@ pub fn configure(harness: &mut MasterHarness, args: &CommandArgs<'_>) {
         let parts: Vec<&str> = text.split(':').collect();
         let has_mode = |mode: &str| parts[2] == mode || parts[2] == "both";
         let priority = RolePriority {
-            priority: parts[1].parse().expect("a priority"),
+            priority: parts[1].parse().expect("priority is an integer"),
             preempts: has_mode("preempts"),
             preemptible: has_mode("preemptible"),
         };

@@ -98,7 +98,7 @@ pub fn offer_operation(text: &str) -> wire::offer::Operation {
             });
             operation::Type::ShrinkVolume
         }
-        other => panic!("no operation {other}"),
+        other => panic!("unknown operation {other}"),
     };
     operation.r#type = Some(kind as i32);
     operation

@@ -103,7 +103,7 @@ pub(super) fn operator_request(harness: &mut MasterHarness, args: &CommandArgs<'
             let kind = args.arg(1);
             assert!(
                 resource_operations.contains(&kind),
-                "no operator request {kind}"
+                "unknown operator request {kind}"
             );
             let mut text = kind.to_owned();
             if let Some(resources) = args.optional_arg(3) {

@@ -59,7 +59,7 @@ pub fn subscribe(harness: &mut MasterHarness, args: &CommandArgs<'_>) -> MasterI
         ..scheduler::Call::default()
     };
     let Ok((_, Call::Subscribe(subscribe))) = Call::from_wire(call, None) else {
-        panic!("no subscription");
+        panic!("expected a SUBSCRIBE call");
     };
     let name = args.arg(1);
     MasterInput::Subscribe(SubscribeInput {

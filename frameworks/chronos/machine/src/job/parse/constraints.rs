@@ -22,7 +22,7 @@ pub(super) fn parse_constraints(fields: &mut FieldReader<'_, '_>) -> Vec<JobCons
             Ok(Some(constraint)) => constraints.push(constraint),
             Ok(None) => fields.warn(
                 &name,
-                format!("{item} has no operator of EQUALS, LIKE and UNLIKE, and is left out"),
+                format!("{item} is ignored: the operator must be EQUALS, LIKE or UNLIKE"),
             ),
             Err(message) => fields.reject(&name, message),
         }
@@ -31,14 +31,14 @@ pub(super) fn parse_constraints(fields: &mut FieldReader<'_, '_>) -> Vec<JobCons
 }
 
 fn parse_constraint(item: &Value) -> Result<Option<JobConstraint>, String> {
-    let shape_error = || format!("{item} is no list like [\"rack\", \"LIKE\", \"a.*\"]");
+    let shape_error = || format!("{item} is not a list like [\"rack\", \"LIKE\", \"a.*\"]");
     let parts = item.as_array().ok_or_else(shape_error)?;
     let string_at = |index: usize| parts.get(index).map(|it| coerce::to_string(it).0);
     let (Some(attribute), Some(operator)) = (string_at(0), string_at(1)) else {
         return Err(shape_error());
     };
     if attribute.is_empty() {
-        return Err(format!("{item} names no attribute"));
+        return Err(format!("{item} has an empty attribute name"));
     }
     let mut operators = JobConstraintOperator::ALL.iter();
     let Some((_, operator)) = operators.find(|it| it.0 == operator) else {

@@ -9,7 +9,7 @@ use crate::job::{
 /// The container, if there is one. One without an image is left out, as in Chronos.
 pub(super) fn parse_container(fields: &mut FieldReader<'_, '_>) -> Option<JobContainer> {
     if fields.lacks_subfield("container", "image") {
-        fields.warn("container", "is left out, since it has no image");
+        fields.warn("container", "ignored because it has no image");
         return None;
     }
     fields.object("container", parse_container_fields)
@@ -65,7 +65,7 @@ fn parse_port(fields: &mut FieldReader<'_, '_>, name: &'static str) -> u16 {
     }
     let number = fields.int(name, 0);
     u16::try_from(number).unwrap_or_else(|_| {
-        fields.reject(name, format!("{number} is no port from 0 to 65535"));
+        fields.reject(name, format!("{number} is not a valid port (0 to 65535)"));
         0
     })
 }

@@ -98,7 +98,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
             .object
             .keys()
             .filter(|it| !known_fields.contains(&it.as_str()));
-        let message = "is not known, and left out";
+        let message = "unknown field; ignored";
         let warnings = unknown.map(|it| FieldIssue::new(format!("{}{it}", self.path), message));
         let capacity = MAX_ISSUES.saturating_sub(self.report.warnings.len());
         self.report.warnings.extend(warnings.take(capacity));
@@ -114,7 +114,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         if !is_faithful {
             self.warn(
                 name,
-                format!("{} is taken for {parsed:?}", abbreviate(value)),
+                format!("{} is interpreted as {parsed:?}", abbreviate(value)),
             );
         }
         Some(parsed)
@@ -185,7 +185,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
             Some(Value::Object(items)) => items.values().collect(),
             None | Some(Value::Null) => Vec::new(),
             Some(other) => {
-                let message = format!("{} is no list, and left out", abbreviate(other));
+                let message = format!("{} is not a list; ignored", abbreviate(other));
                 self.warn(name, message);
                 Vec::new()
             }
@@ -212,7 +212,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
                     objects.push(self.read_nested(object, path, &read));
                 }
                 other => {
-                    let message = format!("{} is no object", abbreviate(other));
+                    let message = format!("{} is not an object", abbreviate(other));
                     self.reject(&format!("{name}[{index}]"), message);
                 }
             }
@@ -233,7 +233,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
             }
             Value::Null => None,
             other => {
-                let message = format!("{} is no object", abbreviate(other));
+                let message = format!("{} is not an object", abbreviate(other));
                 self.reject(name, message);
                 None
             }
@@ -290,7 +290,10 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         match self.get_non_null(name)? {
             Value::String(text) if !text.is_empty() => Some(text.clone()),
             other => {
-                self.reject(name, format!("{} is no text", abbreviate(other)));
+                self.reject(
+                    name,
+                    format!("{} is not a non-empty string", abbreviate(other)),
+                );
                 None
             }
         }
@@ -304,7 +307,10 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         let items = value.as_array().map(|it| it.iter());
         let strings = items.map(|it| it.map(|it| it.as_str().map(str::to_owned)).collect());
         strings.flatten().unwrap_or_else(|| {
-            self.reject(name, format!("{} is no list of texts", abbreviate(value)));
+            self.reject(
+                name,
+                format!("{} is not a list of strings", abbreviate(value)),
+            );
             Vec::new()
         })
     }
@@ -324,7 +330,10 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         let value = self.get_non_null(name)?;
         let number = value.as_f64().filter(|it| *it >= min);
         if number.is_none() {
-            let message = format!("{} is no number from {min} on", abbreviate(value));
+            let message = format!(
+                "{} is not a number greater than or equal to {min}",
+                abbreviate(value)
+            );
             self.reject(name, message);
         }
         number

@@ -109,7 +109,9 @@ pub fn parse_json(body: &[u8]) -> Result<Value, JobValidationError> {
     let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
     let mut values = serde_json::Deserializer::from_slice(body).into_iter();
     let value = values.next().unwrap_or(Ok(Value::Null));
-    value.map_err(|error| FieldIssue::new("", format!("the body is no JSON: {error}")).into())
+    value.map_err(|error| {
+        FieldIssue::new("", format!("the request body is not valid JSON: {error}")).into()
+    })
 }
 
 /// The name of the job that a body defines, to look for the one that is there.
@@ -126,7 +128,7 @@ pub fn parse_job(
     context: &JobParseContext<'_>,
 ) -> Result<ParsedJob, JobValidationError> {
     let Value::Object(object) = body else {
-        return Err(FieldIssue::new("", "a job is an object like {\"name\": \"a\"}").into());
+        return Err(FieldIssue::new("", "expected a job object like {\"name\": \"a\"}").into());
     };
     let mut report = ValidationReport::default();
     let mut fields = FieldReader::new(object, &mut report);
@@ -238,7 +240,7 @@ fn validate_name(fields: &mut FieldReader<'_, '_>, name: &str, api_version: Chro
     if name.len() > MAX_NAME_LEN {
         fields.reject("name", format!("is longer than {MAX_NAME_LEN} characters"));
     } else if !is_valid_name(name, api_version) {
-        let message = format!("'{name}' is not made of letters, digits and _ . - alone");
+        let message = format!("'{name}' must consist of letters, digits, '_', '.' and '-'");
         fields.reject("name", message);
     }
 }
@@ -248,7 +250,10 @@ fn parse_schedule(
     context: &JobParseContext<'_>,
 ) -> Option<Schedule> {
     if fields.has("parents") {
-        fields.reject("parents", "jobs with parents are sent to /dependency");
+        fields.reject(
+            "parents",
+            "a job with parents must be submitted to /dependency",
+        );
         return None;
     }
     let zone = fields.string("scheduleTimeZone", "");
@@ -261,14 +266,16 @@ fn parse_schedule(
         fields.reject("schedule", "starts before 1970-01-01T00:00:01Z");
     }
     if !schedule.zone().is_known() {
-        let message = format!("'{zone}' is no known zone like Europe/Rome; UTC is taken");
+        let message = format!("'{zone}' is not a known time zone such as Europe/Rome; using UTC");
         fields.warn("scheduleTimeZone", message);
     }
     let days = fields.strict_strings("excludedDays");
     if days.len() > MAX_EXCLUDED_DAYS {
         fields.reject(
             "excludedDays",
-            format!("has more than {MAX_EXCLUDED_DAYS} entries; one may be a range"),
+            format!(
+                "has more than {MAX_EXCLUDED_DAYS} entries; use date ranges to shorten the list"
+            ),
         );
         return None;
     }
@@ -285,10 +292,7 @@ fn parse_schedule(
 
 fn parse_parents(fields: &mut FieldReader<'_, '_>) -> Option<ParentJobs> {
     if fields.has("schedule") {
-        fields.warn(
-            "schedule",
-            "jobs with parents have none, and it is left out",
-        );
+        fields.warn("schedule", "ignored because the job has parents");
     }
     let rules = [("ALL", ParentRule::All), ("ANY", ParentRule::Any)];
     let rule = fields
@@ -326,7 +330,7 @@ fn parse_uris_and_fetch(
     if is_exclusive && !uris.is_empty() && !fetch.is_empty() {
         fields.reject(
             "uris",
-            "cannot be used together with fetch, which can do the same",
+            "cannot be used together with fetch; move the URIs to fetch",
         );
     }
     (uris, fetch)

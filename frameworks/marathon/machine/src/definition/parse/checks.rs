@@ -68,7 +68,7 @@ fn parse_port_ref(fields: &mut ObjectParser) -> PortRef {
 pub(super) fn parse_readiness_check(value: &OrderedJson) -> ParseResult<ReadinessCheck> {
     let statuses =
         |value: &OrderedJson| match list(integer(i32::MIN.into(), i32::MAX.into()))(value)? {
-            statuses if statuses.is_empty() => parse_error("must name at least one status"),
+            statuses if statuses.is_empty() => parse_error("must contain at least one status code"),
             statuses => Ok(scala_hash_order::set_order(statuses, |fields: &i32| {
                 fields.cast_unsigned()
             })),
@@ -124,7 +124,7 @@ fn parse_command(value: &OrderedJson) -> ParseResult<CheckCommand> {
         return fields.finish(CheckCommand::Shell(line));
     }
     let argv = fields.required("argv", |value| match list(string)(value)? {
-        argv if argv.is_empty() => parse_error("must name a program"),
+        argv if argv.is_empty() => parse_error("must contain at least the program to run"),
         argv => Ok(argv),
     });
     fields.finish(CheckCommand::Argv(argv))

@@ -170,9 +170,9 @@ pub(crate) fn parse_path(value: &OrderedJson) -> ParseResult<String> {
         && text.len() > path::MAX_PATH_BYTES
     {
         let (length, max) = (text.len(), path::MAX_PATH_BYTES);
-        return parse_error(format!("has {length} bytes: expected at most {max}"));
+        return parse_error(format!("is {length} bytes long: expected at most {max}"));
     }
-    let expected = "segments of lower case letters, digits, dots and dashes, joined by slashes";
+    let expected = "segments of lowercase letters, digits, dots and dashes, separated by slashes";
     string_matching(path::is_valid_path, expected)(value)
 }
 
@@ -211,14 +211,15 @@ pub(super) fn is_dns_label(name: &str) -> bool {
 pub(super) fn parse_port_name(value: &OrderedJson) -> ParseResult<String> {
     string_matching(
         is_dns_label,
-        "lower case letters, digits, and dashes inside",
+        "lowercase letters, digits and dashes, with no dash at either end",
     )(value)
 }
 
 /// A name as networks have it: underscores may be inside, too.
 fn parse_network_name(value: &OrderedJson) -> ParseResult<String> {
     let is_valid = |it: &str| it.len() <= 63 && is_dns_label(&it.replace('_', "-"));
-    let expected = "up to 63 lower case letters, digits, and dashes or underscores inside";
+    let expected = "up to 63 lowercase letters, digits, dashes and underscores, starting and ending with a \
+         letter or digit";
     string_matching(is_valid, expected)(value)
 }
 
@@ -232,7 +233,7 @@ fn parse_env_value(value: &OrderedJson) -> ParseResult<EnvValue> {
     }
     let mut reference = match object(value) {
         Ok(fields) => fields,
-        Err(_) => return parse_error("expected a text, or {\"secret\": NAME}"),
+        Err(_) => return parse_error("expected a string or {\"secret\": NAME}"),
     };
     let name = reference.required("secret", string);
     reference.finish(EnvValue::Secret(name))
@@ -352,7 +353,7 @@ fn parse_discovery_port(value: &OrderedJson) -> ParseResult<PortMapping> {
 fn parse_upgrade_strategy(value: &OrderedJson) -> ParseResult<UpgradeStrategy> {
     let fraction = |value: &OrderedJson| match number(0.0)(value)? {
         fraction if fraction <= 1.0 => Ok(fraction),
-        fraction => parse_error(format!("{fraction} is more than 1")),
+        fraction => parse_error(format!("{fraction} is greater than 1")),
     };
     let mut fields = ObjectParser::new(value);
     let upgrade = UpgradeStrategy {

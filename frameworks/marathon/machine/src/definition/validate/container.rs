@@ -39,7 +39,7 @@ fn check_port_definitions(definitions: &[PortDefinition], errors: &mut Validatio
         |condition: bool, error: &str| errors.ensure(condition, "/portDefinitions", error);
     expect(
         named.into_iter().all(|it| names.insert(it)),
-        "names of ports must be unique",
+        "port names must be unique",
     );
     expect(
         numbered.into_iter().all(|it| ports.insert(it)),
@@ -58,7 +58,7 @@ fn check_image(
         return errors.ensure(
             is_complete,
             "/container/docker",
-            "type DOCKER needs an image",
+            "type DOCKER requires an image",
         );
     };
     let Some(secret) = &docker.pull_secret else {
@@ -70,7 +70,7 @@ fn check_image(
         .as_ref()
         .is_some_and(|it| it.contains_key(secret));
     if container.engine == ContainerEngine::Docker {
-        return errors.add(path, "is for containers of type MESOS only");
+        return errors.add(path, "is only supported for containers of type MESOS");
     }
     if let Some(error) = missing_feature_error(settings, "secrets") {
         errors.add(path, error);
@@ -78,7 +78,7 @@ fn check_image(
     errors.ensure(
         is_declared,
         path,
-        "its secret is not among the secrets of this app",
+        "refers to a secret that is not declared in the app's secrets",
     );
 }
 
@@ -92,14 +92,14 @@ fn check_linux_info(container: &ContainerDraft, errors: &mut ValidationErrors) {
         errors.ensure(
             profile.is_some() != *unconfined,
             "/container/linuxInfo/seccomp",
-            "use either profileName or \"unconfined\": true",
+            "specify exactly one of profileName and \"unconfined\": true",
         );
     }
     if let Some((is_private, size)) = linux.ipc {
         errors.ensure(
             is_private || size.is_none(),
             "/container/linuxInfo/ipcInfo",
-            "shmSize is for mode PRIVATE: the parent's memory has a size already",
+            "shmSize requires mode PRIVATE: the parent's shared memory already has a size",
         );
     }
 }
@@ -118,7 +118,7 @@ fn check_port_mappings(
     errors.ensure(
         unique,
         "/container/portMappings",
-        "names of ports must be unique",
+        "port names must be unique",
     );
 
     let networks = draft.networks.as_deref().unwrap_or_default();
@@ -134,7 +134,8 @@ fn check_port_mappings(
                 || mapping.host_port.is_none()
                 || mapping.network_names.len() == 1,
             &path,
-            "networkNames must say which of the networks hostPort leads to",
+            "networkNames must name exactly one network when hostPort is set and the app has \
+             several container networks",
         );
         for (name_index, name) in mapping.network_names.iter().enumerate() {
             let path = format!("{path}/networkNames({name_index})");
@@ -180,7 +181,7 @@ fn check_volume(
             errors.expect(
                 is_declared(secret),
                 "",
-                "its secret is not among the secrets of this app",
+                "refers to a secret that is not declared in the app's secrets",
             );
             if let Some(error) = missing_feature_error(settings, "secrets") {
                 errors.expect(false, "", &error);
@@ -205,27 +206,27 @@ fn check_persistent_volume(volume: &VolumeDraft, errors: &mut ScopedErrors) {
     errors.expect(
         is_single_segment,
         "/containerPath",
-        "must be one name, below the sandbox",
+        "must be a single directory name, relative to the sandbox",
     );
     errors.expect(!volume.read_only, "/mode", "must be RW");
-    errors.expect(*size > 0, "/persistent/size", "must be more than 0");
+    errors.expect(*size > 0, "/persistent/size", "must be greater than 0");
     let is_mount = *kind == Some(PersistentDiskType::Mount);
     errors.expect(
         max_size.is_none() || is_mount,
         "/persistent",
-        "maxSize is for type mount",
+        "maxSize requires type mount",
     );
     let exceeds_size = max_size.is_none_or(|it| it > *size);
     errors.expect(
         exceeds_size,
         "/persistent",
-        "maxSize must be more than size",
+        "maxSize must be greater than size",
     );
     let is_root = kind.is_none_or(|it| it == PersistentDiskType::Root);
     errors.expect(
         constraints.is_empty() || !is_root,
         "/persistent",
-        "constraints are for the types path and mount",
+        "constraints require type path or mount",
     );
     for constraint in constraints {
         let parts: Vec<&str> = constraint.iter().map(String::as_str).collect();

@@ -21,10 +21,10 @@ type OptionRule = (&'static str, fn(&str) -> bool, &'static str);
 /// A driver whose options Marathon knows.
 const REXRAY: &str = "rexray";
 const REXRAY_OPTIONS: [OptionRule; 4] = [
-    ("dvdi/volumetype", is_dns_label, "a name in lower case"),
-    ("dvdi/newfstype", is_dns_label, "a name in lower case"),
-    ("dvdi/iops", is_positive_integer, "a whole number from 1"),
-    ("dvdi/overwritefs", is_true, "true, or left out"),
+    ("dvdi/volumetype", is_dns_label, "a lowercase name"),
+    ("dvdi/newfstype", is_dns_label, "a lowercase name"),
+    ("dvdi/iops", is_positive_integer, "a positive integer"),
+    ("dvdi/overwritefs", is_true, "true or omitted"),
 ];
 
 fn is_positive_integer(value: &str) -> bool {
@@ -47,7 +47,7 @@ pub(super) fn validate(
     errors.ensure(
         names.into_iter().all(|it| seen.insert(it)),
         "/container/volumes",
-        "external volumes need names of their own",
+        "external volume names must be unique",
     );
     let volumes = container.volumes.iter().enumerate();
     let external = volumes.filter(|(_, it)| is_external(it));
@@ -70,20 +70,21 @@ pub(super) fn validate(
             .filter_map(|it| it.kind.external_name())
             .all(|it| names.insert(it)),
         "/",
-        "the same external volume is there twice",
+        "the same external volume is listed twice",
     );
     if container.volumes.iter().any(is_exclusive) {
         errors.ensure(
             draft.instances.is_none_or(|it| it <= 1),
             "/",
-            "another instance cannot have the external volume, too, unless it is shared",
+            "an app with an external volume can have only one instance, unless the volume is \
+             shared",
         );
         errors.ensure(
             draft
                 .upgrade
                 .is_none_or(|it| it.maximum_over_capacity == 0.0),
             "/upgradeStrategy/maximumOverCapacity",
-            "must be 0 for an app with an external volume of its own",
+            "must be 0 for an app with an external volume that is not shared",
         );
     }
 }
@@ -122,7 +123,7 @@ fn check_volume(volume: &VolumeDraft, engine: ContainerEngine, errors: &mut Scop
         return;
     };
     let has_name = name.as_ref().is_some_and(|it| !it.is_empty());
-    errors.expect(has_name, "/external/name", "must name the volume");
+    errors.expect(has_name, "/external/name", "a volume name is required");
     let has_known_provider = is_dvdi(provider);
     errors.expect(
         has_known_provider,
@@ -140,7 +141,7 @@ fn check_options(options: &BTreeMap<String, String>, errors: &mut ScopedErrors) 
     errors.expect(
         driver.is_some_and(is_dns_label),
         &format!("/external/options(\"{DRIVER_OPTION}\")"),
-        "must name the driver, in lower case",
+        "must be a lowercase driver name",
     );
     let rules = REXRAY_OPTIONS.iter().filter(|_| driver == Some(REXRAY));
     for (option, is_valid, expected) in rules {
@@ -175,9 +176,13 @@ fn check_mount(volume: &VolumeDraft, engine: ContainerEngine, errors: &mut Scope
         // Docker gets a volume that is there already, by its name.
         ContainerEngine::Docker => {
             let only_driver = options.keys().all(|it| it == DRIVER_OPTION);
-            let error = "can have dvdi/driver only with type DOCKER";
+            let error = "may only contain dvdi/driver for containers of type DOCKER";
             errors.expect(only_driver, "/external/options", error);
-            errors.expect(size.is_none(), "/external/size", "is for type MESOS only");
+            errors.expect(
+                size.is_none(),
+                "/external/size",
+                "is only supported for containers of type MESOS",
+            );
         }
     }
 }

@@ -19,14 +19,14 @@ pub(super) fn validate(draft: &AppDraft, errors: &mut ValidationErrors) {
         errors.ensure(
             has_valid_port(check, num_ports),
             &path,
-            &format!("its port is not one of the {num_ports} that the app has"),
+            &format!("must refer to one of the app's {num_ports} ports"),
         );
         let supports_ipv6 =
             is_docker && check.protocol.is_mesos() && check.protocol != HealthProtocolName::Command;
         errors.ensure(
             !check.ipv6 || supports_ipv6,
             &path,
-            "IPv6 is for MESOS_ protocols in containers of type DOCKER",
+            "IPv6 is only supported for MESOS_ protocols in containers of type DOCKER",
         );
     }
     let is_mesos_network_check =
@@ -34,7 +34,7 @@ pub(super) fn validate(draft: &AppDraft, errors: &mut ValidationErrors) {
     errors.ensure(
         checks.iter().filter(is_mesos_network_check).count() <= 1,
         "/",
-        "one health check with a MESOS_ protocol is enough",
+        "at most one health check may use a MESOS_ protocol",
     );
     check_readiness(draft, errors);
 }
@@ -64,7 +64,7 @@ fn check_readiness(draft: &AppDraft, errors: &mut ValidationErrors) {
     errors.ensure(
         checks.len() <= 1,
         "/readinessChecks/size",
-        "there can be one at most",
+        "at most one readiness check is allowed",
     );
     let definitions = draft.port_definitions.iter().flatten();
     let definitions = definitions.flat_map(|it: &PortDefinition| it.name.as_deref());
@@ -82,7 +82,7 @@ fn check_readiness(draft: &AppDraft, errors: &mut ValidationErrors) {
     for (index, check) in checks.iter().enumerate() {
         let path = |field: &str| format!("/readinessChecks({index})/{field}");
         if !names.contains(check.port_name.as_str()) {
-            let error = format!("no port has the name '{}'", check.port_name);
+            let error = format!("the app has no port named '{}'", check.port_name);
             errors.add(path("portName"), error);
         }
         errors.ensure(

@@ -65,11 +65,14 @@ fn check_id(draft: &AppDraft, errors: &mut ValidationErrors) {
     let id = draft.id.as_deref().unwrap_or_default();
     let last = id.rsplit('/').next().unwrap_or_default();
     if last.is_empty() {
-        errors.add("/id", "an app needs a name of its own");
-        errors.add("/", "the root is a group");
+        errors.add("/id", "the last segment must not be empty");
+        errors.add("/", "the id refers to a group, not an app");
     }
     if RESERVED_SEGMENTS.contains(&last) {
-        errors.add("/id", format!("the last segment cannot be '{last}'"));
+        errors.add(
+            "/id",
+            format!("the last segment cannot be '{last}', which is reserved by the API"),
+        );
     }
     for (index, it) in draft.dependencies.iter().flatten().enumerate() {
         let mut segments = it.split('/').filter(|it| !it.is_empty());
@@ -78,7 +81,7 @@ fn check_id(draft: &AppDraft, errors: &mut ValidationErrors) {
         if is_reserved || !segments.all(path::is_valid_segment) {
             errors.add(
                 format!("/dependencies({index})"),
-                format!("'{it}' cannot be the path of an app or a group"),
+                format!("'{it}' is not a valid app or group id"),
             );
         }
     }
@@ -91,7 +94,7 @@ fn check_command(draft: &AppDraft, errors: &mut ValidationErrors) {
         |it: &ContainerDraft| it.engine == ContainerEngine::Mesos || it.docker.is_some();
     let container = draft.container.as_ref();
     match (draft.cmd.is_some(), has_arguments) {
-        (true, true) => errors.add("/", "use either cmd or args"),
+        (true, true) => errors.add("/", "specify either cmd or args, not both"),
         (false, false) if !container.is_some_and(has_default_command) => {
             errors.add("/", "an app needs cmd, args, or a container with an image");
         }
@@ -114,18 +117,18 @@ fn check_networks(draft: &AppDraft, settings: &Settings, errors: &mut Validation
     let kinds = [host, bridge, container].into_iter().filter(|it| *it > 0);
     expect(
         kinds.count() <= 1 && host <= 1 && bridge <= 1,
-        "use one host network, or one bridge, or any number of container networks",
+        "specify one host network, one bridge network, or any number of container networks",
     );
     let is_bare = |it: &Network| it.name.is_none() && it.labels.is_empty();
     let hosts = || networks.iter().filter(|it| it.mode == NetworkMode::Host);
     expect(
         hosts().all(is_bare),
-        "the host's network has no name and no labels",
+        "a host network cannot have a name or labels",
     );
     let mut bridges = networks.iter().filter(|it| it.mode == NetworkMode::Bridge);
     expect(
         bridges.all(|it| it.name.is_none()),
-        "the bridge has no name",
+        "a bridge network cannot have a name",
     );
 
     let containers = || {
@@ -139,10 +142,13 @@ fn check_networks(draft: &AppDraft, settings: &Settings, errors: &mut Validation
         .iter()
         .flat_map(|it| &it.name)
         .all(|it| names.insert(it));
-    expect(unique && unnamed <= 1, "each network can be used once");
+    expect(
+        unique && unnamed <= 1,
+        "each network can be listed only once",
+    );
     expect(
         unnamed == 0 || settings.default_network.is_some(),
-        "a container network needs a name; there is no --default_network_name",
+        "a container network requires a name, because --default_network_name is not set",
     );
     let is_docker = draft
         .container
@@ -151,7 +157,7 @@ fn check_networks(draft: &AppDraft, settings: &Settings, errors: &mut Validation
     errors.ensure(
         !is_docker || container <= 1,
         "/",
-        "containers of type DOCKER can be on one container network only",
+        "containers of type DOCKER can join only one container network",
     );
     let uses_host_network = host > 0;
     let mappings = draft.container.iter().flat_map(|it| &it.port_mappings);
@@ -159,7 +165,7 @@ fn check_networks(draft: &AppDraft, settings: &Settings, errors: &mut Validation
     errors.ensure(
         !(uses_host_network && is_mapped),
         "/",
-        "there are no portMappings on the host's network",
+        "portMappings are not allowed with host networking",
     );
 }
 
@@ -182,7 +188,7 @@ fn check_limits(draft: &AppDraft, errors: &mut ValidationErrors) {
     for (name, limit, requested) in requested {
         let error = match limit {
             Some(Ok(ResourceLimit::Amount(limit))) if *limit < requested => {
-                format!("{limit} is less than the {requested} that the app asks for")
+                format!("the limit {limit} is less than the requested {requested}")
             }
             Some(Err(value)) => format!("expected a number or \"unlimited\", not '{value}'"),
             _ => continue,
@@ -194,7 +200,7 @@ fn check_limits(draft: &AppDraft, errors: &mut ValidationErrors) {
 /// The flag of a feature that some fields need.
 pub(super) fn missing_feature_error(settings: &Settings, feature: &str) -> Option<String> {
     let enabled = settings.features.contains(feature);
-    (!enabled).then(|| format!("needs --enable_features {feature}"))
+    (!enabled).then(|| format!("requires --enable_features {feature}"))
 }
 
 fn check_secrets(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
@@ -215,16 +221,20 @@ fn check_secrets(draft: &AppDraft, settings: &Settings, errors: &mut ValidationE
     for (name, secret) in used.iter().filter(|(_, it)| !secrets.contains_key(*it)) {
         errors.add(
             format!("/env/{name}/secret"),
-            format!("'{secret}' is not among the secrets of this app"),
+            format!("'{secret}' is not declared in the app's secrets"),
         );
     }
     for (index, (name, _)) in env.enumerate() {
         let path = format!("/env/keys({index})");
-        errors.ensure(!name.is_empty(), &path, "a variable needs a name");
+        errors.ensure(
+            !name.is_empty(),
+            &path,
+            "the variable name must not be empty",
+        );
     }
     for (index, name) in secrets.keys().enumerate() {
         let path = format!("/secrets/keys({index})");
-        errors.ensure(!name.is_empty(), &path, "a secret needs a name");
+        errors.ensure(!name.is_empty(), &path, "the secret name must not be empty");
     }
 }
 
@@ -240,17 +250,17 @@ fn check_roles(draft: &AppDraft, roles: &RoleSettings, errors: &mut ValidationEr
         |condition: bool, error: &str| errors.ensure(condition, "/acceptedResourceRoles", error);
     expect(
         !accepted.is_empty(),
-        "must name a role; leave it out to accept all that fit",
+        "must not be empty; omit it to accept all eligible roles",
     );
     let is_valid = accepted.iter().all(|it| it == "*" || it == role);
     expect(
         is_valid,
-        &format!("can have \"*\" and the app's own role '{role}'"),
+        &format!("may only contain \"*\" and the app's own role '{role}'"),
     );
     let only_unreserved = accepted.iter().all(|it| it == "*");
     expect(
         draft.residency.is_none() || only_unreserved,
-        "must be [\"*\"] for an app that stays where its volumes are",
+        "must be [\"*\"] for an app with persistent volumes",
     );
 }
 
@@ -263,12 +273,12 @@ fn check_strategies(draft: &AppDraft, errors: &mut ValidationErrors) {
     errors.ensure(
         !is_single_instance || instances <= 1,
         "/",
-        "an app with the label MARATHON_SINGLE_INSTANCE_APP has one instance at most",
+        "an app with the label MARATHON_SINGLE_INSTANCE_APP can have at most one instance",
     );
     if let Some(upgrade) = &draft.upgrade {
         let app_kind = match is_single_instance {
-            true => "an app of a single instance",
-            false => "an app that stays where its volumes are",
+            true => "a single-instance app",
+            false => "an app with persistent volumes",
         };
         let mut require_zero = |capacity: f64, name: &str| {
             let path = format!("/upgradeStrategy/{name}");
@@ -285,7 +295,7 @@ fn check_strategies(draft: &AppDraft, errors: &mut ValidationErrors) {
     errors.ensure(
         draft.residency.is_none() || draft.unreachable.is_none_or(is_disabled),
         "/",
-        "unreachableStrategy must be \"disabled\" for an app that stays where its volumes are",
+        "unreachableStrategy must be \"disabled\" for an app with persistent volumes",
     );
 }
 
@@ -301,8 +311,8 @@ fn check_dcos_migration_labels(draft: &AppDraft, errors: &mut ValidationErrors) 
     errors.ensure(
         version.is_empty() || complete,
         "/",
-        "DCOS_MIGRATION_API_VERSION must be v1, with DCOS_PACKAGE_FRAMEWORK_NAME and \
-         DCOS_MIGRATION_API_PATH beside it",
+        "DCOS_MIGRATION_API_VERSION must be v1, and requires the labels \
+         DCOS_PACKAGE_FRAMEWORK_NAME and DCOS_MIGRATION_API_PATH",
     );
 }
 
@@ -317,7 +327,7 @@ fn check_gpus(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErro
     errors.ensure(
         !is_docker,
         "/",
-        "gpus are for containers of type MESOS only",
+        "gpus are only supported for containers of type MESOS",
     );
     if let Some(error) = missing_feature_error(settings, "gpu_resources") {
         errors.add("/", format!("gpus: {error}"));

@@ -25,7 +25,7 @@ pub(crate) fn validate_app(app: &App, roles: &RoleSettings) -> Result<(), Comman
     errors.ensure(
         app.check.is_none() || !app.container.as_ref().is_some_and(is_docker),
         "/",
-        "check is not for containers of type DOCKER; healthChecks are",
+        "check is not supported for containers of type DOCKER; use healthChecks",
     );
     check_role(app, roles, errors);
     check_port_references(app, errors);
@@ -40,7 +40,8 @@ pub(crate) fn validate_app(app: &App, roles: &RoleSettings) -> Result<(), Comman
         ("minimumHealthCapacity", upgrade.minimum_health_capacity),
     ];
     if app.is_single_instance() && capacities.iter().any(|(_, capacity)| *capacity != 0.0) {
-        let error = "an app of a single instance must say how it is replaced: 0 and 0";
+        let error =
+            "a single-instance app must set minimumHealthCapacity and maximumOverCapacity to 0";
         errors.add("/isSingleInstance", error);
         for (name, _) in capacities.iter().filter(|(_, capacity)| *capacity != 0.0) {
             errors.add(format!("/upgradeStrategy/{name}"), error);
@@ -54,13 +55,13 @@ pub(crate) fn validate_app(app: &App, roles: &RoleSettings) -> Result<(), Comman
         errors.ensure(
             inactive_after <= expunge_after,
             "/unreachableStrategy/inactiveAfterSeconds",
-            "must not be more than expungeAfterSeconds",
+            "must not be greater than expungeAfterSeconds",
         );
     }
     errors.ensure(
         !app.daemon || !app.is_resident(),
         "/container/volumes",
-        "an app on every agent has no persistent volumes: expected hostPath",
+        "a daemon app cannot have persistent volumes; use hostPath",
     );
     check_csi_access_modes(app, errors);
     collector.into_result()
@@ -70,13 +71,14 @@ fn check_role(app: &App, roles: &RoleSettings, errors: &mut ValidationErrors) {
     if !app.is_resident() || roles.lenient {
         return;
     }
-    let error = "an app that stays where its volumes are needs a role that can reserve, not *";
+    let error = "an app with persistent volumes requires a role that can reserve resources, not *";
     errors.ensure(app.role != "*", "/role", error);
     let is_unchanged = roles.current.as_ref().is_none_or(|it| *it == app.role);
     errors.ensure(
         is_unchanged || roles.force,
         "/role",
-        "what is reserved for this app keeps the old role; force=true changes it for new instances",
+        "existing reservations keep the old role; use force=true to change the role for new \
+         instances",
     );
 }
 
@@ -87,7 +89,7 @@ fn check_port_references(app: &App, errors: &mut ValidationErrors) {
         Some(index) => usize::from(index) < port_count,
         None => port.number.is_some() || port_count == 1,
     };
-    let error = format!("its port is not one of the {port_count} that the app has");
+    let error = format!("must refer to one of the app's {port_count} ports");
     for (index, check) in app.health_checks.iter().enumerate() {
         if let HealthProtocol::Http { port, .. } | HealthProtocol::Tcp { port, .. } =
             &check.protocol
@@ -117,7 +119,7 @@ fn check_csi_access_modes(app: &App, errors: &mut ValidationErrors) {
         errors.ensure(
             app.instances <= 1 || !csi.is_exclusive(volume.read_only),
             "/instances",
-            "must be 1: another instance cannot have the volume, too",
+            "must be at most 1: the volume's access mode does not allow multiple instances",
         );
         errors.ensure(
             volume.read_only || !csi.access_mode.ends_with("READER_ONLY"),

@@ -109,7 +109,7 @@ fn stored_records_are_loaded_and_written_back_unchanged() {
             None => sample.assert_written(&value),
         }
     }
-    assert!(written.is_empty(), "rows without a sample: {written:?}");
+    assert!(written.is_empty(), "records without a sample: {written:?}");
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn samples_cover_every_field_and_variant_of_derived_records() {
             }
             // Definitions have their own tests below, and secrets have no structure.
             Some("definitions" | "secrets") => {}
-            _ => panic!("{name}: add the type of this row here"),
+            _ => panic!("{name}: add the type of this record here"),
         }
     }
     coverage.assert_complete();
