@@ -1,4 +1,4 @@
-//! Hands the commit that is built to the results.
+//! Exposes the commit being built as `TEPUI_COMMIT`, so that benchmark results can record it.
 
 use std::{path::Path, process::Command};
 
@@ -10,7 +10,8 @@ fn git(arguments: &[&str]) -> Option<String> {
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    // Written with every commit. A path that is not there would mean a build each time.
+    // Git updates the reflog on every commit. Watching a path that does not exist would trigger a
+    // rebuild every time.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"])
         && Path::new(&log).exists()
     {

@@ -1,5 +1,5 @@
-//! Compiles every `.proto` below `proto/` into Rust and into a descriptor set, without
-//! an external compiler.
+//! Compiles every `.proto` file under `proto/` into Rust code and a descriptor set, without
+//! `protoc`.
 
 use prost::Message;
 use std::{
@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in &files {
         compiler.open_file(file)?;
     }
-    // The encoded form keeps what the decoded struct would drop.
+    // The encoded descriptor set keeps fields that the decoded struct would drop.
     let encoded = compiler.encode_file_descriptor_set();
     let set = prost_types::FileDescriptorSet::decode(encoded.as_slice())?;
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
@@ -29,10 +29,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config
         .bytes(["."])
         .btree_map(["."])
-        // Rare, and five sixths of the size of a resource, of which every task and agent has some.
+        // These are rarely set but would be five sixths of the size of a `Resource`, and every task
+        // and agent has several resources.
         .boxed(".mesos.v1.Resource.disk")
         .boxed(".mesos.v1.Resource.reservation")
-        // A launch has three other operations behind it, which would each take its 700 bytes.
+        // Each launch is followed by three other operations, which would each take its 700 bytes if
+        // unboxed.
         .boxed(".tepui.log.v1.Operation.kind.put_agent")
         .boxed(".tepui.log.v1.Operation.kind.add_command")
         .boxed(".tepui.log.v1.Operation.kind.put_framework")
@@ -41,7 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".tepui.log.v1.Operation.kind.kill_task")
         .boxed(".tepui.log.v1.Operation.kind.put_operation")
         .boxed(".tepui.log.v1.Operation.kind.put_variable")
-        // Four times the size of an update, of which every task has some.
+        // Four times the size of a status update, which is sent several times per task.
         .boxed(".tepui.agent.v1.AgentMessage.kind.register")
         .enable_type_names()
         .include_file("packages.rs");

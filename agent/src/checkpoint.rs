@@ -1,10 +1,11 @@
-//! The checkpoint log: everything that the agent must know again after a restart.
+//! The checkpoint log: all state that the agent needs to recover after a restart.
 //!
-//! `<work_dir>/meta/checkpoint.log` holds frames: length and CRC-32 of the payload, each four
-//! bytes, lowest first, then the payload, records of `tepui.agent.v1.Record` each behind its
-//! length. A frame is written and synced before the next one is begun, so that only the last
-//! one can be torn: it is cut at the next start, for nobody has been told of it. A damaged
-//! frame before a whole one is no crash but a broken disk: the agent does not start.
+//! `<work_dir>/meta/checkpoint.log` is a sequence of frames. Each has the length and the CRC-32 of
+//! its payload (both little-endian `u32`), followed by the payload: length-delimited
+//! `tepui.agent.v1.Record` messages. A frame is synced before the next one is written, so only the
+//! last frame can be torn. It is truncated at the next start, which is safe because no output that
+//! depends on it was sent. A corrupt frame followed by a valid one indicates a disk fault rather
+//! than a crash, and the agent refuses to start.
 
 use prost::Message;
 use std::{
@@ -15,48 +16,45 @@ use std::{
 use tepui_agent_machine::model::link::Record;
 use tepui_beneath::ensure_private_dir;
 
-/// First bytes of the file, with the version of its format.
+/// Magic bytes at the start of the file, including the format version.
 pub(crate) const MAGIC: &[u8; 8] = b"TEPUIAG1";
-/// Length and check sum before each payload.
+/// Size of the length and checksum that precede each payload.
 const FRAME_HEADER_LEN: usize = 8;
-/// Bytes of a frame of a log that is written anew, unless one record has more.
+/// Maximum size of the records in one frame of a compacted log. A larger record gets its own frame.
 const MAX_FRAME_BYTES: usize = 16 << 20;
-/// A log smaller than this is not worth a compaction.
+/// Logs smaller than this are not compacted.
 const MIN_COMPACTION_BYTES: u64 = 1 << 20;
-/// Bytes kept for the last words on a full disk: thousands of updates.
+/// Disk space reserved for checkpoints on a full disk; enough for thousands of status updates.
 const RESERVE_BYTES: usize = 1 << 20;
 /// The log is compacted when it has grown by this factor.
 const COMPACTION_GROWTH_FACTOR: u64 = 4;
 
-/// Why the log cannot be opened.
+/// Error opening the checkpoint log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckpointError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
     /// Another process holds the lock.
     #[error("{} is in use by another agent: each agent needs its own --work_dir", .0.display())]
     InUse(PathBuf),
-    /// Not our file, or of a newer format.
+    /// The file is not a checkpoint log, or has a newer format.
     #[error("{} is not a checkpoint log, or was written by a newer release", .0.display())]
     UnknownFormat(PathBuf),
-    /// Something in the middle is broken.
+    /// A frame is corrupt in a way that a crash cannot explain.
     #[error(
         "{} is corrupt at byte {offset}: restore it from a backup, or move the work directory \
          away to start as a new agent (its tasks are lost)",
         path.display()
     )]
     Corrupt {
-        /// The log.
         path: PathBuf,
-        /// Where.
+        /// Offset of the corrupt frame.
         offset: usize,
     },
 }
@@ -70,32 +68,32 @@ fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Ch
     }
 }
 
-/// The open log. Whoever holds it holds the work folder.
+/// An open checkpoint log. It also holds the exclusive lock on the work directory.
 #[derive(Debug)]
 pub(crate) struct CheckpointLog {
     dir: PathBuf,
     file: File,
-    /// Bytes that are synced; what lies behind them does not count.
+    /// Length of the synced prefix. Any bytes beyond it are invalid.
     synced_len: u64,
-    /// There may be something behind them: the last try has failed.
+    /// The last append failed and may have left bytes beyond `synced_len`.
     has_torn_tail: bool,
     /// Length at which the next compaction is due.
     compact_at: u64,
-    /// Released with the file.
+    /// The lock is released when this file is closed.
     _lock: File,
 }
 
 impl CheckpointLog {
-    /// Opens the log of a work folder, making it if there is none, and reads it.
+    /// Opens the log in `work_dir`, creating it if necessary, and returns it with its records.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`CheckpointError`].
     pub(crate) fn open(work_dir: &Path) -> Result<(CheckpointLog, Vec<Record>), CheckpointError> {
         let dir = work_dir.join("meta");
-        // Tasks bring secrets, and others run here.
+        // Checkpointed tasks contain secrets, and other users run processes on this host.
         ensure_private_dir(&dir).map_err(file_error("create", &dir))?;
         let lock = lock_work_dir(&dir, work_dir)?;
-        // What a crash left of a compaction was never the log.
+        // Remove the temporary file of a compaction that a crash interrupted.
         let _ = std::fs::remove_file(dir.join("checkpoint.new"));
         let path = dir.join("checkpoint.log");
         if !path.exists() {
@@ -137,17 +135,17 @@ impl CheckpointLog {
         Ok((log, records))
     }
 
-    /// Appends the records as one frame and syncs it. After an error nothing of them counts,
-    /// and it may be tried again.
+    /// Appends the records as one frame and syncs it. After an error none of them count as written,
+    /// and the call may be retried.
     ///
     /// # Errors
-    /// What the file system says: no space, a broken disk.
+    /// Returns the I/O error, such as a full or failing disk.
     pub(crate) fn append(&mut self, records: &[Record]) -> io::Result<()> {
         if records.is_empty() {
             return Ok(());
         }
         let frame = encode_frame(records);
-        // Cutting where nothing is costs as much as the write.
+        // Truncate only after a failure: even a no-op truncation costs as much as the write.
         if std::mem::replace(&mut self.has_torn_tail, true) {
             self.file.set_len(self.synced_len)?;
             self.file.seek(SeekFrom::Start(self.synced_len))?;
@@ -159,11 +157,11 @@ impl CheckpointLog {
         Ok(())
     }
 
-    /// Keeps room for the last words on a full disk: real bytes, for a file with a hole holds
-    /// none.
+    /// Reserves space for checkpoints on a full disk. Writes real bytes, because a sparse file
+    /// reserves no blocks.
     ///
     /// # Errors
-    /// The disk is full.
+    /// Fails if the disk is full.
     pub(crate) fn allocate_reserve(&self) -> io::Result<()> {
         let path = self.dir.join("reserve");
         let write = || {
@@ -176,26 +174,26 @@ impl CheckpointLog {
         })
     }
 
-    /// Gives that room away.
+    /// Frees the reserved space.
     ///
     /// # Errors
-    /// There was none, or the file system refuses.
+    /// Fails if there is no reserve or it cannot be removed.
     pub(crate) fn release_reserve(&self) -> io::Result<()> {
         std::fs::remove_file(self.dir.join("reserve"))
     }
 
-    /// Whether the log has grown enough to be written anew.
+    /// Returns whether the log has grown enough to be compacted.
     pub(crate) fn needs_compaction(&self) -> bool {
         self.synced_len > self.compact_at
     }
 
-    /// Writes the log anew with these records alone. After an error the old one stands, and
-    /// the next try waits until it has grown again.
+    /// Replaces the log with one that contains only these records. After an error the old log
+    /// remains valid, and the next compaction is due only once it has grown further.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Returns the I/O error.
     pub(crate) fn compact(&mut self, records: &[Record]) -> io::Result<()> {
-        // Not again at once, however this ends.
+        // Raise the threshold first, so that a failure is not retried immediately.
         self.compact_at = self.synced_len.saturating_mul(2).max(MIN_COMPACTION_BYTES);
         let (file, length) = replace_log(&self.dir, records)?;
         self.file = file;
@@ -206,7 +204,8 @@ impl CheckpointLog {
     }
 }
 
-/// Takes the lock; it ends with the process at the latest.
+/// Locks the work directory with `flock`. The lock is released at the latest when the process
+/// exits.
 fn lock_work_dir(dir: &Path, work_dir: &Path) -> Result<File, CheckpointError> {
     use rustix::fs::{FlockOperation, flock};
     let path = dir.join("lock");
@@ -223,7 +222,8 @@ fn lock_work_dir(dir: &Path, work_dir: &Path) -> Result<File, CheckpointError> {
     }
 }
 
-/// Writes a log with the records under another name and renames it, all synced.
+/// Atomically replaces the log: writes and syncs a temporary file, renames it, and syncs the
+/// directory.
 fn replace_log(dir: &Path, records: &[Record]) -> io::Result<(File, u64)> {
     let temp_path = dir.join("checkpoint.new");
     let mut file = OpenOptions::new()
@@ -235,7 +235,7 @@ fn replace_log(dir: &Path, records: &[Record]) -> io::Result<(File, u64)> {
     let length = match write_log(&mut file, records) {
         Ok(length) => length,
         Err(error) => {
-            // It holds space that is needed.
+            // Free the space that the partial file occupies.
             let _ = std::fs::remove_file(&temp_path);
             return Err(error);
         }
@@ -245,7 +245,8 @@ fn replace_log(dir: &Path, records: &[Record]) -> io::Result<(File, u64)> {
     Ok((file, length))
 }
 
-/// Writes a log of these records; returns its length. No name leads to it yet, so it may have many frames.
+/// Writes a complete log and returns its length. The file is still temporary, so one sync for all
+/// frames is enough.
 fn write_log(file: &mut File, records: &[Record]) -> io::Result<u64> {
     file.write_all(MAGIC)?;
     let mut length = MAGIC.len() as u64;
@@ -273,7 +274,7 @@ fn encode_frame(records: &[Record]) -> Vec<u8> {
         frame.extend_from_slice(&record.encode_length_delimited_to_vec());
     }
     let payload = &frame[FRAME_HEADER_LEN..];
-    // A batch of four gigabytes would need millions of inputs at once.
+    // A 4 GB batch would take millions of inputs at once.
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let checksum = crc32(payload);
     frame[..4].copy_from_slice(&length.to_le_bytes());
@@ -281,8 +282,8 @@ fn encode_frame(records: &[Record]) -> Vec<u8> {
     frame
 }
 
-/// The payload of the frame at `offset` and where the next one begins; `None` for a frame
-/// that is not whole.
+/// Returns the payload of the frame at `offset` and the offset of the next frame, or `None` if the
+/// frame is incomplete or fails its checksum.
 fn read_frame(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
     let read_u32 = |at: usize| -> Option<u32> {
         Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
@@ -294,7 +295,7 @@ fn read_frame(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
     (length > 0 && crc32(payload) == checksum).then_some((payload, begin + length))
 }
 
-/// The records, and how many bytes are whole.
+/// Parses a log. Returns its records and the length of the valid prefix.
 pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<(Vec<Record>, usize), CheckpointError> {
     let corrupt = |offset: usize| CheckpointError::Corrupt {
         path: path.to_owned(),
@@ -319,7 +320,8 @@ pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<(Vec<Record>, usize), C
     Ok((records, offset))
 }
 
-/// Whether a whole frame comes right after the broken one, by the length that it claims.
+/// Returns whether a valid frame follows the invalid one at `offset`, going by the length in its
+/// header.
 fn is_followed_by_valid_frame(bytes: &[u8], offset: usize) -> bool {
     let Some(length) = bytes
         .get(offset..offset + 4)
@@ -432,7 +434,7 @@ mod tests {
             drop(log);
             assert_eq!(reopen(&dir), [record("kept"), record("later")]);
         }
-        // Pages may reach the disk in any order: the right length with wrong bytes.
+        // Pages can reach the disk in any order, leaving the right length with wrong contents.
         let mut zeros = contents[..valid_len + FRAME_HEADER_LEN].to_vec();
         zeros.resize(contents.len(), 0);
         std::fs::write(log_path(&dir), zeros).unwrap();

@@ -1,4 +1,4 @@
-//! What the flags mean, checked once at the start.
+//! Agent settings, derived from the flags and validated once at startup.
 
 use crate::{
     flag_values::ReconfigurationPolicy, flags::AgentFlags, resources,
@@ -41,7 +41,7 @@ use tepui_server::{
     version,
 };
 
-/// Names of `mesos.v1.AgentInfo.Capability.Type` that this agent has.
+/// The agent's capabilities, as names of `mesos.v1.AgentInfo.Capability.Type`.
 pub(crate) const CAPABILITIES: &[&str] = &[
     "MULTI_ROLE",
     "HIERARCHICAL_ROLE",
@@ -50,57 +50,57 @@ pub(crate) const CAPABILITIES: &[&str] = &[
     "AGENT_OPERATION_FEEDBACK",
     "AGENT_DRAINING",
     "TASK_RESOURCE_LIMITS",
-    // Ours.
+    // Tepui-specific.
     "TEPUI_CUSTOM_EXECUTOR",
 ];
 
-/// Everything that the agent needs to start.
+/// Validated startup configuration of the agent.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentSettings {
-    /// Where to listen.
+    /// Listen address.
     pub(crate) listen: SocketAddr,
-    /// Absolute path of the folder for sandboxes and state.
+    /// Absolute path of the directory for sandboxes and state.
     pub(crate) work_dir: PathBuf,
-    /// Where masters are looked for.
+    /// How masters are discovered.
     pub(crate) masters: MasterDetector,
-    /// `Authorization` for the masters.
+    /// Value of the `Authorization` header sent to masters.
     pub(crate) authorization: Reloadable<Option<String>>,
-    /// What is read again when its files change.
+    /// Reloads settings when their files change.
     pub(crate) reload: Reloader,
-    /// How the agent's own port speaks TLS, if it does.
+    /// TLS configuration of the listener, if enabled.
     pub(crate) tls: Option<ListenerTls>,
-    /// Who has signed the certificates of masters and agents.
+    /// CA file that verifies the certificates of masters and agents.
     pub(crate) tls_ca_file: Option<PathBuf>,
-    /// How masters are spoken to; in clear text without.
+    /// TLS configuration for connections to masters; plaintext if `None`.
     pub(crate) master_tls: Option<tepui_tls::Client>,
-    /// Who is admitted.
+    /// Authenticates HTTP clients.
     pub(crate) authenticator: Reloadable<BasicAuthenticator>,
-    /// What the flags say of that.
+    /// The authentication settings from the flags.
     pub(crate) auth_config: AuthConfig,
-    /// Who may do what.
+    /// The ACLs from `--acls`.
     pub(crate) authorizer: Reloadable<Authorizer>,
-    /// Resources as started with.
+    /// Total resources at startup.
     pub(crate) resources: Resources,
-    /// Between two estimates.
+    /// Interval between oversubscription estimates.
     pub(crate) estimate_interval: Duration,
-    /// Between two looks at the disk.
+    /// Interval between disk usage checks.
     pub(crate) disk_watch_interval: Duration,
-    /// The agent's own flags.
+    /// Agent-specific flags.
     pub(crate) flags: AgentFlags,
-    /// How it was started, beside them.
+    /// Flags common to all binaries, and other startup information.
     pub(crate) startup_info: StartupInfo,
 }
 
-/// Who this agent is, once its port is known.
+/// The agent's advertised address and host name, known once its port is bound.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentIdentity {
-    /// Where others reach it.
+    /// Address at which masters and frameworks reach the agent.
     pub(crate) address: SocketAddr,
-    /// The name told to masters.
+    /// Host name reported to masters.
     pub(crate) hostname: String,
 }
 
-/// The header of `--credential`.
+/// Builds the `Authorization` header from `--credential`.
 fn authorization_header(flags: &AgentFlags) -> Result<Option<String>> {
     let Some(path) = &flags.credential else {
         return Ok(None);
@@ -122,10 +122,11 @@ fn uses_subdirectory(work_dir: &Path) -> bool {
     has("meta/slaves") && (has("tepui/meta/checkpoint.log") || !has("meta/checkpoint.log"))
 }
 
-/// An address of documentation, to which nothing is sent.
+/// A documentation address (TEST-NET-1), used only to look up the default route. Nothing is sent to
+/// it.
 const ROUTE_PROBE_ADDR: &str = "192.0.2.1:9";
 
-/// Absolute path of `--work_dir`, which is made unless the flags are only to be checked.
+/// Returns the absolute path of `--work_dir`, and creates the directory unless `check_only` is set.
 fn resolve_work_dir(flag_value: Option<&Path>, check_only: bool) -> Result<PathBuf> {
     let mut dir = flag_value.context("--work_dir is required")?.to_owned();
     if uses_subdirectory(&dir) {
@@ -135,7 +136,7 @@ fn resolve_work_dir(flag_value: Option<&Path>, check_only: bool) -> Result<PathB
     if check_only {
         return std::path::absolute(dir).with_context(|| format!("--work_dir: {display_path}"));
     }
-    // Tasks reach their sandboxes through it.
+    // Tasks must be able to traverse it to reach their sandboxes.
     tepui_beneath::create_shared_dir(&dir)
         .with_context(|| format!("--work_dir: cannot create {display_path}"))?;
     dir.canonicalize()
@@ -143,9 +144,9 @@ fn resolve_work_dir(flag_value: Option<&Path>, check_only: bool) -> Result<PathB
 }
 
 impl AgentSettings {
-    /// Checks how the flags go together; makes the work folder. What is wrong is written down, and
-    /// replaced by something that lets the search for more go on: with problems the settings are
-    /// good for nothing else.
+    /// Validates the flags and creates the work directory. Invalid values are recorded in `errors`
+    /// and replaced by placeholders, so that all errors are reported at once. If there are errors,
+    /// the result must not be used to start an agent.
     pub(crate) fn from_flags(
         parsed: ParsedFlags<AgentFlags>,
         errors: &mut StartupErrors,
@@ -158,13 +159,14 @@ impl AgentSettings {
         for error in parse_errors {
             errors.check(Err(error));
         }
-        // It is taken, and changes nothing.
+        // `--strict` is accepted but has no effect.
         let _ = flags.strict;
         let work_dir = resolve_work_dir(flags.work_dir.as_deref(), startup_info.common.check);
         let work_dir = errors.unwrap_or(work_dir, PathBuf::new());
         let masters = flags.master.as_deref().context("--master is required");
         let masters = masters.and_then(|it| MasterDetector::parse(it, flags.zk_session_timeout));
-        // The disk is that of the nearest folder that there is.
+        // The work directory may not exist yet, so measure the disk of its nearest existing
+        // ancestor.
         let disk = work_dir.ancestors().find(|it| it.exists());
         let resources = resources::total_resources(
             flags.resources.as_deref(),
@@ -205,11 +207,11 @@ impl AgentSettings {
             authorizer: errors.unwrap_or(authorizer, Reloadable::fixed(Authorizer::default())),
             reload,
             resources: errors.unwrap_or(resources, Resources::default()),
-            // A zero would look without end.
+            // A zero interval would busy-loop.
             estimate_interval: flags
                 .oversubscribed_resources_interval
                 .max(Duration::from_millis(100)),
-            // As above.
+            // A zero interval would busy-loop.
             disk_watch_interval: flags.disk_watch_interval.max(Duration::from_millis(100)),
             work_dir,
             flags,
@@ -217,8 +219,10 @@ impl AgentSettings {
         }
     }
 
-    /// Where masters find it. An agent that comes back from elsewhere is another one to them, and its tasks end: so it is
-    /// where it was, as long as the machine has that address, whichever masters there are and whether names are served.
+    /// Returns the IP address to advertise. Masters treat an agent that returns with another
+    /// address as a new one, and its tasks are killed. The saved address is therefore reused as
+    /// long as the host still has it, regardless of the current masters and of whether DNS is
+    /// available.
     fn resolve_own_ip(&self) -> IpAddr {
         let file = self.work_dir.join("address");
         let saved = std::fs::read_to_string(&file).ok();
@@ -226,7 +230,7 @@ impl AgentSettings {
         if let Some(saved) = saved.filter(|it| is_local(*it) && !it.is_loopback()) {
             return saved;
         }
-        // Without masters that can be asked for, the way to anybody else.
+        // If no master can be resolved, use the source address of the default route.
         let detected = detect_own_ip(&self.masters.route_probe_addresses())
             .or_else(|| detect_own_ip(&[ROUTE_PROBE_ADDR.to_owned()]));
         let detected = detected.unwrap_or(Ipv4Addr::LOCALHOST.into());
@@ -236,7 +240,9 @@ impl AgentSettings {
         detected
     }
 
-    /// The same for its name, which depends on whether names are served at its start.
+    /// Returns the host name to advertise. With `--advertise_ip`, the default depends on whether
+    /// DNS is available at startup, so the saved name is reused to keep the agent's identity
+    /// stable.
     fn resolve_own_hostname(&self, advertised_ip: IpAddr) -> String {
         let is_advertised = self.flags.advertise_ip.is_some();
         let name = default_hostname(advertised_ip, is_advertised);
@@ -261,7 +267,7 @@ impl AgentSettings {
         }
     }
 
-    /// Who this agent is, now that its port is known.
+    /// Returns the agent's identity, given the address that its listener is bound to.
     pub(crate) fn identity(&self, bound: SocketAddr) -> AgentIdentity {
         let flags = &self.flags;
         let advertised_ip =
@@ -282,7 +288,7 @@ impl AgentSettings {
         AgentIdentity { address, hostname }
     }
 
-    /// What the machine is started with.
+    /// Returns the options for the state machine.
     pub(crate) fn machine_options(&self, identity: &AgentIdentity) -> AgentOptions {
         let info = wire::AgentInfo {
             hostname: identity.hostname.clone(),
@@ -300,7 +306,7 @@ impl AgentSettings {
             boot_id: boot_id(),
             pid: std::process::id(),
             timeouts: AgentTimeouts {
-                // A zero would register without end.
+                // A zero backoff would retry registration in a busy loop.
                 registration_backoff: self
                     .flags
                     .registration_backoff_factor
@@ -316,10 +322,11 @@ impl AgentSettings {
         }
     }
 
-    /// Whether what tasks need to run is there, as far as it was asked for.
+    /// Checks the Docker configuration, the allowed devices and, if the process containerizer was
+    /// requested explicitly, the shim.
     ///
     /// # Errors
-    /// It is not.
+    /// Fails if one of them is missing or invalid.
     pub(crate) fn check_task_prerequisites(&self) -> Result<()> {
         let flags = &self.flags;
         read_docker_config(flags.docker_config.as_ref())?;
@@ -330,7 +337,8 @@ impl AgentSettings {
         Ok(())
     }
 
-    /// Disks beside that of the work folder on which tasks have volumes.
+    /// Returns the roots of the disks, other than that of the work directory, that can hold task
+    /// volumes.
     fn volume_disks(&self) -> Vec<PathBuf> {
         let disks = self.resources.iter().filter_map(|it| it.disk.as_ref());
         let sources = disks.filter_map(|it| it.source.as_ref());
@@ -339,10 +347,10 @@ impl AgentSettings {
         roots.into_iter().collect()
     }
 
-    /// The containerizer's settings.
+    /// Builds the containerizer configuration.
     ///
     /// # Errors
-    /// The folder of its state cannot be made, or the shim is nowhere.
+    /// Fails if the runtime directory cannot be created or the shim is not found.
     pub(crate) fn containerizer_config(
         &self,
         identity: &AgentIdentity,
@@ -350,7 +358,7 @@ impl AgentSettings {
         let flags = &self.flags;
         let selection = flags.containerizers;
         let (runtime_dir, in_memory) = match &flags.runtime_dir {
-            // Where one of Mesos has its own.
+            // A directory that contains `containers` belongs to a Mesos agent and is not used.
             Some(dir) if !dir.join("containers").exists() => {
                 (claim_runtime_dir(dir.clone(), &self.work_dir)?, false)
             }
@@ -377,8 +385,8 @@ impl AgentSettings {
         let shim = match selection.process {
             true => match find_shim(flags.launcher_dir.as_deref()) {
                 Ok(shim) => Some(shim),
-                // Docker alone may do, when nobody asked for more; if not, the containerizer says
-                // what is in the way of processes.
+                // Without `--containerizers`, Docker alone may be enough. Otherwise the
+                // containerizer reports why it cannot run processes.
                 Err(error) if selection.docker_optional => {
                     tracing::warn!(
                         problem = format!("{error:#}"),
@@ -411,10 +419,10 @@ impl AgentSettings {
     }
 }
 
-/// What `--allowed_devices` names.
+/// Converts `--allowed_devices` to device cgroup rules.
 ///
 /// # Errors
-/// A device is not there, or its entry allows nothing.
+/// Fails if a device does not exist or its entry grants no access.
 fn device_rules(list: Option<&DeviceWhitelist>) -> Result<Vec<DeviceRule>> {
     let entries = list.iter().flat_map(|it| &it.allowed_devices).enumerate();
     let devices = entries.map(|(index, entry)| {
@@ -436,7 +444,7 @@ fn device_rules(list: Option<&DeviceWhitelist>) -> Result<Vec<DeviceRule>> {
         let number = number.with_context(|| describe("device: set either path or number"))?;
         let to_u32 = |number: u64| u32::try_from(number).with_context(|| describe("device.number"));
         Ok(DeviceRule {
-            // As with Mesos, only a path tells of a block device.
+            // As in Mesos, a block device can be specified only by path.
             is_block: false,
             major: to_u32(number.major_number)?,
             minor: Some(to_u32(number.minor_number)?),
@@ -446,11 +454,11 @@ fn device_rules(list: Option<&DeviceWhitelist>) -> Result<Vec<DeviceRule>> {
     devices.collect()
 }
 
-/// Makes a `--runtime_dir` ours: an agent ends what it finds there and does not know, so two of
-/// them must never share one.
+/// Claims `--runtime_dir` for this agent. An agent kills the unknown containers that it finds
+/// there, so two agents must never share one.
 ///
 /// # Errors
-/// It is another agent's.
+/// Fails if the directory belongs to another agent.
 fn claim_runtime_dir(dir: PathBuf, work_dir: &Path) -> Result<PathBuf> {
     let error_context = || format!("--runtime_dir: {}", dir.display());
     std::fs::create_dir_all(&dir).with_context(error_context)?;
@@ -467,7 +475,7 @@ fn claim_runtime_dir(dir: PathBuf, work_dir: &Path) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// `--docker_config`: the JSON itself, or a path of a file with it.
+/// Reads `--docker_config`, which is either inline JSON or the path of a JSON file.
 fn read_docker_config(flag_value: Option<&SecretJson>) -> Result<Option<String>> {
     match flag_value.map(|it| it.0.as_str()) {
         None => Ok(None),
@@ -478,13 +486,13 @@ fn read_docker_config(flag_value: Option<&SecretJson>) -> Result<Option<String>>
     }
 }
 
-/// Where `tepui-shim` is: in the folder of `--launcher_dir`, or beside this program. The flag may
-/// come from an installation of Mesos, and name the folder of its programs.
+/// Locates `tepui-shim` in `--launcher_dir` or next to this executable. The flag may be left over
+/// from a Mesos installation and point to the Mesos binaries.
 fn find_shim(dir: Option<&Path>) -> Result<PathBuf> {
     const NAME: &str = "tepui-shim";
     let program =
         std::env::current_exe().context("cannot determine the path of this executable")?;
-    // Test programs lie a folder below the others.
+    // Test executables are one directory below the binaries.
     let executable_dirs = program.ancestors().skip(1).take(2);
     let mut candidates = dir
         .into_iter()
@@ -511,7 +519,7 @@ fn find_shim(dir: Option<&Path>) -> Result<PathBuf> {
     found.canonicalize().context("--launcher_dir")
 }
 
-/// Changes with every boot of the machine.
+/// Returns the kernel's boot ID, which changes with every boot of the host.
 fn boot_id() -> String {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     text.trim().to_owned()
@@ -594,7 +602,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(error.contains(first.to_str().unwrap()), "{error}");
-        // An agent that moved, or was given up.
+        // The directory can be claimed once its owner's work directory has been moved or deleted.
         std::fs::remove_dir(&first).unwrap();
         claim_runtime_dir(path("run"), &second).unwrap();
     }

@@ -1,11 +1,11 @@
-//! Values that only an agent's flags have.
+//! Value types of agent-specific flags.
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value as Json;
 use tepui_agent_machine::model::attribute;
 use tepui_server::flags::{FlagValue, FlagValueError, ValueKind, value::split_list};
 
-/// `rack:r1;zone:z2`.
+/// The value of `--attributes`, such as `rack:r1;zone:z2`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AttributesFlag(pub(crate) attribute::Attributes);
 
@@ -15,17 +15,17 @@ impl FlagValue for AttributesFlag {
     }
 }
 
-/// Which containerizers are wanted.
+/// The containerizers selected by `--containerizers`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ContainerizerSelection {
     pub(crate) docker: bool,
     pub(crate) process: bool,
-    /// Nobody asked for Docker: it need not be there.
+    /// The flag was not given, so Docker may be unavailable.
     pub(crate) docker_optional: bool,
 }
 
 impl Default for ContainerizerSelection {
-    /// Whatever there is.
+    /// Selects every containerizer that is available.
     fn default() -> ContainerizerSelection {
         ContainerizerSelection {
             docker: true,
@@ -59,7 +59,7 @@ impl FlagValue for ContainerizerSelection {
     }
 }
 
-/// Names and values, from a JSON object.
+/// Environment variables, parsed from a JSON object.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EnvironmentVariables(pub(crate) Vec<(String, String)>);
 
@@ -76,7 +76,7 @@ impl FlagValue for EnvironmentVariables {
         Ok(EnvironmentVariables(variables.collect::<Result<_>>()?))
     }
 
-    /// Their names: what they hold may be a password.
+    /// Shows only the names, because values may be passwords.
     fn display(text: &str) -> String {
         let names = EnvironmentVariables::parse(text)
             .unwrap_or_default()
@@ -87,12 +87,12 @@ impl FlagValue for EnvironmentVariables {
     }
 }
 
-/// What becomes of tasks of an earlier life.
+/// How `--recover` handles the tasks of the previous run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecoverMode {
-    /// They run on.
+    /// Tasks keep running.
     Reconnect,
-    /// They end, and the agent with them.
+    /// Tasks are killed, and the agent exits.
     Cleanup,
 }
 
@@ -106,12 +106,12 @@ impl FlagValue for RecoverMode {
     }
 }
 
-/// How resources and attributes may differ from those of an earlier life.
+/// How resources and attributes may change between restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReconfigurationPolicy {
-    /// Not at all.
+    /// They must be identical.
     Equal,
-    /// There may be more of them.
+    /// They may only be added to.
     Additive,
 }
 

@@ -1,4 +1,4 @@
-//! The agent's flags: Mesos' names, defaults and forms, as far as they mean something here.
+//! The agent's flags. Names, defaults and formats follow Mesos wherever the flag applies to Tepui.
 
 use crate::{
     flag_values::{
@@ -150,7 +150,7 @@ const FETCHER_CACHE_REASON: &str = "there is no fetcher cache; URIs are fetched 
 const NETWORKS_REASON: &str =
     "networks are managed by the Docker engine; a process task that requests one is rejected";
 
-/// Flags of Mesos' agent that are not there; `docs/mesos-flags.md` has all of them.
+/// Mesos agent flags that Tepui does not support. `docs/mesos-flags.md` lists them all.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored(
         "agent_features",
@@ -420,7 +420,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
 ];
 
-/// The table of `tepui-agent`.
+/// The flag table of `tepui-agent`.
 pub(crate) const FLAG_TABLE: FlagTable<AgentFlags> = FlagTable {
     binary: "tepui-agent",
     about: "The Tepui agent: offers a host's resources to the cluster and runs tasks on it.",
@@ -444,7 +444,8 @@ pub(crate) const FLAG_TABLE: FlagTable<AgentFlags> = FlagTable {
 mod tests {
     use super::FLAG_TABLE;
 
-    /// Every flag that Mesos has is decided, and the page says how.
+    /// Every Mesos agent flag is supported, ignored or rejected, and `docs/mesos-flags.md` says
+    /// which.
     #[test]
     fn every_mesos_flag_is_classified_and_documented() {
         let mesos = include_str!("../../tests/golden/flags.tsv");

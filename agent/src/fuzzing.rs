@@ -1,9 +1,10 @@
-//! What the fuzz targets and the test of their corpora do with an input. Not part of the interface.
+//! Entry points for the fuzz targets and for the test that replays their corpora. Not part of the
+//! public API.
 
 use crate::{checkpoint, flags::FLAG_TABLE};
 use std::path::Path;
 
-/// Reads a checkpoint as an agent does that starts again.
+/// Parses the input as a checkpoint log, as a restarting agent does.
 pub fn checkpoints(data: &[u8]) {
     if !data.starts_with(checkpoint::MAGIC) {
         return;
@@ -13,10 +14,10 @@ pub fn checkpoints(data: &[u8]) {
     }
 }
 
-/// Reads each line as an argument of a command line, and all as variables of the environment.
+/// Parses the input's lines as command-line arguments, and again as environment variables.
 pub fn flags(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    // Paths lead to files, which are no input of ours.
+    // Skip paths: they would read files that are not part of the fuzz input.
     if text.contains('/') {
         return;
     }
@@ -29,7 +30,7 @@ pub fn flags(data: &[u8]) {
         FLAG_TABLE.parse(lines(), [], None),
         FLAG_TABLE.parse([""; 0], variables, None),
     ] {
-        // What is shown of them can be given again.
+        // The displayed flag values must parse again.
         let Ok(parsed) = parsed else { continue };
         let displayed = parsed.startup.display_values.iter();
         let arguments: Vec<String> = displayed

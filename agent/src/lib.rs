@@ -1,16 +1,16 @@
-//! The agent: a thread with the pure machine, and around it links to masters, containers,
-//! sandboxes and the HTTP endpoints.
+//! The Tepui agent: a thread that runs the pure state machine, and an I/O shell for master links,
+//! containers, sandboxes and the HTTP endpoints.
 //!
-//! [`start`] runs one in this process; `tepui-agent` is a process with nothing but one.
+//! [`start`] runs an agent in the current process; the `tepui-agent` binary runs exactly one.
 //!
 //! # Invariants
 //!
-//! - What the machine says leaves after its records are synced, never before.
-//! - The machine's thread waits for nothing but its inputs and the disk: not for masters,
-//!   not for the Docker engine, not for readers.
-//! - Every channel is bounded, or holds no more than a few words for each task.
-//! - The end of this process ends no task; what runs is found again at the next start.
-//! - A work folder belongs to one agent at a time.
+//! - Outputs of the state machine are sent only after its checkpoint records are synced.
+//! - The state machine thread blocks only on its inputs and the disk, never on masters, the Docker
+//!   engine or HTTP clients.
+//! - Every channel is bounded, or holds at most a few messages per task.
+//! - Tasks survive the exit of this process and are recovered at the next start.
+//! - Only one agent at a time uses a work directory.
 
 mod api;
 mod checkpoint;
@@ -69,19 +69,19 @@ use tokio::{
     task::{AbortHandle, JoinHandle},
 };
 
-/// Tasks that were told to end have this long, their own grace included.
+/// How long to wait for killed tasks to exit, including their grace period.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The last words to the masters have this long.
+/// How long to wait at shutdown for queued messages to be sent to the masters.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where operators put a file per flag.
+/// Configuration directory with one file per flag.
 const FLAGS_DIR: &str = "/etc/tepui-agent";
 
-/// Starts an agent with these flags, as on the command line; the environment is not read.
+/// Starts an agent with the given command-line flags. Environment variables are not read.
 ///
 /// # Errors
-/// A flag, the work folder, the port or the containerizers cannot be used; the text says
-/// what would be right.
+/// Fails if a flag is invalid, or if the work directory, the port or the containerizers are
+/// unusable. The message gives the remedy.
 pub async fn start(flags: &[String]) -> Result<AgentHandle> {
     let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
     let mut errors = StartupErrors::default();
@@ -92,7 +92,8 @@ pub async fn start(flags: &[String]) -> Result<AgentHandle> {
     )
 }
 
-/// The binary: flags of the command line, of the environment and of a folder, until a signal.
+/// Entry point of the binary. Reads flags from the command line, the environment and
+/// `/etc/tepui-agent`, and runs the agent until it is signaled or has to exit.
 pub async fn run() -> ExitCode {
     let to_string = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let arguments = std::env::args_os().skip(1).map(to_string);
@@ -116,13 +117,13 @@ pub async fn run() -> ExitCode {
         Err(errors) => Err(errors.into()),
     };
     outcome.unwrap_or_else(|error| {
-        // Who reads may have gone.
+        // The reader of stderr may have closed it.
         let _ = writeln!(std::io::stderr(), "tepui-agent: {error:#}");
         ExitCode::FAILURE
     })
 }
 
-/// Writes down everything that an agent with these settings would fail at; changes nothing.
+/// Implements `--check`: records every error that would prevent startup, without changing anything.
 fn check_startup(settings: &AgentSettings, errors: &mut StartupErrors) {
     startup::check_dir("work_dir", settings.flags.work_dir.as_deref(), errors);
     startup::check_dir(
@@ -171,16 +172,16 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
             }
         }
     }
-    // The tasks live on.
+    // Tasks keep running.
     agent.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Starts an agent with flags that were read before; with `--recover=cleanup` it only ends
-/// what an earlier life left, and there is no agent.
+/// Starts an agent with parsed settings. With `--recover=cleanup`, it only destroys the containers
+/// of the previous run and returns `None`.
 ///
 /// # Errors
-/// As [`start`].
+/// See [`start`].
 async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHandle>> {
     let clock = AgentClock::start();
     let (mut log, records) = CheckpointLog::open(&settings.work_dir)?;
@@ -319,7 +320,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
     }))
 }
 
-/// Lets the endpoints name the master.
+/// Keeps the master address that the HTTP endpoints report up to date.
 async fn track_registered_master(links: Arc<MasterLinks>, app: Arc<ApiContext>) {
     let mut master = links.watch_registered_master();
     while master.changed().await.is_ok() {
@@ -377,7 +378,7 @@ async fn create_containerizer(
     Ok(containerizer)
 }
 
-/// A running agent.
+/// Handle to a running agent.
 pub struct AgentHandle {
     address: SocketAddr,
     inbox: MachineInbox,
@@ -399,18 +400,18 @@ impl std::fmt::Debug for AgentHandle {
 }
 
 impl AgentHandle {
-    /// Where it listens.
+    /// Returns the listen address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Leaves the cluster: all tasks are told to end, and [`exited`](Handle::exited) follows.
+    /// Leaves the cluster: kills all tasks, after which [`exited`](AgentHandle::exited) completes.
     pub async fn unregister(&self) {
         self.inbox.send(AgentInput::Unregister).await;
     }
 
-    /// Waits until the agent has a reason to end, and gives it: a master removed it, or it
-    /// was told to leave. [`finish`](Handle::finish) is to follow.
+    /// Waits until the agent has to exit and returns the reason: a master removed it, or it was
+    /// asked to unregister. Call [`finish`](AgentHandle::finish) afterwards.
     pub async fn exited(&self) -> String {
         let mut exited = self.exited.clone();
         let reason = exited.wait_for(Option::is_some).await;
@@ -420,8 +421,8 @@ impl AgentHandle {
         })
     }
 
-    /// Ends the agent after [`exited`](Handle::exited): tasks that were told to end get the
-    /// time for it, the last words to the masters leave.
+    /// Shuts the agent down after [`exited`](AgentHandle::exited). First waits for killed tasks to
+    /// exit and for queued messages to be sent to the masters.
     pub async fn finish(self) {
         if !self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await {
             tracing::warn!(
@@ -437,19 +438,19 @@ impl AgentHandle {
             while !self.links.is_flushed() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            // From the queue to the socket.
+            // Allow time for dequeued frames to reach the socket.
             tokio::time::sleep(Duration::from_millis(50)).await;
         };
         let _ = tokio::time::timeout(FINAL_FLUSH_TIMEOUT, flushed).await;
     }
 
-    /// Ends the agent. Its tasks live on and are found again by the next one with the same
-    /// work folder.
+    /// Shuts the agent down. Its tasks keep running and are recovered by the next agent that uses
+    /// the same work directory.
     pub async fn shutdown(self) {
         self.links.stop();
         self.inbox.stop().await;
         let thread = self.thread;
-        // The log is closed and the folder free only with the end of the thread.
+        // The checkpoint log and the work directory lock are released only when the thread exits.
         let _ = tokio::task::spawn_blocking(move || thread.join()).await;
         for task in &self.tasks {
             task.abort();
@@ -459,7 +460,7 @@ impl AgentHandle {
         let _ = self.server.await;
     }
 
-    /// Ends the agent and everything that runs on it, within a bounded time.
+    /// Kills all tasks and shuts the agent down, within a bounded time.
     pub async fn shutdown_and_kill_tasks(self) {
         self.unregister().await;
         let _ = tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.exited()).await;

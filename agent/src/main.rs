@@ -1,4 +1,4 @@
-//! `tepui-agent`: one agent in a process of its own.
+//! The `tepui-agent` binary.
 
 use std::{process::ExitCode, thread::available_parallelism};
 
@@ -6,7 +6,8 @@ use std::{process::ExitCode, thread::available_parallelism};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // An agent waits most of the time, and the processors are its tasks'. Each thread more has to be woken.
+    // Use half as many worker threads as CPUs: the agent is mostly idle, the CPUs are for its
+    // tasks, and every extra thread costs wakeups.
     let processors = available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(processors.div_ceil(2))

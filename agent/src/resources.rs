@@ -1,17 +1,17 @@
-//! What this machine has: detection of cpus, memory, disk, ports and GPUs, and the flag
-//! `--resources` over it.
+//! The agent's total resources: `--resources`, completed by detecting the host's cpus, memory,
+//! disk, ports and GPUs.
 
 use anyhow::{Context, Result};
 use std::path::Path;
 use tepui_agent_machine::model::{Resources, role};
 
-/// Gigabyte in megabytes, the unit of memory and disk.
+/// Megabytes per gigabyte. Memory and disk are measured in megabytes.
 const GB: u64 = 1024;
 
-/// The resources of `--resources`, with what it does not name detected.
+/// Parses `--resources` and adds the detected amounts of the resources that it omits.
 ///
 /// # Errors
-/// A text that cannot be read.
+/// Fails if `--resources` or `--default_role` is invalid.
 pub(crate) fn total_resources(
     text: Option<&str>,
     default_role: &str,
@@ -57,7 +57,7 @@ pub(crate) fn total_resources(
     Ok(resources)
 }
 
-/// Amounts that are measured at each start, since `--resources` does not name them.
+/// Returns which of `mem` and `disk` are detected at each start because `--resources` omits them.
 pub(crate) fn detected_resource_names(text: Option<&str>) -> Vec<String> {
     let text = text.unwrap_or_default();
     let given = Resources::parse(text, "*").unwrap_or_default();
@@ -67,8 +67,8 @@ pub(crate) fn detected_resource_names(text: Option<&str>) -> Vec<String> {
     detectable.filter(|it| !named.contains(it)).collect()
 }
 
-/// Names that the flag gives as nothing, such as `gpus:0`: they are not detected. Empty
-/// resources leave no trace in [`Resources`].
+/// Returns all resource names in the flag. Unlike [`Resources`], this includes those set to zero,
+/// such as `gpus:0`, which must not be detected either.
 fn listed_names(text: &str) -> Vec<String> {
     if text.trim_start().starts_with('[') {
         let list: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
@@ -81,7 +81,7 @@ fn listed_names(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// All but `reserve`, or half of what is less than `small`. Mesos' rule.
+/// Returns `total` minus `reserve`, or half of `total` if it is below `threshold`, as in Mesos.
 fn subtract_host_reserve(total: u64, threshold: u64, reserve: u64) -> u64 {
     match total < threshold {
         true => total / 2,
@@ -93,7 +93,7 @@ fn detect_cpus() -> u64 {
     std::thread::available_parallelism().map_or(1, |it| it.get() as u64)
 }
 
-/// Megabytes of memory.
+/// Returns the host's total memory in megabytes.
 fn detect_memory_mb() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find(|line| line.starts_with("MemTotal:"));
@@ -101,7 +101,7 @@ fn detect_memory_mb() -> u64 {
     kilobytes.unwrap_or(0) / 1024
 }
 
-/// Megabytes of the file system that holds the work folder.
+/// Returns the size in megabytes of the file system that holds the work directory.
 fn detect_disk_mb(work_dir: &Path) -> u64 {
     match rustix::fs::statvfs(work_dir) {
         Ok(stats) => stats.f_blocks.saturating_mul(stats.f_frsize) >> 20,
@@ -109,13 +109,14 @@ fn detect_disk_mb(work_dir: &Path) -> u64 {
     }
 }
 
-/// Used part of the file system that holds a folder, 0 to 1; nothing when it cannot be told.
+/// Returns the used fraction (0 to 1) of the file system that holds `dir`, or `None` if it is
+/// unknown.
 pub(crate) fn disk_usage(dir: &Path) -> Option<f64> {
     let stats = rustix::fs::statvfs(dir).ok()?;
     (stats.f_blocks > 0).then(|| 1.0 - stats.f_bavail as f64 / stats.f_blocks as f64)
 }
 
-/// The driver has a folder for each GPU.
+/// Counts GPUs. The NVIDIA driver has one directory for each.
 fn count_gpus(dir: &Path) -> usize {
     std::fs::read_dir(dir).map_or(0, |it| it.flatten().count())
 }

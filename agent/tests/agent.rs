@@ -1,4 +1,4 @@
-//! The agent's binary with real sockets and real processes, against a stand-in master.
+//! Integration tests of the agent binary, with real sockets and processes, against a fake master.
 
 mod support;
 
@@ -15,7 +15,7 @@ use tepui_agent_machine::model::{
     wire::{self, TaskState, task_status::Reason, task_status::Source},
 };
 
-/// Polls a condition that no message tells of.
+/// Polls until a condition holds, for changes that no message announces.
 async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
@@ -39,7 +39,7 @@ fn is_alive(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}/exe")).exists()
 }
 
-/// Each wait is twice as long as the one before, with half of it left to chance.
+/// The delay doubles with each attempt, and jitter shortens it by up to half.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_agent_backs_off_exponentially() {
     let dir = tempfile::tempdir().unwrap();
@@ -52,10 +52,10 @@ async fn rejected_agent_backs_off_exponentially() {
         rejected_at.push(Instant::now());
         master.reject("not here").await;
     }
-    // 100, 100, 200, 400, 800 and 1600 ms, or half of it.
+    // The delays are 100, 100, 200, 400, 800 and 1600 ms, or at least half of that.
     let elapsed = rejected_at[6] - rejected_at[0];
     assert!(elapsed >= Duration::from_millis(1_500), "{elapsed:?}");
-    // Whom somebody has let in is let in.
+    // The agent still registers once the master accepts it.
     master.accept_registration().await;
 }
 
@@ -226,7 +226,7 @@ async fn tasks_survive_an_agent_crash() {
             ("stays".to_owned(), TaskState::TaskRunning as i32)
         ]
     );
-    // The acknowledgements of before may have come too late.
+    // Earlier updates may be resent, if the crash came before their acknowledgements.
     let ended = master.wait_for_state("ends", TaskState::TaskFailed).await;
     assert_eq!(ended.message(), "Command exited with status 7");
     assert!(
@@ -339,7 +339,7 @@ async fn full_disk_rejects_tasks_until_space_is_freed() {
     let mut file = std::fs::File::create(&filler).unwrap();
     while std::io::Write::write_all(&mut file, &[1; 4096]).is_ok() {}
     drop(file);
-    // Until the end of its last block the log has room for some.
+    // The log can still grow to the end of its last block, so the first few tasks may succeed.
     let mut ids = (0..100).map(|it| format!("refused-{it}"));
     let rejected = loop {
         let id = ids.next().expect("one of the tasks is rejected");

@@ -1,12 +1,12 @@
-//! Classes of agents, and which constrained clients each of them suits.
+//! Equivalence classes of agents, used to match offer constraints in bulk.
 //!
-//! Agents with equal attributes and domain are of one class: constraints that do not look at the
-//! host's name hold for all of them or for none. A class keeps one bit per client that it does
-//! not suit. When a class is first met, clients are not gone through: those that demand equality
-//! with some text are found under that text, and only those whose constraints have no such
-//! demand are evaluated one by one.
+//! Agents with equal attributes and fault domain form a class. Constraints that do not refer to the
+//! hostname hold for either all or none of its agents. Each class stores one bit per client whose
+//! constraints it fails. Computing those bits does not scan all clients: clients that require
+//! equality with a string are indexed by that string, and only clients without such a constraint
+//! are evaluated individually.
 //!
-//! Clients that demand a host's name are found under that name, class or not.
+//! Clients that require a specific hostname are indexed by that hostname, independently of classes.
 
 use crate::{
     agents::AgentSpec,
@@ -22,42 +22,42 @@ use tepui_model::{
 #[derive(Clone, Debug)]
 struct AgentClass {
     mismatched: BitSet,
-    /// [`Classes::version`] when that was found.
+    /// The value of [`AgentClasses::version`] when `mismatched` was computed.
     version: u64,
 }
 
-/// How clients are found.
+/// How a client's constraints are matched against agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum LookupStrategy {
-    /// Under these, one for each group.
+    /// Indexed by these selector-value pairs, one per constraint group.
     ByEqualityKeys(Vec<(Selector, String)>),
-    /// One by one for each class.
+    /// Evaluated once per class.
     PerClass,
-    /// One by one for each agent: some group has to do with the host's name, but not all demand
-    /// one.
+    /// Evaluated once per agent: some group refers to the hostname, but not every group requires a
+    /// specific one.
     PerAgent,
 }
 
-/// All classes, and the constrained clients.
+/// All agent classes, and the index of clients with offer constraints.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AgentClasses {
     by_properties: BTreeMap<(Attributes, Option<FaultDomain>), u32>,
     classes: Vec<AgentClass>,
     clients: BTreeMap<u32, LookupStrategy>,
-    /// Clients for which a class is suited or not.
+    /// Clients whose constraints depend only on the agent's class.
     matched_by_class: BitSet,
-    /// Those of them that are found one by one.
+    /// The subset of `matched_by_class` that has no index keys and is evaluated individually.
     unindexed: BitSet,
-    /// Clients whose groups each demand a host's name.
+    /// Clients that require a specific hostname in every group.
     matched_by_hostname: BitSet,
     by_key: BTreeMap<Selector, BTreeMap<String, Vec<u32>>>,
     version: u64,
-    /// Evaluations of a client's constraints so far.
+    /// Total number of constraint evaluations.
     pub(crate) evaluations: u64,
 }
 
 impl AgentClasses {
-    /// The client's constraints are these now.
+    /// Replaces the client's constraints.
     pub(crate) fn set_constraints(&mut self, client: u32, constraints: Option<&RoleConstraints>) {
         let strategy = constraints.map(|it| match it.equality_keys() {
             Some(keys) => {
@@ -120,24 +120,24 @@ impl AgentClasses {
         }
     }
 
-    /// Whether no client has constraints.
+    /// Returns whether no client has constraints.
     pub(crate) fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
 
-    /// Whether there are so many classes, for this many agents, that most must be left over from
-    /// agents that are gone.
+    /// Returns whether there are so many classes, relative to `agents`, that most must belong to
+    /// removed agents.
     pub(crate) fn needs_compaction(&self, agents: usize) -> bool {
         self.by_properties.len() > 2 * agents + 64
     }
 
-    /// Forgets all classes; no agent must remember its own.
+    /// Removes all classes. The caller must also reset each agent's cached class.
     pub(crate) fn clear(&mut self) {
         self.by_properties.clear();
         self.classes.clear();
     }
 
-    /// The class of an agent.
+    /// Returns the agent's class, creating it if necessary.
     pub(crate) fn class_of(&mut self, agent: &AgentSpec) -> u32 {
         let properties = (agent.attributes.clone(), agent.domain.clone());
         let next = self.classes.len() as u32;
@@ -151,8 +151,8 @@ impl AgentClasses {
         class
     }
 
-    /// Adds the clients to `unsuited` which are known not to suit an agent of the class without
-    /// asking them. `constraints` are those of a client.
+    /// Adds to `mismatched` the clients that the agent's class or the hostname index rules out.
+    /// `constraints` returns a client's constraints.
     pub(crate) fn add_mismatched_clients<'a>(
         &mut self,
         mismatched: &mut BitSet,
@@ -198,7 +198,7 @@ impl AgentClasses {
             .for_each(&mut evaluate);
         for (selector, by_value) in &self.by_key {
             let value = match selector {
-                // Decided host by host.
+                // Hostnames are matched per agent, not per class.
                 Selector::Hostname | Selector::Unknown => None,
                 Selector::Region => agent.domain.as_ref().map(|it| &*it.region),
                 Selector::Zone => agent.domain.as_ref().map(|it| &*it.zone),
@@ -206,7 +206,7 @@ impl AgentClasses {
                     None => None,
                     Some(AttributeValue::Text(it)) => Some(&**it),
                     Some(_) => {
-                        // What is no text satisfies whatever is demanded of a text.
+                        // A non-text attribute satisfies every text predicate.
                         by_value.values().flatten().copied().for_each(&mut evaluate);
                         None
                     }

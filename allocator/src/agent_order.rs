@@ -1,4 +1,4 @@
-//! The order in which a cycle visits agents: whose turn is when.
+//! The order in which a cycle visits agents.
 
 use crate::{
     agents::AgentEntry,
@@ -12,17 +12,17 @@ use std::{
 };
 use tepui_model::AgentId;
 
-/// An agent's place in the order of a cycle's stage: agents are visited by rising place.
+/// An agent's sort key within one stage of a cycle. Agents are visited in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AgentSortKey {
-    /// Under [`AgentOrder::Hashed`], see [`place`].
+    /// The key for [`AgentOrder::Hashed`]; see [`hashed_sort_key`].
     Hash(u64),
-    /// Under [`AgentOrder::Id`].
+    /// The key for [`AgentOrder::Id`].
     Id(AgentId),
 }
 
-/// The place of an agent in the order of a round under [`AgentOrder::Hashed`]: agents are
-/// visited by rising place.
+/// Returns an agent's sort key for a round under [`AgentOrder::Hashed`]. Agents are visited in
+/// ascending order.
 pub fn hashed_sort_key(seed: u64, round: u64, is_guarantee_stage: bool, agent: &AgentId) -> u64 {
     mix_sort_key(
         round_hash(seed, round, is_guarantee_stage),
@@ -30,7 +30,7 @@ pub fn hashed_sort_key(seed: u64, round: u64, is_guarantee_stage: bool, agent: &
     )
 }
 
-/// The order of one stage of a cycle.
+/// The agent order for one stage of a cycle.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StageOrder {
     kind: AgentOrder,
@@ -64,7 +64,7 @@ impl StageOrder {
         }
     }
 
-    /// Puts the agents, with their ordinals, in a row.
+    /// Builds the visit queue from agents and their ordinals.
     pub(crate) fn queue<'a>(
         &self,
         agents: impl Iterator<Item = (u32, &'a AgentEntry)>,
@@ -85,13 +85,13 @@ impl StageOrder {
     }
 }
 
-/// The agents that are to be visited yet.
+/// The agents still to be visited in the current stage.
 #[derive(Clone, Debug)]
 pub(crate) enum AgentQueue {
     Hashed {
-        /// Those of the beginning, the next one last.
+        /// Agents that were pending at the start of the stage, in descending order.
         sorted: Vec<(u64, u32)>,
-        /// Those that came while the cycle was interrupted.
+        /// Agents that became pending while the cycle was interrupted.
         late: BinaryHeap<Reverse<(u64, u32)>>,
     },
     ById(BTreeMap<AgentId, u32>),
@@ -129,7 +129,7 @@ impl AgentQueue {
     }
 }
 
-/// Told apart from what else a caller draws from the same seed.
+/// Salt that separates this hash from other values that callers derive from the same seed.
 const SEED_SALT: u64 = 18;
 
 fn round_hash(seed: u64, round: u64, is_guarantee_stage: bool) -> u64 {
@@ -140,8 +140,8 @@ fn mix_sort_key(round_hash: u64, id_hash: u64) -> u64 {
     mix(round_hash ^ id_hash)
 }
 
-/// Places with their agents, the last one first. Places are spread evenly over all numbers: about
-/// one falls into each of as many parts.
+/// Sorts (key, agent) pairs in descending order with a bucket sort. The keys are uniformly
+/// distributed, so each bucket holds about one.
 fn bucket_sort_descending(keys: Vec<(u64, u32)>) -> Vec<(u64, u32)> {
     if keys.len() < 2 {
         return keys;

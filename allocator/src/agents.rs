@@ -1,4 +1,5 @@
-//! Agents: what they have, what of it is given away, and who need not be asked about the rest.
+//! Per-agent state: total and allocated resources, and the cache of clients that refuse the
+//! remainder.
 
 use crate::{
     amounts::ScalarAmounts, bitset::BitSet, filters::AgentFilters,
@@ -13,38 +14,40 @@ use tepui_model::{
     wire,
 };
 
-/// What an agent is and has.
+/// An agent's properties and resources.
 #[derive(Clone, Debug)]
 pub struct AgentSpec {
-    /// For `--whitelist` and the HOSTNAME constraint.
+    /// Hostname, matched against `--whitelist` and the HOSTNAME constraint.
     pub hostname: Arc<str>,
-    /// For offer constraints.
+    /// Attributes, matched against offer constraints.
     pub attributes: Attributes,
-    /// For region awareness and the REGION and ZONE constraints.
+    /// Fault domain, used for region awareness and the REGION and ZONE constraints.
     pub domain: Option<FaultDomain>,
-    /// Which frameworks and roles it can serve.
+    /// Capabilities, which determine the frameworks and roles that the agent can serve.
     pub capabilities: AgentCapabilities,
-    /// Everything that it has, reservations and volumes included, allocated to nobody.
+    /// Total resources, including reservations and volumes, without allocation roles.
     pub total: Resources,
 }
 
-/// Clients that refuse everything within a ceiling: they cannot use the agent, have a filter, or
-/// it is too little for them. Who refuses something refuses all that is contained in it.
+/// Cache of the clients that refuse every subset of a ceiling, because they cannot use the agent,
+/// have a filter, or need a larger offer. A client that refuses some resources also refuses any
+/// subset of them.
 ///
-/// There are two ceilings: what was available at the last visit, and the most that was available
-/// lately. While a part of the agent is on offer the lower one tells who refuses the rest; when
-/// the offer comes back the higher one still knows who refused it all.
+/// There are two ceilings: the resources available at the last visit (current) and the recent
+/// maximum (peak). While part of the agent is offered, the current ceiling records the clients that
+/// refuse the remainder. When the offer is recovered, the peak still records the clients that
+/// refused the whole.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusalCache {
     current_ceiling: Arc<Resources>,
     peak: Arc<Resources>,
     refusing_peak: BitSet,
-    /// Those who refuse at the lower ceiling, and so all who do at the higher one.
+    /// Clients that refuse the current ceiling. A superset of `refusing_peak`.
     pub(crate) refusing_current: BitSet,
 }
 
 impl RefusalCache {
-    /// Nobody refuses anything; `nothing` is an empty list.
+    /// Creates an empty cache. `empty` is a shared empty resource list.
     pub(crate) fn new(empty: &Arc<Resources>) -> RefusalCache {
         RefusalCache {
             current_ceiling: empty.clone(),
@@ -54,14 +57,14 @@ impl RefusalCache {
         }
     }
 
-    /// What is available changed between visits. Returns it, or what was available before and is
-    /// equal to it.
+    /// Updates the ceilings after the available resources changed between visits. Returns
+    /// `available`, or an equal list that is already cached.
     pub(crate) fn on_available_changed(&mut self, available: Arc<Resources>) -> Arc<Resources> {
         if Arc::ptr_eq(&available, &self.current_ceiling) {
             return available;
         }
         let is_peak = Arc::ptr_eq(&available, &self.peak) || available == self.peak;
-        // The lower ceiling is within the higher one.
+        // The current ceiling is a subset of the peak.
         if !is_peak && is_subset(&available, &self.current_ceiling) {
             return available;
         }
@@ -81,8 +84,9 @@ impl RefusalCache {
         }
     }
 
-    /// Somebody holds more of the agent than was known. As long as nobody refused anything, what
-    /// is available now is the most that there is: as for an agent that comes with its tasks.
+    /// Records that the caller reported an existing allocation on the agent. If no refusal is
+    /// cached yet, the available resources become the peak, as when an agent registers with running
+    /// tasks.
     pub(crate) fn on_existing_allocation(&mut self, available: &Arc<Resources>) {
         if self.refusing_current.is_empty() && self.refusing_peak.is_empty() {
             self.current_ceiling = available.clone();
@@ -90,17 +94,17 @@ impl RefusalCache {
         }
     }
 
-    /// The most that was available lately.
+    /// Returns the recent maximum of the available resources.
     pub(crate) fn peak(&self) -> &Arc<Resources> {
         &self.peak
     }
 
-    /// These clients refuse what is available, and some of them `top` too.
+    /// Records that `clients` refuse `available`. Those with the flag set also refuse the peak.
     pub(crate) fn add(&mut self, clients: &[(u32, bool)], available: &Arc<Resources>) {
         if clients.is_empty() {
             return;
         }
-        // The lower ceiling follows what is available down.
+        // Lower the current ceiling to the available resources.
         if !Arc::ptr_eq(&self.current_ceiling, available) {
             self.current_ceiling = available.clone();
         }
@@ -112,7 +116,7 @@ impl RefusalCache {
         }
     }
 
-    /// The client refused this for a while: no need to ask it when that is the most there was.
+    /// Records a new filter. If it covers the peak, the client can be skipped on this agent.
     pub(crate) fn on_filter_added(&mut self, client: u32, refused: &Arc<Resources>) {
         if Arc::ptr_eq(refused, &self.peak) {
             self.refusing_current.insert(client);
@@ -120,7 +124,7 @@ impl RefusalCache {
         }
     }
 
-    /// Who would refuse even the most that was available lately.
+    /// Returns the clients that refuse even the peak.
     pub(crate) fn refusing_peak(&self) -> &BitSet {
         &self.refusing_peak
     }
@@ -136,8 +140,8 @@ impl RefusalCache {
     }
 }
 
-/// A promise: nobody but this client is given anything of the agent before a time, as long as the
-/// client wants offers at all.
+/// Exclusive claim on an agent: until the deadline, only this client is offered its resources,
+/// provided that the client wants offers.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentClaim {
     pub(crate) framework: FrameworkId,
@@ -145,19 +149,20 @@ pub(crate) struct AgentClaim {
     pub(crate) until: Instant,
 }
 
-/// What is counted of resources that are available; agents that have the same often share it.
+/// Precomputed sums of a resource list, often shared between agents with equal resources.
 #[derive(Clone, Debug)]
 pub(crate) struct ResourceSummary {
-    /// Of all of them.
+    /// Amounts of all resources in the list.
     pub(crate) amounts: ScalarAmounts,
-    /// Of those that are unreserved and neither revocable nor shared.
+    /// Amounts of the resources that are unreserved, non-revocable and non-shared.
     pub(crate) headroom: ScalarAmounts,
-    /// None is reserved, shared or revocable: everybody sees all of it.
+    /// Whether no resource is reserved, shared or revocable, so that all are visible to every
+    /// client.
     pub(crate) is_plain: bool,
 }
 
 impl ResourceSummary {
-    /// Of nothing.
+    /// Returns the summary of an empty list.
     pub(crate) fn empty() -> ResourceSummary {
         ResourceSummary {
             amounts: ScalarAmounts::default(),
@@ -167,8 +172,9 @@ impl ResourceSummary {
     }
 }
 
-/// All that was available, given to one client that held nothing before: when the client gives it
-/// back, as who declines an offer does, the same is available again.
+/// An allocation of all available resources to a client that had none on the agent. If the client
+/// returns it whole, as when it declines the offer, the same list is available again without
+/// recomputation.
 #[derive(Clone, Debug)]
 pub(crate) struct WholeAllocation {
     client: u32,
@@ -181,49 +187,51 @@ fn is_subset(subset: &Arc<Resources>, superset: &Arc<Resources>) -> bool {
     Arc::ptr_eq(subset, superset) || superset.contains(subset)
 }
 
-/// One agent. Small, since a cycle looks at agents all over memory; what few need is elsewhere.
+/// The allocator's state for one agent. Kept small because a cycle accesses agents in random memory
+/// order; rarely used data is boxed.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentEntry {
     pub(crate) id: AgentId,
-    /// Hash of the id, the agent's part of the random order.
+    /// Hash of the ID, the agent's input to the pseudorandom visit order.
     pub(crate) id_hash: u64,
-    /// Its total is moved to `total`.
+    /// The spec, with its total moved to `total`.
     pub(crate) spec: Box<AgentSpec>,
-    /// Everything it has, shared with what is often equal to it.
+    /// Total resources, shared with other lists that are often equal to it.
     pub(crate) total: Arc<Resources>,
     pub(crate) total_summary: Arc<ResourceSummary>,
-    /// See [`crate::classes`]. Found when first needed.
+    /// The agent's class, computed lazily. See [`crate::agent_classes`].
     pub(crate) class: Option<u32>,
     pub(crate) active: bool,
     pub(crate) whitelisted: bool,
     pub(crate) unavailability: Option<Box<wire::Unavailability>>,
-    /// In another region than the master.
+    /// Whether the agent is in a different region than the master.
     pub(crate) is_remote: bool,
     pub(crate) has_gpus: bool,
-    /// By client ordinal, rising; never empty. The client says the role they are allocated to.
+    /// Allocations, sorted by client ordinal; no entry is empty. The allocation role is implied by
+    /// the client.
     pub(crate) allocated: Vec<(u32, Arc<Resources>)>,
-    /// What was given whole in the last visit, if nothing happened since.
+    /// The allocation of all available resources in the last visit, if nothing has changed since.
     pub(crate) whole_allocation: Option<WholeAllocation>,
-    /// Total without what is allocated, in the order of the total. Shared volumes stay in it.
-    /// Stale while `stale` is set.
+    /// Total minus allocated resources, in the order of the total. Shared volumes stay available
+    /// while allocated. Out of date while `stale` is set.
     pub(crate) available: Arc<Resources>,
-    /// Of `available`.
+    /// Summary of `available`.
     pub(crate) available_summary: Arc<ResourceSummary>,
     pub(crate) stale: bool,
-    /// Who need not be asked, at what is available now.
+    /// Clients that can be skipped, given the currently available resources.
     pub(crate) refusal_cache: RefusalCache,
     pub(crate) filters: AgentFilters,
-    /// Someone may be given something.
+    /// Whether a cycle must visit the agent because a client may be offered something.
     pub(crate) pending: bool,
-    /// In the list of agents that may be pending.
+    /// Whether the agent is in the list of possibly pending agents.
     pub(crate) in_pending_list: bool,
-    /// A quota kept something from someone in the last visit.
+    /// Whether a quota withheld resources from a client in the last visit.
     pub(crate) quota_blocked: bool,
     pub(crate) in_quota_blocked_list: bool,
-    /// The round in which it last gave what a quota had cut; 0 for never. What is given to a role
-    /// fills its guarantee, and so may leave room for more.
+    /// The last round with an allocation that a quota trimmed, or 0 if none. An allocation counts
+    /// toward the role's guarantee and may therefore make further allocations possible.
     pub(crate) last_trimmed_round: u64,
-    /// The round in which its shared volumes were last given; 0 for never.
+    /// The last round in which the agent's shared volumes were allocated, or 0 if none.
     pub(crate) last_shared_round: u64,
     pub(crate) claim: Option<Box<AgentClaim>>,
 }
@@ -233,9 +241,10 @@ impl AgentEntry {
         self.active && self.whitelisted
     }
 
-    /// The total without what is allocated. More may be allocated than there is when a total
-    /// shrank, or something twice when an agent's word is bad: then nothing is left of it. What is
-    /// counted of it comes along where that is known.
+    /// Returns the total minus the allocated resources, with its summary if that is cached.
+    ///
+    /// Allocations can exceed the total if the total shrank, or overlap if the agent reported
+    /// inconsistent data. The subtraction saturates in those cases.
     pub(crate) fn compute_available(&self) -> (Arc<Resources>, Option<Arc<ResourceSummary>>) {
         if self.allocated.is_empty() {
             return (self.total.clone(), Some(self.total_summary.clone()));
@@ -249,7 +258,8 @@ impl AgentEntry {
     fn total_without_allocated(&self) -> Arc<Resources> {
         let mut available = Resources::clone(&self.total);
         if available.len() > LONG_LIST_THRESHOLD {
-            // All at once: one by one would go through the whole list for each.
+            // Subtract in one batch; subtracting each allocation separately would scan the whole
+            // list each time.
             let held = self
                 .allocated
                 .iter()
@@ -268,7 +278,7 @@ impl AgentEntry {
         Arc::new(available)
     }
 
-    /// Whether [`Agent::compute_available`] has nothing to compute.
+    /// Returns whether [`AgentEntry::compute_available`] can return a cached list.
     pub(crate) fn is_available_cached(&self) -> bool {
         self.allocated.is_empty()
             || self
@@ -277,7 +287,8 @@ impl AgentEntry {
                 .is_some_and(|it| it.is_recovered)
     }
 
-    /// What would be available if the client did not hold this part of what it holds.
+    /// Returns the resources that would be available if the client released `part` of its
+    /// allocation.
     pub(crate) fn available_without(
         &self,
         client: Option<u32>,
@@ -299,7 +310,8 @@ impl AgentEntry {
         Some(&self.allocated[at.ok()?].1)
     }
 
-    /// Adds to what the client holds; whether it held nothing before.
+    /// Adds to the client's allocation. Returns whether the client had no allocation on this agent
+    /// before.
     pub(crate) fn add_allocation(&mut self, client: u32, resources: &Arc<Resources>) -> bool {
         self.whole_allocation = None;
         match self.allocated.binary_search_by_key(&client, |it| it.0) {
@@ -314,8 +326,8 @@ impl AgentEntry {
         }
     }
 
-    /// Takes from what the client holds whatever is there of `resources`: what was taken, and
-    /// whether the client holds nothing now.
+    /// Removes as much of `resources` as the client's allocation contains. Returns the removed
+    /// resources and whether the allocation became empty.
     pub(crate) fn remove_allocation(
         &mut self,
         client: u32,
@@ -355,8 +367,9 @@ impl AgentEntry {
         (removed, is_empty)
     }
 
-    /// All that was available, which is in `resources` and still counted in `stock`, was given to
-    /// the client, and counted by [`Agent::hold`].
+    /// Records that all available resources were allocated to the client. `resources` must already
+    /// be added with [`AgentEntry::add_allocation`], and `available_summary` must still describe
+    /// them.
     pub(crate) fn record_whole_allocation(&mut self, client: u32, resources: &Arc<Resources>) {
         let is_entire_allocation = self
             .allocated_to(client)
@@ -369,8 +382,8 @@ impl AgentEntry {
         });
     }
 
-    /// What comes back, allocated to nobody. What the client holds is at hand when it is all of
-    /// that, as for an offer that is declined.
+    /// Returns recovered resources without their allocation role. Reuses the client's list if they
+    /// are its entire allocation, as with a declined offer.
     pub(crate) fn without_allocation_role(
         &self,
         client: u32,

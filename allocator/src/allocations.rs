@@ -1,4 +1,4 @@
-//! What frameworks hold of agents: told by the caller, given by a cycle, given back.
+//! Allocation tracking: resources reported by the caller, allocated by a cycle, or recovered.
 
 use crate::{allocator::Allocator, amounts::ScalarAmounts, index, quota};
 use core::time::Duration;
@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use tepui_model::{AgentId, FrameworkId, Resource, Resources, Role, time::Instant};
 
 impl Allocator {
-    /// Resources (with their allocation roles) that a framework holds already, known to the
-    /// allocator or not. What is allocated to no role counts as allocated to `*`.
+    /// Records resources (with allocation roles) that a framework already uses. The framework need
+    /// not have been added. Resources without an allocation role count toward `*`.
     pub fn add_allocation(
         &mut self,
         framework: &FrameworkId,
@@ -27,8 +27,8 @@ impl Allocator {
         }
     }
 
-    /// As [`Allocator::add_allocation`], for resources in [`parts`] that many hold alike, on the
-    /// agent with this id.
+    /// Like [`Allocator::add_allocation`], for resources from [`split_by_role`], which many
+    /// allocations can share. `agent` is the agent ID.
     pub fn add_split_allocation(
         &mut self,
         framework: &FrameworkId,
@@ -49,10 +49,11 @@ impl Allocator {
         }
     }
 
-    /// Resources come back: an unused offer, an ended task. With `refuse`, what came back is not
-    /// offered again to who refused it for that long, or for the allocation interval if that is
-    /// longer, and then until the next beat ([`Options::beat`]); a refusal for no time at all is
-    /// none.
+    /// Recovers resources from an unused offer or a terminated task.
+    ///
+    /// With `refuse_for`, a filter withholds the resources from the client for that duration or the
+    /// allocation interval, whichever is longer, rounded up to the next tick
+    /// ([`AllocatorOptions::round_up_to_tick`]). A zero duration adds no filter.
     pub fn recover(
         &mut self,
         now: Instant,
@@ -80,8 +81,8 @@ impl Allocator {
         }
     }
 
-    /// As [`Allocator::recover`], for resources that are told without the role that they are
-    /// allocated to; quickest with the list of an [`crate::Allotment`].
+    /// Like [`Allocator::recover`], with the role passed separately from the resources. Fastest
+    /// when passed the list from an [`crate::OfferAllocation`].
     pub fn recover_allocation(
         &mut self,
         now: Instant,
@@ -103,8 +104,8 @@ impl Allocator {
         }
     }
 
-    /// The ordinals of who gives back, and of which agent, and until when it refuses that; none
-    /// when either is not known.
+    /// Returns the framework and agent ordinals and the filter's expiry time, or `None` if the
+    /// framework or agent is unknown.
     fn resolve_recovery(
         &self,
         now: Instant,
@@ -136,8 +137,9 @@ impl Allocator {
         self.release(agent, client, resources);
     }
 
-    /// What a framework holds was converted (reserved, made a volume ...). The agent's total
-    /// changes alike, see [`Allocator::set_agent_total`].
+    /// Replaces part of a framework's allocation after an operation such as RESERVE or CREATE
+    /// converted it. The agent's total must be updated to match; see
+    /// [`Allocator::set_agent_total`].
     pub fn update_allocation(
         &mut self,
         framework: &FrameworkId,
@@ -151,7 +153,7 @@ impl Allocator {
         else {
             return;
         };
-        // Added first, so that a client that holds nothing in between is not dropped.
+        // Add first, so that the client is not removed while it temporarily has no allocation.
         self.add_allocation(framework, agent, to);
         let mut idle = Vec::new();
         let by_role = partition_by_role(from);
@@ -178,14 +180,14 @@ impl Allocator {
         if at >= self.filter_counts.len() {
             self.filter_counts.resize(at + 1, 0);
         }
-        // Those that go are the client's own.
+        // Any subsumed filters that were removed belong to the same client.
         self.filter_counts[at] = self.filter_counts[at] + after as u32 - before as u32;
         if let Some(new_expiry) = new_expiry {
             self.expiry.add(new_expiry, agent);
         }
     }
 
-    /// Counts `resources`, allocated to nobody, as held by the client.
+    /// Records an allocation reported by the caller. `resources` must have no allocation role.
     fn track_existing(&mut self, agent: u32, client: u32, resources: &Arc<Resources>) {
         self.track_allocation(
             agent,
@@ -197,7 +199,7 @@ impl Allocator {
         self.subtract_available(agent, resources);
     }
 
-    /// The same for what a cycle gives.
+    /// Records an allocation made by a cycle.
     pub(crate) fn track_new(
         &mut self,
         agent: u32,
@@ -224,7 +226,7 @@ impl Allocator {
     ) {
         let has_shared = resources.iter().any(|it| it.shared);
         if has_shared {
-            // They are charged otherwise.
+            // Shared volumes are charged separately, so the precomputed amounts do not apply.
             precomputed = PrecomputedAmounts::default();
         }
         let shared_before = match has_shared {
@@ -240,7 +242,8 @@ impl Allocator {
         }
     }
 
-    /// Takes back what the client holds of `resources`, which are allocated to nobody.
+    /// Releases as much of `resources` as is allocated to the client. They must have no allocation
+    /// role.
     pub(crate) fn release(&mut self, agent: u32, client: u32, resources: &Arc<Resources>) {
         let has_shared = resources.iter().any(|it| it.shared);
         let shared_before = match has_shared {
@@ -262,12 +265,12 @@ impl Allocator {
         }
         self.mark_stale(agent);
         if self.agent(agent).is_available_cached() {
-            // Nothing to compute, and at hand.
+            // Refresh immediately: the result is cached and the agent is already loaded.
             self.refresh_available(agent);
         }
     }
 
-    /// Charges what is not shared to the client and to its role's quota.
+    /// Charges the non-shared resources to the client and to its role's quota.
     fn charge(
         &mut self,
         client: u32,
@@ -302,7 +305,7 @@ impl Allocator {
         self.quotas.consume(quota, &headroom, change);
     }
 
-    /// The shared volumes that the client uses on the agent.
+    /// Returns the shared volumes allocated to the client on the agent.
     fn shared_volumes(&self, agent: u32, client: u32) -> Vec<Resource> {
         let held = self.agent(agent).allocated_to(client);
         let shared = held.map(|it| it.shared()).unwrap_or_default();
@@ -329,27 +332,27 @@ impl Allocator {
     }
 }
 
-/// What is known already of resources that are charged.
+/// Sums that the caller has already computed for the resources being charged.
 #[derive(Debug, Default)]
 pub(crate) struct PrecomputedAmounts {
-    /// The amounts of all of them, none of which is shared.
+    /// The amounts of all the resources, none of which is shared.
     pub(crate) amounts: Option<ScalarAmounts>,
-    /// Quotas have a say in all of them.
+    /// Whether all the resources count toward the quota headroom.
     pub(crate) is_all_headroom: bool,
 }
 
-/// Why what a client holds changes.
+/// The cause of a change to a client's allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AllocationChange {
-    /// It is said to hold more.
+    /// The caller reported an existing allocation.
     Reported,
-    /// A cycle gives it more, of what was free.
+    /// A cycle allocated available resources.
     Allocated,
-    /// It gives something back.
+    /// Resources were recovered.
     Recovered,
 }
 
-/// Resources that are all allocated to one role, as mostly, or parts by role.
+/// Resources partitioned by allocation role. The common single-role case borrows its input.
 enum RolePartition<'a> {
     One(&'a Role, &'a Resources),
     Several(BTreeMap<Role, Resources>),
@@ -365,11 +368,11 @@ impl RolePartition<'_> {
     }
 }
 
-/// Resources by the role that they are allocated to; see [`parts`].
+/// Resources grouped by allocation role; see [`split_by_role`].
 #[derive(Clone, Debug, Default)]
 pub struct ResourcesByRole(Vec<(Role, Arc<Resources>)>);
 
-/// Divides resources for [`Allocator::add_parts`].
+/// Splits resources by allocation role for [`Allocator::add_split_allocation`].
 pub fn split_by_role(resources: &Resources) -> ResourcesByRole {
     if resources.is_empty() {
         return ResourcesByRole::default();
@@ -379,7 +382,7 @@ pub fn split_by_role(resources: &Resources) -> ResourcesByRole {
     ResourcesByRole(partition.iter().map(part).collect())
 }
 
-/// Parts by allocation role; what has none counts as allocated to `*`.
+/// Partitions resources by allocation role. Resources without one count toward `*`.
 fn partition_by_role(resources: &Resources) -> RolePartition<'_> {
     let mut roles = resources.iter().map(|it| it.allocation_role.as_ref());
     if let Some(Some(first)) = roles.next()

@@ -1,7 +1,8 @@
-//! The allocator's state and the calls that change it.
+//! The allocator's state and the calls that modify it.
 //!
-//! Agents, frameworks and clients (a framework in a role) are ordinals inside. Every call leaves
-//! a mark on the agents for which somebody may now be given something; a cycle looks at no others.
+//! Internally, agents, frameworks and clients (a framework in one role) are identified by ordinals,
+//! which are slot indexes. Every call marks the agents on which it may have made an allocation
+//! possible; a cycle visits only those.
 
 use crate::{
     agent_classes::AgentClasses,
@@ -30,13 +31,13 @@ use std::{
 };
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, time::Instant, wire};
 
-/// How many agents [`Allocator::request_all`] looks at again.
+/// Number of agents rechecked by each call to [`Allocator::recheck_some_agents`].
 const AGENTS_RECHECKED_PER_REQUEST: usize = 64;
 
-/// How many totals are remembered for agents that have the same: kinds of machines at hand.
+/// Number of recent agent totals cached so that agents on the same type of host share one list.
 const MAX_CACHED_TOTALS: usize = 16;
 
-/// The allocator; see the crate's documentation. A copy goes on independently.
+/// The hierarchical DRF allocator; see the crate documentation. A clone is fully independent.
 #[derive(Clone, Debug)]
 pub struct Allocator {
     pub(crate) options: AllocatorOptions,
@@ -52,37 +53,38 @@ pub struct Allocator {
     pub(crate) frameworks: Vec<Option<FrameworkEntry>>,
     pub(crate) free_frameworks: Vec<u32>,
     pub(crate) framework_by_id: IdIndex,
-    /// Frameworks with roles whose clients are yet to be made or dropped; some are done by now.
+    /// Frameworks with clients still to be added or removed. Entries may be stale.
     pub(crate) role_sync_queue: VecDeque<u32>,
-    /// By client ordinal.
+    /// Indexed by client ordinal.
     pub(crate) rules: Vec<Option<ClientRules>>,
     whitelist: Option<BTreeSet<String>>,
     pub(crate) expiry: ExpiryQueue,
     pub(crate) classes: AgentClasses,
-    /// Agents that are claimed.
+    /// Number of claimed agents.
     pub(crate) claim_count: usize,
     pub(crate) dirty_agents: DirtyAgents,
     pub(crate) round: u64,
     pub(crate) interrupted_cycle: Option<CycleState>,
     recheck_cursor: usize,
     pub(crate) stats: AllocatorStats,
-    /// Kept from visit to visit for their memory.
+    /// Scratch buffers, reused across visits to avoid heap allocations.
     pub(crate) walk: ClientWalk,
     pub(crate) candidates: Vec<u32>,
-    /// Clients that some agent may remember as refusing, or has a filter of.
+    /// Clients that may have a cached refusal or a filter on some agent.
     pub(crate) refusing_clients: BitSet,
-    /// Filters that stand, by client ordinal; short of clients that never had one.
+    /// Number of active filters, indexed by client ordinal. Trailing clients that never had a
+    /// filter are absent.
     pub(crate) filter_counts: Vec<u32>,
     pub(crate) remaining: RemainingResources,
     pub(crate) skipped: BitSet,
-    /// An empty list, and what is counted of it: for all agents that have nothing left.
+    /// An empty resource list and its summary, shared by all agents with nothing available.
     pub(crate) empty_resources: Arc<Resources>,
     pub(crate) empty_summary: Arc<ResourceSummary>,
 }
 
 impl Allocator {
-    /// An allocator without agents and frameworks. The order in which agents are looked at
-    /// is drawn from `seed`.
+    /// Creates an allocator with no agents or frameworks. `seed` determines the order in which
+    /// agents are visited.
     pub fn new(options: AllocatorOptions, seed: u64) -> Allocator {
         let mut dimensions = ResourceDimensions::default();
         let mut tree = RoleTree::new();
@@ -164,9 +166,9 @@ impl Allocator {
         framework.clients.get(role)
     }
 
-    // ------------------------------------------------------------ marks
+    // ------------------------------------------------------------ dirty tracking
 
-    /// Someone may be given something of the agent.
+    /// Marks the agent for a visit because a client may be offered its resources.
     pub(crate) fn mark_pending(&mut self, agent: u32) {
         let entry = self.agents[agent as usize]
             .as_mut()
@@ -187,7 +189,7 @@ impl Allocator {
         }
     }
 
-    /// What the agent has available is to be computed anew.
+    /// Marks the agent's available resources for recomputation.
     pub(crate) fn mark_stale(&mut self, agent: u32) {
         let entry = self.agents[agent as usize]
             .as_mut()
@@ -196,9 +198,10 @@ impl Allocator {
         self.mark_pending(agent);
     }
 
-    /// Asks for a look at every agent. Since every call marks the agents that it concerns, there
-    /// is nothing to be found; so that a mark that was forgotten costs time and not resources,
-    /// some agents are looked at again, others at each request.
+    /// Marks a rotating subset of the agents as pending and clears their refusal caches.
+    ///
+    /// Every call already marks the agents that it affects, so this should find nothing. It is a
+    /// safety net: a missed mark delays an allocation instead of stranding the resources.
     pub fn recheck_some_agents(&mut self) {
         let slots = self.agents.len();
         for _ in 0..AGENTS_RECHECKED_PER_REQUEST.min(slots) {
@@ -212,28 +215,27 @@ impl Allocator {
 
     // ------------------------------------------------------------ frameworks
 
-    /// A framework comes, or comes back. What it uses is told by [`Allocator::add_allocation`],
-    /// before or after.
+    /// Adds a new or resubscribing framework. Its existing allocations are reported with
+    /// [`Allocator::add_allocation`], before or after this call.
     pub fn add_framework(&mut self, id: &FrameworkId, spec: FrameworkSpec) {
         let framework = self.ensure_framework(id);
         self.apply_spec(framework, spec);
     }
 
-    /// A framework changed; filters of roles that it left, or that are not suppressed any more, are
-    /// dropped.
+    /// Updates a framework's spec. Removes the filters of roles that it left or unsuppressed.
     pub fn update_framework(&mut self, id: &FrameworkId, spec: FrameworkSpec) {
         if let Some(framework) = self.find_framework(id) {
             self.apply_spec(framework, spec);
         }
     }
 
-    /// A framework is gone, and all that it held is free.
+    /// Removes a framework and frees all its allocations.
     pub fn remove_framework(&mut self, id: &FrameworkId) {
         let Some(framework) = self.find_framework(id) else {
             return;
         };
         let clients: Vec<u32> = self.framework(framework).clients.ordinals().collect();
-        // Of thousands of roles few hold something, as a rule.
+        // A framework may have thousands of roles, but usually few of them have allocations.
         let holders = clients.iter().copied();
         let holders: Vec<u32> = holders
             .filter(|it| self.tree.client(*it).agent_count > 0)
@@ -261,13 +263,13 @@ impl Allocator {
         self.sync_all_clients(framework);
     }
 
-    /// Offers are made to it.
+    /// Enables offers to the framework.
     pub fn activate_framework(&mut self, id: &FrameworkId) {
         self.modify_spec(id, |spec| spec.active = true);
         self.mark_all_pending();
     }
 
-    /// No offers are made to it; its filters are dropped.
+    /// Stops offers to the framework and removes its filters.
     pub fn deactivate_framework(&mut self, id: &FrameworkId) {
         self.modify_spec(id, |spec| spec.active = false);
         if let Some(framework) = self.find_framework(id) {
@@ -276,8 +278,8 @@ impl Allocator {
         }
     }
 
-    /// No offers until [`Allocator::resume_framework`], whatever else happens to it; its filters
-    /// stay.
+    /// Stops offers to the framework until [`Allocator::resume_framework`], regardless of other
+    /// updates. Its filters are kept.
     pub fn pause_framework(&mut self, id: &FrameworkId) {
         if let Some(framework) = self.find_framework(id)
             && self.framework(framework).spec.is_some()
@@ -287,7 +289,7 @@ impl Allocator {
         }
     }
 
-    /// Offers again after [`Allocator::pause_framework`].
+    /// Resumes offers after [`Allocator::pause_framework`].
     pub fn resume_framework(&mut self, id: &FrameworkId) {
         if let Some(framework) = self.find_framework(id) {
             self.framework_mut(framework).paused = false;
@@ -296,14 +298,14 @@ impl Allocator {
         }
     }
 
-    /// The framework lets offers lie that others could use, or does so no longer: it is given what
-    /// is left when all others were asked, and nobody is told to make room for it.
+    /// Sets whether the framework is dormant, that is, leaves offers idle that others could use. A
+    /// dormant framework is served after all others, and no offers are rescinded on its behalf.
     pub fn set_dormant(&mut self, id: &FrameworkId, dormant: bool) {
         self.update_priority(id, |it| it.dormant = dormant);
     }
 
-    /// The framework came a moment ago, or is known by now: until then it is given what is left when all
-    /// others were asked.
+    /// Sets whether the framework has only just subscribed. A newcomer is served after all other
+    /// frameworks.
     pub fn set_newcomer(&mut self, id: &FrameworkId, is_newcomer: bool) {
         self.update_priority(id, |it| it.is_newcomer = is_newcomer);
     }
@@ -323,8 +325,8 @@ impl Allocator {
         }
     }
 
-    /// No offers for these roles, or for none of its roles when the list is empty. Offers that
-    /// were made stay.
+    /// Suppresses offers for `roles`, or for all of the framework's roles if the list is empty.
+    /// Outstanding offers are not affected.
     pub fn suppress(&mut self, id: &FrameworkId, roles: &[Role]) {
         self.modify_spec(id, |spec| {
             let all = spec.roles.iter().cloned();
@@ -336,8 +338,8 @@ impl Allocator {
         });
     }
 
-    /// Offers for these roles again, or for all of its roles when the list is empty; their
-    /// filters are dropped.
+    /// Resumes offers for `roles`, or for all of the framework's roles if the list is empty, and
+    /// removes their filters.
     pub fn revive(&mut self, id: &FrameworkId, roles: &[Role]) {
         let roles: BTreeSet<&Role> = roles.iter().collect();
         self.modify_spec(id, |spec| {
@@ -393,7 +395,7 @@ impl Allocator {
 
     // ------------------------------------------------------------ agents
 
-    /// An agent comes.
+    /// Adds an agent, or updates it if it already exists.
     pub fn add_agent(&mut self, id: &AgentId, spec: AgentSpec, active: bool) {
         if let Some(agent) = self.find_agent(id) {
             self.agent_mut(agent).active = active;
@@ -443,7 +445,7 @@ impl Allocator {
         self.set_total(ordinal, total);
     }
 
-    /// An agent changed; filters on it are dropped when its attributes did.
+    /// Updates an agent's spec. Removes the agent's filters if its attributes changed.
     pub fn update_agent(&mut self, id: &AgentId, mut spec: AgentSpec) {
         let Some(agent) = self.find_agent(id) else {
             return;
@@ -464,7 +466,7 @@ impl Allocator {
         self.set_total(agent, total);
     }
 
-    /// An agent is gone, and all that was held on it.
+    /// Removes an agent and all allocations on it.
     pub fn remove_agent(&mut self, id: &AgentId) {
         let Some(agent) = self.find_agent(id) else {
             return;
@@ -481,28 +483,29 @@ impl Allocator {
         self.claim_count -= usize::from(self.agent(agent).claim.is_some());
         let removed = self.agents[agent as usize].take();
         self.decrement_filter_counts(removed.iter().flat_map(|it| it.filters.clients()));
-        // It may stand in lists, which pass by what is not there any more.
+        // The dirty lists may still contain the ordinal; their readers skip removed agents.
         self.dirty_agents.on_removed(agent);
         for (framework, role) in holders {
-            // One that held something in several roles may be gone with the one before.
+            // A framework with allocations in several roles may have been removed in an earlier
+            // iteration.
             if self.frameworks[framework as usize].is_some() {
                 self.sync_clients(framework, [&role]);
             }
         }
     }
 
-    /// It is offered.
+    /// Enables offers of the agent's resources.
     pub fn activate_agent(&mut self, id: &AgentId) {
         self.set_active(id, true);
     }
 
-    /// It is not offered. Filters stay.
+    /// Stops offers of the agent's resources. Its filters are kept.
     pub fn deactivate_agent(&mut self, id: &AgentId) {
         self.set_active(id, false);
     }
 
-    /// Until then, nobody but the framework in this role is given anything of the agent, as long
-    /// as it wants offers in the role. Replaces another claim on the agent.
+    /// Offers the agent only to `framework` in `role` until the deadline, as long as the framework
+    /// wants offers in that role. Replaces any existing claim on the agent.
     pub fn claim_agent(
         &mut self,
         id: &AgentId,
@@ -523,7 +526,7 @@ impl Allocator {
         }
     }
 
-    /// The agent is for everybody again.
+    /// Removes the claim on the agent, if any.
     pub fn unclaim_agent(&mut self, id: &AgentId) {
         if let Some(agent) = self.find_agent(id)
             && self.agent_mut(agent).claim.take().is_some()
@@ -540,8 +543,8 @@ impl Allocator {
         }
     }
 
-    /// The agent's total changed: a reservation or a volume was made or destroyed, or what can be
-    /// oversubscribed is another amount.
+    /// Sets the agent's total resources, after a reservation or volume was created or destroyed or
+    /// the oversubscribed amount changed.
     pub fn set_agent_total(&mut self, id: &AgentId, total: &Resources) {
         if let Some(agent) = self.find_agent(id) {
             self.set_total(agent, total.clone());
@@ -571,12 +574,12 @@ impl Allocator {
         }
         self.mark_stale(agent);
         if self.agent(agent).is_available_cached() {
-            // Nothing to compute, and at hand.
+            // Refresh immediately: the result is cached and the agent is already loaded.
             self.refresh_available(agent);
         }
     }
 
-    /// One copy for agents that are alike.
+    /// Returns the total and its summary, shared with recent agents that have an equal total.
     fn intern_total(&mut self, total: Resources) -> (Arc<Resources>, Arc<ResourceSummary>) {
         if let Some(interned) = self.recent_totals.iter().find(|it| *it.0 == total) {
             return interned.clone();
@@ -590,7 +593,7 @@ impl Allocator {
         interned
     }
 
-    /// Counts what is available, or would be.
+    /// Computes the summary of a resource list.
     pub(crate) fn summarize(&mut self, available: &Resources) -> Arc<ResourceSummary> {
         if available.is_empty() {
             return self.empty_summary.clone();
@@ -612,8 +615,8 @@ impl Allocator {
         })
     }
 
-    /// Maintenance of the agent is planned, or not any more. Its next offers say so; what may be
-    /// offered to whom is the same.
+    /// Sets or clears the agent's planned maintenance. It is reported in subsequent offers and does
+    /// not affect which clients are offered the agent.
     pub fn set_unavailability(
         &mut self,
         id: &AgentId,
@@ -628,7 +631,7 @@ impl Allocator {
         }
     }
 
-    /// Host names that may be offered; `None` for all.
+    /// Sets the hostnames whose agents may be offered. `None` allows all.
     pub fn set_whitelist(&mut self, hosts: Option<BTreeSet<String>>) {
         self.whitelist = hosts;
         for agent in 0..self.agents.len() {
@@ -656,25 +659,26 @@ impl Allocator {
 
     // ------------------------------------------------------------ settings
 
-    /// Weight of a role among its siblings in millionths; a million is the default.
+    /// Sets a role's weight relative to its siblings, in millionths. The default is 1,000,000.
     pub fn set_weight(&mut self, role: Role, millionths: u64) {
         self.tree.set_weight(role, millionths.max(1));
     }
 
-    /// The weight of a role in millionths.
+    /// Returns a role's weight in millionths.
     pub fn weight(&self, role: &Role) -> u64 {
         self.tree.weight(role).unwrap_or(DEFAULT_WEIGHT)
     }
 
-    /// Quota of a role and the roles below it; `None` removes it. Quotas of roles within each
-    /// other should fit: what the children of a role are guaranteed together is within what the
-    /// role is guaranteed, and so are limits. When they do not, each limit binds all the same,
-    /// and a guarantee is as good as the room there is.
+    /// Sets the quota of a role and its subroles; `None` removes it.
+    ///
+    /// Nested quotas should be consistent: the children's guarantees together should not exceed the
+    /// parent's, and likewise for limits. If they are not, every limit is still enforced, and
+    /// guarantees are satisfied as far as capacity allows.
     pub fn set_quota(&mut self, role: Role, quota: Option<Quota>) {
         self.set_quotas(vec![(role, quota)]);
     }
 
-    /// [`Self::set_quota`] of many roles, which costs hardly more than that of one.
+    /// Batch form of [`Self::set_quota`]. Costs little more than setting a single quota.
     pub fn set_quotas(&mut self, quotas: Vec<(Role, Option<Quota>)>) {
         if self.quotas.is_empty() && quotas.iter().any(|(_, it)| it.is_some()) {
             for agent in 0..self.agents.len() as u32 {
@@ -691,7 +695,7 @@ impl Allocator {
         self.recompute_quota_consumption();
     }
 
-    /// Counts what is consumed of all quotas, see [`Quota`], after they were set.
+    /// Recomputes the consumption of every [`Quota`] after quotas were set.
     fn recompute_quota_consumption(&mut self) {
         let (quotas, dimensions) = (&mut self.quotas, &mut self.dimensions);
         for agent in self.agents.iter().flatten() {
@@ -706,7 +710,8 @@ impl Allocator {
         }
     }
 
-    /// What a framework holds in a role over all agents; a shared volume counts once per agent.
+    /// Returns a framework's allocation in a role, summed over all agents. A shared volume counts
+    /// once per agent.
     pub fn allocated(&self, framework: &FrameworkId, role: &Role) -> Quantities {
         let framework = self.find_framework(framework);
         let client = framework.and_then(|it| self.framework(it).clients.get(role));
@@ -715,7 +720,8 @@ impl Allocator {
         })
     }
 
-    /// Clients that want offers, in the order in which the next agent is divided.
+    /// Returns the clients that want offers, in the order in which the next agent will be offered
+    /// to them.
     pub fn client_order(&mut self) -> Vec<(Role, FrameworkId)> {
         self.tree.sort();
         let mut normal_priority = BitSet::default();
@@ -732,14 +738,14 @@ impl Allocator {
         order
     }
 
-    /// These clients have a filter less; several times those that have several less.
+    /// Decrements the filter count of each client, once per occurrence in `clients`.
     pub(crate) fn decrement_filter_counts(&mut self, clients: impl IntoIterator<Item = u32>) {
         for client in clients {
             self.filter_counts[client as usize] -= 1;
         }
     }
 
-    /// How many declined offers are remembered for each role that somebody subscribes to.
+    /// Returns the number of active offer filters for each role that has a subscribed framework.
     pub fn filter_counts_by_role(&self) -> BTreeMap<Role, u64> {
         let mut filters = BTreeMap::new();
         let clients = self.frameworks.iter().flatten();
@@ -752,7 +758,7 @@ impl Allocator {
         filters
     }
 
-    /// What was done so far: units of work that no clock has a say in.
+    /// Returns counters of the work done so far. They are deterministic and independent of timing.
     pub fn stats(&self) -> AllocatorStats {
         AllocatorStats {
             moves: self.tree.moves,
@@ -762,7 +768,8 @@ impl Allocator {
         }
     }
 
-    /// When there may be something to give without another call: when the next filter ends.
+    /// Returns the earliest time at which a filter or claim may expire, which can make an
+    /// allocation possible without another call.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.expiry.next()
     }

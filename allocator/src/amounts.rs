@@ -1,14 +1,14 @@
-//! Amounts of scalar resources as vectors over interned names.
+//! Scalar resource amounts, stored as vectors indexed by interned resource name.
 
 use std::sync::Arc;
 use tepui_model::{Quantities, Resource, Resources};
 
-/// The names of all scalar resources that were ever seen; a name's place is its dimension.
+/// Interner for the names of all scalar resources seen so far. A name's index is its dimension.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ResourceDimensions(Vec<Arc<str>>);
 
 impl ResourceDimensions {
-    /// The dimension of the name, a new one if need be.
+    /// Returns the dimension of `name`, adding one if the name is new.
     pub(crate) fn intern(&mut self, name: &Arc<str>) -> usize {
         match self.find(name) {
             Some(dimension) => dimension,
@@ -20,7 +20,7 @@ impl ResourceDimensions {
     }
 
     pub(crate) fn find(&self, name: &Arc<str>) -> Option<usize> {
-        // The usual names are shared texts.
+        // Common names share one string, so compare pointers first.
         let mut names = self.0.iter();
         names
             .position(|it| Arc::ptr_eq(it, name))
@@ -31,7 +31,7 @@ impl ResourceDimensions {
         &self.0[dimension]
     }
 
-    /// The amounts of the resources that satisfy the condition; a shared one counts once.
+    /// Sums the resources that match `predicate`. A shared resource counts once.
     pub(crate) fn amounts(
         &mut self,
         resources: &Resources,
@@ -48,7 +48,8 @@ impl ResourceDimensions {
         amounts
     }
 
-    /// The same when all names are known, as those of an agent that was added are.
+    /// Like [`Self::amounts`], but skips names that are not interned. All resource names of an
+    /// added agent are interned.
     pub(crate) fn amounts_of_known(
         &self,
         resources: &Resources,
@@ -75,11 +76,11 @@ impl ResourceDimensions {
     }
 }
 
-/// Dimensions that are kept in place: more than agents usually have (cpus, mem, disk, gpus).
+/// Number of dimensions stored inline; enough for a typical agent (cpus, mem, disk, gpus).
 const INLINE_DIMENSIONS: usize = 4;
 
-/// Thousandths by dimension; what lies behind the end is zero. Wide enough that sums over any
-/// cluster are exact, so that what was added can be taken away again.
+/// Amounts in thousandths, indexed by dimension; dimensions past the end are zero. `i128` keeps
+/// sums exact for any cluster size, so every addition can be reversed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScalarAmounts {
     inline: [i128; INLINE_DIMENSIONS],
@@ -98,7 +99,7 @@ impl ScalarAmounts {
         }
     }
 
-    /// As many as there may be dimensions that are not zero.
+    /// Returns the number of stored dimensions. All higher dimensions are zero.
     pub(crate) fn len(&self) -> usize {
         INLINE_DIMENSIONS + self.overflow.len()
     }
@@ -123,7 +124,7 @@ impl ScalarAmounts {
         self.add_scaled(other, -1);
     }
 
-    /// Adds `other` so many times.
+    /// Adds `other` multiplied by `factor`.
     pub(crate) fn add_scaled(&mut self, other: &ScalarAmounts, factor: i128) {
         for (amount, other) in self.inline.iter_mut().zip(&other.inline) {
             *amount += factor * other;
@@ -138,13 +139,13 @@ impl ScalarAmounts {
         }
     }
 
-    /// The dimensions that are not zero.
+    /// Iterates over the nonzero dimensions and their amounts.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, i128)> + '_ {
         let all = self.inline.iter().chain(&self.overflow);
         all.copied().enumerate().filter(|(_, it)| *it != 0)
     }
 
-    /// Whether there is at least as much of everything as in `other`.
+    /// Returns whether every amount is at least the corresponding amount in `other`.
     pub(crate) fn contains(&self, other: &ScalarAmounts) -> bool {
         let mut amounts = other.iter();
         amounts.all(|(dimension, it)| self.get(dimension) >= it)

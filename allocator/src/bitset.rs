@@ -1,6 +1,6 @@
-//! Sets of client ordinals.
+//! A bit set of client ordinals.
 
-/// A set of small numbers, one bit each; grows as needed.
+/// A growable set of small integers, one bit each.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BitSet(Vec<u64>);
 
@@ -35,7 +35,7 @@ impl BitSet {
         self.0.fill(0);
     }
 
-    /// Takes over the members of `other`.
+    /// Replaces the contents with those of `other`.
     pub(crate) fn copy_from(&mut self, other: &BitSet) {
         self.0.clear();
         self.0.extend_from_slice(&other.0);
@@ -51,7 +51,7 @@ impl BitSet {
         }
     }
 
-    /// Adds all of `these` that are not in `those`.
+    /// Adds the members of `included` that are not in `excluded`.
     pub(crate) fn union_with_difference(&mut self, included: &BitSet, excluded: &BitSet) {
         if self.0.len() < included.0.len() {
             self.0.resize(included.0.len(), 0);
@@ -65,7 +65,7 @@ impl BitSet {
         self.0.iter().all(|it| *it == 0)
     }
 
-    /// The members that `other` does not have: whether there are none, one, or more.
+    /// Returns whether zero, one or several members are not in `other`.
     pub(crate) fn difference_size(&self, other: &BitSet) -> DifferenceSize {
         let mut size = DifferenceSize::None;
         for (word_index, word) in self.0.iter().enumerate() {
@@ -81,7 +81,8 @@ impl BitSet {
         size
     }
 
-    /// Collects the members that `other` does not have, rising: whether there are `most` at most.
+    /// Collects the members that are not in `other`, in ascending order. Returns `false` if there
+    /// are more than `limit`.
     pub(crate) fn collect_small_difference(
         &self,
         other: &BitSet,
@@ -102,7 +103,7 @@ impl BitSet {
         true
     }
 
-    /// The members that `other` does not have, rising.
+    /// Iterates over the members that are not in `other`, in ascending order.
     pub(crate) fn iter_difference<'a>(
         &'a self,
         other: &'a BitSet,
@@ -118,7 +119,7 @@ impl BitSet {
     }
 }
 
-/// What a set has that another one has not.
+/// The size of a set difference, with the member if there is exactly one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DifferenceSize {
     None,

@@ -1,8 +1,9 @@
-//! The clients of a framework: one for each role that it subscribes to, and for each other one in which it
-//! still holds something.
+//! Maintains a framework's DRF clients: one for each subscribed role, and one for each other role
+//! in which it still has allocations.
 //!
-//! A framework may have thousands of roles. So many clients are made and dropped in slices, and others are served in
-//! between: the framework is given nothing yet in roles that have no client, and what it has left holds nothing.
+//! A framework may have thousands of roles. Their clients are then added and removed in batches,
+//! and other frameworks are served in between. Meanwhile the framework gets no offers in roles that
+//! have no client yet, and the clients awaiting removal have no allocations.
 
 use crate::{
     allocator::Allocator,
@@ -12,13 +13,13 @@ use crate::{
 use tepui_model::Role;
 
 impl Allocator {
-    /// Goes on making and dropping clients of a framework that has many. Says whether there is more to do, for
-    /// this one or another; to be called again then, soon.
+    /// Adds or removes the next batch of clients for a framework with many roles. Returns whether
+    /// work remains for any framework, in which case the caller should call again soon.
     pub fn sync_next_role_batch(&mut self) -> bool {
         let Some(framework) = self.role_sync_queue.pop_front() else {
             return false;
         };
-        // The ordinal may be another one's by now, or nobody's.
+        // The ordinal may have been freed or reused since it was queued.
         if let Some(Some(entry)) = self.frameworks.get_mut(framework as usize) {
             let remaining = entry
                 .unsynced_roles
@@ -36,18 +37,18 @@ impl Allocator {
         !self.role_sync_queue.is_empty()
     }
 
-    /// Whether [`Allocator::settle_roles`] has something to do.
+    /// Returns whether [`Allocator::sync_next_role_batch`] has work to do.
     pub fn has_unsynced_roles(&self) -> bool {
         !self.role_sync_queue.is_empty()
     }
 
-    /// Takes over a new description of the framework.
+    /// Replaces the framework's spec and updates its clients.
     pub(crate) fn apply_spec(&mut self, framework: u32, spec: FrameworkSpec) {
         let it = self.framework_mut(framework);
         let before = it.spec.replace(spec);
         let suppressed = before.map(|it| it.suppressed).unwrap_or_default();
         let clients = self.clients_of(framework);
-        // Roles that were left, and those that are revived.
+        // Filters are removed for roles that the framework left or unsuppressed.
         let mut clients_to_unfilter = Vec::new();
         for (role, client) in &clients {
             let spec = self.framework(framework).spec.as_ref();
@@ -62,7 +63,8 @@ impl Allocator {
         self.update_active_clients(framework);
         self.remove_filters(&clients_to_unfilter);
         self.sync_all_clients(framework);
-        // Whatever it refused, it may take under its new description.
+        // Invalidate cached refusals: under the new spec, the framework may accept resources that
+        // it refused.
         let refusing_clients = clients.iter().map(|it| it.1);
         let refusing_clients: Vec<u32> = refusing_clients
             .filter(|it| self.refusing_clients.contains(*it))
@@ -77,7 +79,7 @@ impl Allocator {
         self.mark_all_pending();
     }
 
-    /// What a client can use follows from its framework's description.
+    /// Derives the client's rules from its framework's spec.
     fn apply_spec_to_client(
         &mut self,
         framework: u32,
@@ -96,8 +98,8 @@ impl Allocator {
         self.rules[client as usize] = Some(rules);
     }
 
-    /// Makes the clients that are missing, and drops those that neither subscribe nor hold anything: at once when
-    /// there are few.
+    /// Adds the missing clients and removes the idle ones. Does so immediately if they fit in one
+    /// batch, and queues the work otherwise.
     pub(crate) fn sync_all_clients(&mut self, framework: u32) {
         let it = self.framework(framework);
         let subscribed = it.spec.iter().flat_map(|it| &it.roles);
@@ -110,7 +112,7 @@ impl Allocator {
             roles.reverse();
             self.role_sync_queue.push_back(framework);
         }
-        // Whatever was left to do before is among these.
+        // `roles` includes any roles that were still queued.
         let unsynced_roles = &mut self.framework_mut(framework).unsynced_roles;
         match needs_batching {
             true => *unsynced_roles = roles,
@@ -121,8 +123,9 @@ impl Allocator {
         }
     }
 
-    /// Makes clients of those of these roles that have none, which the framework subscribes to, and drops those
-    /// that neither subscribe nor hold anything; and the framework if it is known for nothing else.
+    /// Adds a client for each of `roles` that lacks one (the framework must be subscribed to those)
+    /// and removes the idle clients among them. Also removes the framework if it has neither a spec
+    /// nor clients.
     pub(crate) fn sync_clients<'a>(
         &mut self,
         framework: u32,
@@ -192,7 +195,7 @@ impl Allocator {
             .collect()
     }
 
-    /// Lists the clients that want offers, and no others.
+    /// Activates the framework's clients that want offers and deactivates the others.
     pub(crate) fn update_active_clients(&mut self, framework: u32) {
         let entry = self.framework(framework);
         let wants_offers = |client: u32, role: &Role| {
@@ -209,7 +212,7 @@ impl Allocator {
             }
         }
         if self.claim_count > 0 {
-            // A claim binds while its client wants offers.
+            // A claim applies only while its client wants offers.
             for agent in 0..self.agents.len() {
                 if let Some(entry) = &self.agents[agent]
                     && entry.claim.is_some()
@@ -220,7 +223,7 @@ impl Allocator {
         }
     }
 
-    /// Drops the clients' filters; what they refused for another reason is asked again.
+    /// Removes the clients' filters and invalidates their cached refusals.
     pub(crate) fn remove_filters(&mut self, clients: &[u32]) {
         let clients = clients.iter().copied();
         let clients: Vec<u32> = clients

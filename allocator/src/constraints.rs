@@ -1,8 +1,8 @@
-//! Offer constraints: which agents a framework can use for a role.
+//! Offer constraints, which restrict the agents offered to a framework in a role.
 //!
-//! Groups of a role are alternatives; within a group every constraint must hold. Predicates on
-//! text hold for attributes that are not text; what is absent satisfies the negated predicates
-//! only; of several attributes of one name the first counts (behaviour of Mesos 1.11).
+//! A role's groups are alternatives; within a group, every constraint must hold. As in Mesos 1.11,
+//! text predicates always hold for non-text attributes, a missing attribute satisfies only the
+//! negated predicates, and the first of several attributes with the same name is used.
 
 use crate::agents::AgentSpec;
 use regex_automata::{
@@ -23,38 +23,40 @@ use tepui_model::{
     },
 };
 
-/// Bytes that one compiled expression may take (Mesos: `--offer_constraints_re2_max_mem` and
+/// Maximum size of one compiled regex (Mesos: `--offer_constraints_re2_max_mem` and
 /// `--offer_constraints_re2_max_program_size`).
 const MAX_COMPILED_REGEX_BYTES: usize = 64 << 10;
 
-/// Expressions of one framework, and their bytes as sent. Each may take some 100 KB, and all are compiled at once.
+/// Limits on the number of regexes per framework and on their total source length. Each can take
+/// about 100 KB, and all are compiled at once.
 const MAX_REGEXES: usize = 100;
 const MAX_TOTAL_REGEX_BYTES: usize = 32 << 10;
-/// Expressions of one that an older release has taken.
+/// Maximum number of regexes per role in constraints that an older release accepted and stored.
 const MAX_RECOVERED_REGEXES: usize = 250;
-/// With other letters than those of ASCII a few bytes can stand for a million of them: so much more each byte counts.
+/// Factor applied to the length of a non-ASCII pattern, in which a few bytes can denote a million
+/// characters.
 const NON_ASCII_COST_FACTOR: usize = 32;
 
-/// An expression of an offer constraint that cannot be used.
+/// An invalid regular expression in an offer constraint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "offer_constraints.role_constraints[{role:?}]: regular expression {expression:?} {problem}"
 )]
 pub struct InvalidRegexError {
-    /// The role that it is for.
+    /// The role that the constraint applies to.
     pub role: String,
-    /// The expression.
+    /// The regular expression, truncated if long.
     pub expression: String,
-    /// What is wrong about it, as a predicate.
+    /// The cause, phrased to follow the expression in a sentence.
     pub problem: String,
 }
 
-/// Checks the regular expressions of offer constraints: number, syntax, and size once compiled. They are
-/// matched against the whole text, in linear time, and so have neither look-around nor
-/// back-references (as RE2 in Mesos).
+/// Validates the number, syntax and compiled size of the regular expressions in offer constraints.
+/// They match the whole string in linear time, so look-around and backreferences are unsupported
+/// (as with RE2 in Mesos).
 ///
 /// # Errors
-/// The first expression that cannot be used.
+/// Returns the first invalid expression.
 pub fn validate_constraint_regexes(
     constraints: &OfferConstraints,
 ) -> Result<(), InvalidRegexError> {
@@ -87,7 +89,7 @@ pub fn validate_constraint_regexes(
     Ok(())
 }
 
-/// What a constraint has a text matched against, if it does.
+/// Returns the constraint's regex pattern, if it has one.
 fn regex_pattern(constraint: &AttributeConstraint) -> Option<&str> {
     match &constraint.predicate.predicate {
         Some(Wire::TextMatches(it)) => Some(&it.regex),
@@ -96,11 +98,14 @@ fn regex_pattern(constraint: &AttributeConstraint) -> Option<&str> {
     }
 }
 
-/// Without a letter that is not one of ASCII, classes such as `\w` are those of ASCII, as with RE2. None of them is large
-/// then, however it is written; and of a text in other letters a `.` is one byte.
+/// Compiles a pattern, anchored to match the whole string.
+///
+/// An all-ASCII pattern is compiled without Unicode support, so classes such as `\w` are
+/// ASCII-only, as in RE2. No class can then be large, and `.` matches a single byte of non-ASCII
+/// input.
 ///
 /// # Errors
-/// What is wrong, as a predicate.
+/// Returns the cause, phrased to follow the expression in a sentence.
 fn compile(expression: &str) -> Result<Regex, String> {
     let config = Config::new()
         .nfa_size_limit(Some(MAX_COMPILED_REGEX_BYTES))
@@ -116,7 +121,7 @@ fn compile(expression: &str) -> Result<Regex, String> {
             .build(expression)
             .map_err(|it| describe_build_error(&it))
     };
-    // Alone first: `a)(b` would be well-formed inside the brackets.
+    // Compile the bare pattern first: `a)(b` would be valid inside the wrapping group.
     build(expression)?;
     build(&format!(r"\A(?:{expression})\z"))
 }
@@ -129,11 +134,12 @@ fn describe_build_error(error: &BuildError) -> String {
     }
 }
 
-/// The constraints of one framework for one role, ready for use.
+/// The compiled offer constraints of one framework in one role.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleConstraints {
     groups: Vec<Vec<Constraint>>,
-    /// Whether some constraint looks at the host's name; agents of one class differ then.
+    /// Whether any constraint refers to the hostname. If so, the result can differ within an agent
+    /// class.
     pub(crate) uses_hostname: bool,
 }
 
@@ -143,7 +149,7 @@ struct Constraint {
     predicate: Predicate,
 }
 
-/// Where a constraint looks.
+/// The agent property that a constraint tests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Selector {
     Attribute(String),
@@ -160,8 +166,8 @@ enum Predicate {
     NotExists,
     Equals(String),
     NotEquals(String),
-    /// Nothing for an expression that does not compile, which matches no text; such ones are
-    /// refused at the door.
+    /// A pattern that does not compile matches no string. Such patterns are normally rejected by
+    /// API validation.
     Matches(ConstraintRegex),
     NotMatches(ConstraintRegex),
 }
@@ -172,7 +178,7 @@ struct ConstraintRegex {
     compiled: Option<Regex>,
 }
 
-/// What a selector finds.
+/// The value of a selector on one agent.
 #[derive(Clone, Copy)]
 enum SelectedValue<'a> {
     Missing,
@@ -181,7 +187,7 @@ enum SelectedValue<'a> {
 }
 
 impl RoleConstraints {
-    /// The constraints for the role; none when the role is not constrained.
+    /// Compiles the constraints for `role`. Returns `None` if the role is unconstrained.
     pub(crate) fn for_role(constraints: &OfferConstraints, role: &Role) -> Option<RoleConstraints> {
         let role_constraints = constraints.role_constraints.get(role.as_str())?;
         let all = role_constraints
@@ -189,7 +195,7 @@ impl RoleConstraints {
             .iter()
             .flat_map(|it| &it.attribute_constraints);
         if all.filter_map(regex_pattern).count() > MAX_RECOVERED_REGEXES {
-            // Out of a log from before there was a bound: no agent will do.
+            // Recovered from a log written by a release without the limit: match no agent.
             return Some(RoleConstraints {
                 groups: Vec::new(),
                 uses_hostname: false,
@@ -213,8 +219,9 @@ impl RoleConstraints {
         })
     }
 
-    /// For each group a text that must be equal for the group to hold: the host's name when some
-    /// constraint looks at that. None when some group has no such constraint.
+    /// Returns, for each group, a selector and the value that it must equal. Only hostname keys are
+    /// used if any constraint refers to the hostname. Returns `None` if some group has no such
+    /// equality constraint.
     pub(crate) fn equality_keys(&self) -> Option<Vec<(&Selector, &str)>> {
         let mut keys = Vec::new();
         for group in &self.groups {
@@ -228,7 +235,7 @@ impl RoleConstraints {
         Some(keys)
     }
 
-    /// In words, the first constraint of each group that does not hold for the agent.
+    /// Describes the first constraint of each group that the agent fails.
     pub(crate) fn describe_mismatch(&self, agent: &AgentSpec) -> String {
         let failing = |group: &Vec<Constraint>| {
             let failing = group.iter().find(|it| !it.is_satisfied_by(agent));
@@ -275,7 +282,7 @@ impl Constraint {
         }
     }
 
-    /// What it demands, in words.
+    /// Describes the constraint for users.
     fn describe(&self) -> String {
         let name = match &self.selector {
             Selector::Attribute(name) => format!("attribute {name:?}"),
@@ -297,7 +304,8 @@ impl Constraint {
 
     fn is_satisfied_by(&self, agent: &AgentSpec) -> bool {
         let selected = self.selector.select(agent);
-        // Nothing satisfies the negations, what is not text any predicate on text.
+        // A missing value satisfies the negated predicates; a non-text value satisfies every text
+        // predicate.
         let eval_text = |negated: bool, test: &dyn Fn(&str) -> bool| match selected {
             SelectedValue::Missing => negated,
             SelectedValue::NotText => true,

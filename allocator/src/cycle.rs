@@ -1,9 +1,10 @@
-//! Cycles: agent by agent, each divided among the clients in the order of their shares.
+//! Allocation cycles: each agent in turn is offered to the clients in DRF order.
 //!
-//! A cycle visits the pending agents in an order drawn from the seed, the round and the agent's
-//! id; when some role has a guarantee, once for guarantees, then in another order for everything
-//! else. It can be interrupted between two agents. An agent that becomes pending meanwhile is
-//! visited in this cycle if its turn is yet to come, otherwise in the next one.
+//! A cycle visits the pending agents in an order derived from the seed, the round and the agent ID.
+//! If a guarantee is unsatisfied, the cycle has two stages: one for guarantees, then one in a
+//! different order for all other allocations. A cycle can be interrupted between two agents. An
+//! agent that becomes pending during the interruption is visited in the same cycle if its position
+//! is still ahead, and otherwise in the next cycle.
 
 use crate::{
     agent_order::{AgentQueue, AgentSortKey, StageOrder},
@@ -18,48 +19,49 @@ use crate::{
 use std::sync::Arc;
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar, time::Instant};
 
-/// Resources of one agent for one framework in one role; already counted as allocated.
+/// Resources of one agent selected for one framework in one role. They are already counted as
+/// allocated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OfferAllocation {
-    /// Who gets it.
+    /// The framework that receives the resources.
     pub framework: FrameworkId,
-    /// In which role.
+    /// The role that they are allocated to.
     pub role: Role,
-    /// Of which agent.
+    /// The agent that they are on.
     pub agent: AgentId,
-    /// What, as it is without the role: the very list that was available when all of it was given.
-    /// [`Allocator::recover_allotted`] knows it again.
+    /// The resources, without an allocation role. If all available resources were allocated, this
+    /// is the agent's own list, which [`Allocator::recover_allocation`] recognizes by pointer.
     pub resources: Arc<Resources>,
 }
 
 impl OfferAllocation {
-    /// What was given, allocated to the role.
+    /// Returns the resources with their allocation role set.
     pub fn with_allocation_role(&self) -> Resources {
         self.resources.allocate(&self.role)
     }
 }
 
-/// What one slice of a cycle gave.
+/// The result of one slice of an allocation cycle.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CycleSlice {
-    /// In the order in which they were made.
+    /// The allocations, in the order in which they were made.
     pub allocations: Vec<OfferAllocation>,
-    /// The budget was used up: call again.
+    /// Whether the work budget ran out, so that the caller must call again.
     pub has_more: bool,
-    /// How far the cycle came; none when it is complete.
+    /// The position reached, or `None` if the cycle is complete.
     pub progress: Option<CycleProgress>,
 }
 
-/// How far an interrupted cycle came.
+/// The position of an interrupted cycle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CycleProgress {
-    /// Whether it still serves guarantees.
+    /// Whether the cycle is still in the guarantee stage.
     pub is_guarantee_stage: bool,
-    /// The place of the last agent that was visited; none before the first.
+    /// The sort key of the last visited agent, or `None` before the first visit.
     pub last_visited: Option<AgentSortKey>,
 }
 
-/// A cycle under way.
+/// The state of a cycle in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct CycleState {
     is_guarantee_stage: bool,
@@ -68,14 +70,14 @@ pub(crate) struct CycleState {
     queue: AgentQueue,
 }
 
-/// Work that is counted for a visit beside the clients asked: about as long as that takes.
+/// Fixed cost of visiting an agent, in work units. Evaluating a client costs one unit.
 const VISIT_COST: u32 = 4;
-/// So many clients are put in order by themselves, rather than found among all.
+/// Up to this many candidate clients are sorted directly instead of walking the role tree.
 const MAX_SORTED_CANDIDATES: usize = 24;
-/// Clients passed by because they are known to refuse, per unit of work.
+/// Number of skipped clients that count as one work unit.
 const SKIPS_PER_WORK_UNIT: u32 = 32;
 
-/// Amounts by name, without zeros; saturating.
+/// Converts amounts to named quantities, omitting zeros and saturating on overflow.
 pub(crate) fn to_quantities(
     dimensions: &ResourceDimensions,
     amounts: &ScalarAmounts,
@@ -88,8 +90,10 @@ pub(crate) fn to_quantities(
 }
 
 impl Allocator {
-    /// Begins a cycle, or goes on with one that was interrupted. A slice ends with the agent that
-    /// exceeds the budget of work (a client asked is one), so that it always gets on.
+    /// Starts an allocation cycle or resumes an interrupted one.
+    ///
+    /// `budget` limits the work of this slice; evaluating one client costs one unit. The slice ends
+    /// after the agent that exhausts the budget, so it always makes progress.
     pub fn allocate(&mut self, now: Instant, budget: u32) -> CycleSlice {
         self.dirty_agents.all_pending = false;
         self.expire_filters(now);
@@ -104,7 +108,7 @@ impl Allocator {
                 self.begin_stage(self.quotas.has_unsatisfied_guarantees())
             }
         };
-        // Most agents are given to one.
+        // Most agents produce a single allocation.
         let capacity = self
             .dirty_agents
             .max_pending()
@@ -125,7 +129,7 @@ impl Allocator {
                 };
             }
             if cycle.is_guarantee_stage && !self.quotas.has_unsatisfied_guarantees() {
-                // Nobody is left to be served first.
+                // All guarantees are satisfied; continue with the second stage.
                 cycle = self.begin_stage(false);
             }
             let Some((sort_key, agent)) = cycle.queue.pop() else {
@@ -137,7 +141,7 @@ impl Allocator {
             };
             let is_guarantee_stage = cycle.is_guarantee_stage;
             let entry = self.agents.get(agent as usize).and_then(Option::as_ref);
-            // The ordinal may be another agent's by now, which has a place of its own.
+            // The ordinal may have been reused by another agent, which has its own sort key.
             let is_due = entry.is_some_and(|it| {
                 it.pending && it.is_eligible() && cycle.order.has_sort_key(it, &sort_key)
             });
@@ -185,7 +189,8 @@ impl Allocator {
         cycle
     }
 
-    /// Drops filters that ended; who had them is asked again. Claims that ended bind nobody.
+    /// Removes expired filters and claims, so that the affected clients and agents are evaluated
+    /// again.
     fn expire_filters(&mut self, now: Instant) {
         while let Some(agent) = self.expiry.pop(now) {
             let Some(Some(it)) = self.agents.get_mut(agent as usize) else {
@@ -213,8 +218,9 @@ impl Allocator {
         }
     }
 
-    /// Quotas depend on what all agents have together. Without them an agent that is visited
-    /// anyhow is looked at then, while it is at hand.
+    /// Recomputes the available resources of stale agents. Quotas depend on cluster-wide sums, so
+    /// with quotas all are refreshed now. Without quotas, an agent that will be visited anyway is
+    /// refreshed during its visit, while it is in the CPU cache.
     fn refresh_stale(&mut self) {
         let at_visit = self.quotas.is_empty();
         for agent in self.dirty_agents.take_stale() {
@@ -229,9 +235,8 @@ impl Allocator {
         it.is_some_and(|it| it.pending && it.is_eligible())
     }
 
-    /// Agents on which a quota kept something from someone are looked at again when anything
-    /// changed that quotas depend on. A change while a cycle was interrupted counts for the next
-    /// one again, which may begin with guarantees.
+    /// Marks quota-blocked agents as pending if the quota state has changed. A change during an
+    /// interrupted cycle also counts for the next cycle, which may start with the guarantee stage.
     fn requeue_quota_blocked(&mut self) {
         let blocked = self
             .dirty_agents
@@ -247,7 +252,7 @@ impl Allocator {
         }
     }
 
-    /// Computes anew what the agent has available.
+    /// Recomputes the agent's available resources if they are stale.
     pub(crate) fn refresh_available(&mut self, agent: u32) {
         let Some(Some(entry)) = self.agents.get_mut(agent as usize) else {
             return;
@@ -259,12 +264,12 @@ impl Allocator {
         self.set_available(agent, available, summary);
     }
 
-    /// So much less is available than before, where that is known.
+    /// Subtracts `resources` from the agent's available resources, unless those are stale anyway.
     pub(crate) fn subtract_available(&mut self, agent: u32, resources: &Arc<Resources>) {
         let empty = self.empty_resources.clone();
         let it = self.agent_mut(agent);
         if !it.stale && it.available.len().max(resources.len()) > LONG_LIST_THRESHOLD {
-            // One by one costs more than all at once.
+            // For long lists, one recomputation is cheaper than repeated subtraction.
             self.mark_stale(agent);
         } else if !it.stale {
             let mut available = std::mem::replace(&mut it.available, empty);
@@ -288,7 +293,7 @@ impl Allocator {
         summary: Option<Arc<ResourceSummary>>,
     ) {
         let it = self.agent_mut(agent);
-        // The same list again for the same resources: what is equal is compared by address then.
+        // Reuse an equal cached list, so that later comparisons are pointer comparisons.
         let available = it.refusal_cache.on_available_changed(available);
         let summary = match summary {
             Some(it) => it,
@@ -304,9 +309,10 @@ impl Allocator {
         it.available_summary = summary;
     }
 
-    // ------------------------------------------------------------ one agent
+    // ------------------------------------------------------------ visiting an agent
 
-    /// Divides what the agent has: how many clients were asked.
+    /// Allocates the agent's available resources. Returns the work done, in units of evaluated
+    /// clients.
     fn visit_agent(
         &mut self,
         now: Instant,
@@ -351,8 +357,9 @@ impl Allocator {
         if entry.available.is_empty() {
             entry.pending = false;
         } else if !is_guarantee_stage {
-            // Shared volumes were given to one; another may have them in the next cycle. What is
-            // possible since this cycle was interrupted may be so for a guarantee.
+            // The agent stays pending if its shared volumes can go to another client in the next
+            // cycle, or if a trimmed allocation or a change during an interruption may have made
+            // room for a guarantee.
             entry.pending = entry.last_shared_round == round
                 || entry.last_trimmed_round == round
                 || entry.quota_blocked && changed_mid_cycle;
@@ -363,7 +370,8 @@ impl Allocator {
         work
     }
 
-    /// Asks whoever may take something: those who let offers lie, and newcomers, after all others.
+    /// Offers the agent to all candidate clients, with dormant frameworks and newcomers last.
+    /// Returns the work done.
     fn allocate_agent(
         &mut self,
         now: Instant,
@@ -394,8 +402,8 @@ impl Allocator {
         work
     }
 
-    /// Who need not be asked: who is known to refuse, is not suited by the agent's class, or has
-    /// no guarantee in the stage of guarantees.
+    /// Collects the clients that need no evaluation: those known to refuse, those whose constraints
+    /// rule out the agent and, in the guarantee stage, those without a guarantee.
     fn collect_skipped_clients(&mut self, agent: u32, is_guarantee_stage: bool, skip: &mut BitSet) {
         skip.copy_from(&self.agent(agent).refusal_cache.refusing_current);
         self.add_mismatched_clients(agent, skip);
@@ -404,8 +412,8 @@ impl Allocator {
         }
     }
 
-    /// Adds those to whom the agent is of no use because of their constraints, as far as an index
-    /// tells.
+    /// Adds to `skip` the clients whose constraints rule out the agent, as far as the class index
+    /// can determine.
     pub(crate) fn add_mismatched_clients(&mut self, agent: u32, skip: &mut BitSet) {
         if !self.classes.is_empty() {
             let class = self.agent_class(agent);
@@ -422,7 +430,7 @@ impl Allocator {
         }
     }
 
-    /// Who alone may be given something, if that is promised to somebody who wants it.
+    /// Returns the client with an unexpired claim on the agent, if that client wants offers.
     pub(crate) fn claimant(&self, agent: u32, now: Instant) -> Option<u32> {
         let claim = self
             .agent(agent)
@@ -486,7 +494,7 @@ impl Allocator {
         work
     }
 
-    /// Asks these clients alone, in the order of their shares.
+    /// Evaluates only `candidates`, in DRF order. Returns the work done.
     fn try_candidates(
         &mut self,
         agent: u32,
@@ -498,7 +506,7 @@ impl Allocator {
         let tree = &self.tree;
         let first = (0..candidates.len())
             .min_by(|one, other| tree.compare(candidates[*one], candidates[*other]));
-        // The first takes everything, as a rule: then the others need no order.
+        // The first client usually takes everything, so the others are sorted only when needed.
         if let Some(first) = first {
             candidates.swap(0, first);
         }
@@ -523,8 +531,8 @@ impl Allocator {
         work
     }
 
-    /// Asks one client, and gives it what it takes: whether the others of its role need not be
-    /// asked.
+    /// Evaluates one client and records its allocation, if any. Returns whether the other clients
+    /// in its role can be skipped.
     fn try_client(
         &mut self,
         agent: u32,
@@ -560,7 +568,8 @@ impl Allocator {
                 false
             }
             OfferDecision::Refused => {
-                // With its shared volumes the client might not refuse.
+                // Do not cache the refusal if shared volumes were withheld: the client might accept
+                // an offer that includes them.
                 if !remaining.shared_withheld {
                     let refuses_peak = self.refuses_peak(agent, client, remaining);
                     remaining.refusals.push((client, refuses_peak));
@@ -581,7 +590,7 @@ impl Allocator {
             .expect("a subscribed client should have rules")
     }
 
-    /// Whether the client would also refuse the most that was available lately.
+    /// Returns whether the client would also refuse the agent's recent peak of available resources.
     fn refuses_peak(&self, agent: u32, client: u32, remaining: &RemainingResources) -> bool {
         let it = self.agent(agent);
         let peak = it.refusal_cache.peak();
@@ -589,7 +598,7 @@ impl Allocator {
             return true;
         }
         if peak.len() > LONG_LIST_THRESHOLD {
-            // Not worth a look at each of so many.
+            // The list is too long to scan for each client.
             return false;
         }
         let (rules, role) = (self.rules(client), &self.tree.client(client).role);
@@ -609,7 +618,7 @@ impl Allocator {
         if let Some(class) = entry.class {
             return class;
         }
-        // Agents that come and go with ever new attributes leave classes behind.
+        // Agent churn with ever-changing attributes leaves unused classes behind.
         if self.classes.needs_compaction(self.agents.len()) {
             self.classes.clear();
             for entry in self.agents.iter_mut().flatten() {
@@ -624,7 +633,7 @@ impl Allocator {
         class
     }
 
-    /// Counts what the client takes as held, and tells whom it was given.
+    /// Charges the selected resources to the client and appends the allocation to `allocations`.
     fn record_allocation(
         &mut self,
         agent: u32,
@@ -644,7 +653,7 @@ impl Allocator {
             Some(_) => None,
             None => Some(remaining.view(view).amounts.clone()),
         };
-        // All of a plain lot counts for quotas.
+        // Plain resources all count toward the quota headroom.
         let is_all_headroom = remaining.is_plain() && amounts.is_some();
         let precomputed = PrecomputedAmounts {
             amounts,

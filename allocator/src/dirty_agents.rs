@@ -1,33 +1,33 @@
-//! Which agents a cycle has to look at, and why: lists of ordinals. Flags of an agent say what is
-//! true of it; a list may still name one that is done, or gone.
+//! Dirty lists of the agents that a cycle must visit or refresh. The flags on each agent are
+//! authoritative; a list may still contain an agent that has been processed or removed.
 
 use crate::agents::AgentEntry;
 
-/// Marks that calls and visits leave on agents.
+/// Ordinals of the agents marked by calls and visits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyAgents {
-    /// Agents that may be pending; a flag of each says whether it is.
+    /// Agents that may be pending. Each agent's `pending` flag is authoritative.
     pending: Vec<u32>,
     /// Agents that became pending while a cycle was interrupted.
     pending_mid_cycle: Vec<u32>,
-    /// Agents whose available resources are to be computed anew.
+    /// Agents whose available resources must be recomputed.
     stale: Vec<u32>,
-    /// Agents on which a quota kept something from someone.
+    /// Agents on which a quota withheld resources from a client.
     quota_blocked: Vec<u32>,
-    /// [`crate::quota::Quotas::version`] when those were last made pending.
+    /// [`crate::quota::QuotaTracker::version`] when the quota-blocked agents were last requeued.
     requeued_quota_version: u64,
-    /// The same when the last cycle began.
+    /// The quota version at the start of the last cycle.
     cycle_quota_version: u64,
-    /// Ordinals of agents that are gone, which may still stand in a list.
+    /// Ordinals of removed agents that may still appear in a list.
     removed: Vec<u32>,
-    /// Something became possible while the cycle under way was interrupted.
+    /// Whether an allocation may have become possible while the current cycle was interrupted.
     pub(crate) changed_mid_cycle: bool,
-    /// Every agent that has something was made pending since the last cycle.
+    /// Whether every agent with available resources has been marked pending since the last cycle.
     pub(crate) all_pending: bool,
 }
 
 impl DirtyAgents {
-    /// Someone may be given something of the agent; `is_running` while a cycle is interrupted.
+    /// Marks the agent as pending. `is_mid_cycle` is true while a cycle is interrupted.
     pub(crate) fn mark_pending(
         &mut self,
         ordinal: u32,
@@ -47,26 +47,26 @@ impl DirtyAgents {
         }
     }
 
-    /// What the agent has available is to be computed anew.
+    /// Marks the agent's available resources for recomputation.
     pub(crate) fn mark_stale(&mut self, ordinal: u32, agent: &mut AgentEntry) {
         if !std::mem::replace(&mut agent.stale, true) {
             self.stale.push(ordinal);
         }
     }
 
-    /// The agent was divided: whether a quota kept something from someone stands in its flag.
+    /// Adds the agent to the quota-blocked list if the visit set its `quota_blocked` flag.
     pub(crate) fn on_visited(&mut self, ordinal: u32, agent: &mut AgentEntry) {
         if agent.quota_blocked && !std::mem::replace(&mut agent.in_quota_blocked_list, true) {
             self.quota_blocked.push(ordinal);
         }
     }
 
-    /// The agent is gone. Its ordinal is free once no list names it.
+    /// Records that the agent was removed. Its ordinal is reused once no list contains it.
     pub(crate) fn on_removed(&mut self, ordinal: u32) {
         self.removed.push(ordinal);
     }
 
-    /// The pending agents with their ordinals.
+    /// Iterates over the pending agents and their ordinals.
     pub(crate) fn pending<'a>(
         &self,
         agents: &'a [Option<AgentEntry>],
@@ -76,12 +76,12 @@ impl DirtyAgents {
         live.filter(|(_, agent)| agent.pending)
     }
 
-    /// How many agents are pending at most.
+    /// Returns an upper bound on the number of pending agents.
     pub(crate) fn max_pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// Whether a cycle would have something to look at.
+    /// Returns whether a cycle would have any agent to visit or refresh.
     pub(crate) fn is_cycle_due(&self, agents: &[Option<AgentEntry>], quotas_version: u64) -> bool {
         !self.stale.is_empty()
             || !self.quota_blocked.is_empty() && self.cycle_quota_version != quotas_version
@@ -100,8 +100,8 @@ impl DirtyAgents {
         std::mem::take(&mut self.stale)
     }
 
-    /// The agents on which a quota kept something from someone, if anything changed since that
-    /// quotas depend on; `is_first` when a cycle begins.
+    /// Takes the quota-blocked agents if the quota version has changed; otherwise returns none.
+    /// `is_cycle_start` is false when a cycle is resumed.
     pub(crate) fn take_quota_blocked(
         &mut self,
         quotas_version: u64,
@@ -118,7 +118,8 @@ impl DirtyAgents {
         }
     }
 
-    /// A cycle is complete: forgets who is done, and frees ordinals that no list names.
+    /// Finishes a cycle: drops processed agents from the lists and frees the ordinals of removed
+    /// agents.
     pub(crate) fn end_cycle(
         &mut self,
         agents: &mut [Option<AgentEntry>],
@@ -132,7 +133,7 @@ impl DirtyAgents {
             agent.in_pending_list = agent.pending;
             agent.pending
         });
-        // The ordinals of agents that are gone stand in no list now, but perhaps in these.
+        // Removed agents are out of the pending lists now, but may remain in these two.
         if self.removed.len() > self.quota_blocked.len() / 8 {
             self.quota_blocked
                 .retain(|it| agents[*it as usize].is_some());
@@ -141,8 +142,8 @@ impl DirtyAgents {
         }
     }
 
-    /// Panics when a flag of the agent says what no list does. Without quotas a stale agent that
-    /// is pending is looked at when it is visited.
+    /// Panics if one of the agent's flags is set without a matching list entry. Without quotas, a
+    /// stale pending agent need not be in the stale list, because it is refreshed when visited.
     pub(crate) fn check_invariants(&self, ordinal: u32, agent: &AgentEntry, without_quotas: bool) {
         let id = &agent.id;
         let is_refreshed_on_visit = without_quotas && agent.pending;

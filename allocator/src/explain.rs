@@ -1,8 +1,8 @@
-//! Why a framework or a role is given what it is given now, and nothing else.
+//! Explains the allocator's current decisions for a framework or role.
 //!
-//! When something is to be given now, a copy of the allocator runs the cycle; what is left is put
-//! to [`Allocator::decide`], the function that cycles ask as well. So an explanation cannot
-//! disagree with what happens next.
+//! If a cycle is due, it is run on a copy of the allocator. The remaining resources are then passed
+//! to [`Allocator::select_offer`], the same function that cycles use, so an explanation always
+//! agrees with the next cycle.
 
 use crate::{
     agents::AgentEntry,
@@ -16,77 +16,79 @@ use crate::{
 use std::collections::BTreeMap;
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar, time::Instant};
 
-/// Why a client is given nothing of an agent; or that it is.
+/// Why a client is or is not offered an agent's resources.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AllocationReason {
-    /// It is given something of it now: [`Explained::gets`] says what.
+    /// The client is offered resources now; see [`ClientExplanation::allocations`].
     Offered,
-    /// It is given something in the cycle after this one, when nothing else changes.
+    /// The client will be offered resources in the cycle after this one, if nothing changes.
     OfferedNextCycle,
-    /// The agent is deactivated, drained or away.
+    /// The agent is deactivated, draining or disconnected.
     AgentInactive,
     /// The agent's host is not on the whitelist.
     NotWhitelisted,
-    /// The agent is kept for another framework, for which tasks were preempted there.
+    /// The agent is claimed for another framework, for which tasks on it were preempted.
     Claimed {
-        /// For whom.
+        /// The framework that holds the claim.
         framework: FrameworkId,
-        /// In which role.
+        /// The role of the claim.
         role: Role,
     },
-    /// The agent lacks this capability, which the framework or its role needs.
+    /// The agent lacks this capability, which the framework or its role requires.
     AgentLacksCapability(&'static str),
-    /// The framework lacks this capability, which the agent needs: it has GPUs, or is in another
-    /// region.
+    /// The framework lacks this capability, which is required because the agent has GPUs or is in
+    /// another region.
     FrameworkLacksCapability(&'static str),
-    /// The framework's constraints do not hold, in words.
+    /// The agent fails the framework's offer constraints. Contains a description of the failed
+    /// constraints.
     ConstraintsNotMet(String),
-    /// Everything on the agent is used or offered; who holds the most of it.
+    /// All of the agent's resources are used or offered. Identifies the client with the largest
+    /// allocation.
     FullyAllocated {
-        /// In which role.
+        /// The role of the largest allocation.
         role: Role,
-        /// The framework.
+        /// The framework with the largest allocation.
         framework: FrameworkId,
     },
-    /// The agent has nothing at all.
+    /// The agent has no resources.
     NoResources,
-    /// What is left is reserved for other roles.
+    /// The remaining resources are reserved for these other roles.
     Reserved(Vec<Role>),
-    /// What is left needs this capability of the framework: shared, revocable or refined
-    /// resources.
+    /// The remaining resources are shared, revocable or refined, and require this framework
+    /// capability.
     ResourcesNeedCapability(&'static str),
-    /// What is left is below the smallest useful offer.
+    /// The remaining resources are below the minimum allocatable amount.
     TooSmall {
-        /// What is left for it.
+        /// The remaining resources visible to the client.
         remaining: Quantities,
-        /// Alternatives, of which there is none.
+        /// The alternative minimums, none of which is met.
         minimum: Vec<Quantities>,
     },
-    /// It refused this, and [`AgentGroup::until`] says for how long.
+    /// The client declined these resources; see [`AgentGroup::until`] for the filter's expiry.
     Filtered {
-        /// What is left, and was refused.
+        /// The remaining resources, which the filter covers.
         refused: Resources,
-        /// Until when.
+        /// When the filter expires.
         until: Instant,
     },
-    /// A limit of its role or of one around it is reached.
+    /// The client's role or an ancestor has reached its quota limit.
     QuotaLimit {
-        /// Whose limit.
+        /// The role with the limit.
         role: Role,
-        /// Of what.
+        /// The resource name.
         name: String,
         /// The limit.
         limit: Scalar,
-        /// What is consumed of it.
+        /// The amount consumed.
         consumed: Scalar,
     },
-    /// What is left is kept for guarantees that are not met.
+    /// The remaining resources are withheld as headroom for unsatisfied quota guarantees.
     QuotaHeadroom {
-        /// Of what.
+        /// The resource name.
         name: String,
-        /// Who lacks how much of it.
+        /// Each role with an unsatisfied guarantee, and its shortfall.
         shortfalls: Vec<(Role, Scalar)>,
-        /// What is free of it in the whole cluster.
+        /// The free amount of the resource in the whole cluster.
         free: Scalar,
     },
 }
@@ -99,7 +101,7 @@ impl AllocationReason {
         }
     }
 
-    /// One word for it.
+    /// Returns the reason's identifier in the API.
     pub fn name(&self) -> &'static str {
         match self {
             AllocationReason::Offered => "GETS",
@@ -121,7 +123,8 @@ impl AllocationReason {
         }
     }
 
-    /// In a sentence, in which another framework and its role are called as `whose` says.
+    /// Returns a message for users. `client_name` formats references to another framework and its
+    /// role.
     pub fn describe(&self, client_name: impl Fn(&FrameworkId, &Role) -> String) -> String {
         match self {
             AllocationReason::Claimed { framework, role } => {
@@ -222,7 +225,7 @@ impl std::fmt::Display for AllocationReason {
     }
 }
 
-/// Roles, or nobody in particular where the reader may see none of them.
+/// Formats a list of roles. The list is empty if the reader is not authorized to view any of them.
 fn format_roles(roles: Vec<String>) -> String {
     match roles.is_empty() {
         true => "other roles".to_owned(),
@@ -230,67 +233,69 @@ fn format_roles(roles: Vec<String>) -> String {
     }
 }
 
-/// Agents of a group that are named.
+/// Maximum number of agent IDs listed per group.
 pub const MAX_LISTED_AGENTS: usize = 100;
 
-/// Agents of which a client is given nothing for the same reason.
+/// Agents that have the same reason for one client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentGroup {
-    /// The reason; the numbers in it are the same for all of them.
+    /// The reason, including any amounts, shared by all agents in the group.
     pub reason: AllocationReason,
-    /// How many.
+    /// The number of agents in the group.
     pub count: usize,
-    /// The first of them, [`NAMED`] at most.
+    /// The first agents in the group, at most [`MAX_LISTED_AGENTS`].
     pub agents: Vec<AgentId>,
-    /// When the first and the last of the filters end.
+    /// The earliest and latest expiry of the group's filters.
     pub until: Option<(Instant, Instant)>,
 }
 
-/// What is to be said of one framework in one role.
+/// The explanation for one framework in one role.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientExplanation {
     /// The framework.
     pub framework: FrameworkId,
     /// The role.
     pub role: Role,
-    /// Why it gets nothing at all, whatever there is: suppressed, inactive, behind with reading.
+    /// Why the client receives no offers at all, for example because it is suppressed, inactive or
+    /// behind on reading events.
     pub inactive_reason: Option<&'static str>,
-    /// It lets offers lie, and is served after all others.
+    /// Whether the framework leaves offers idle and is therefore served last.
     pub dormant: bool,
-    /// Its place in the order of those who want offers, from 1.
+    /// The client's 1-based position among the clients that want offers.
     pub position: Option<usize>,
-    /// What the next cycle gives it.
+    /// The client's allocations in the next cycle.
     pub allocations: Vec<OfferAllocation>,
-    /// The agents that were looked at, by reason, the largest group first.
+    /// The examined agents grouped by reason, largest group first.
     pub groups: Vec<AgentGroup>,
 }
 
-/// The answer to [`Allocator::explain`].
+/// The result of [`Allocator::explain`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AllocationExplanation {
-    /// Agents in the cluster.
+    /// The number of agents in the cluster.
     pub agents: usize,
-    /// How many of them were looked at for each client, evenly spread.
+    /// The number of agents examined for each client, sampled evenly.
     pub agents_examined: usize,
-    /// Clients of the role that there was no room for.
+    /// The number of matching clients omitted because of the limit on clients.
     pub omitted_clients: usize,
-    /// Whether `gets` says what the next cycle gives; not when a cycle is due and the cluster is
-    /// too large to run it on a copy.
+    /// Whether the clients' `allocations` reflect the next cycle. False if a cycle is due and the
+    /// cluster is too large to run it on a copy.
     pub is_complete: bool,
-    /// Framework by framework, role by role.
+    /// One entry per framework and role.
     pub clients: Vec<ClientExplanation>,
 }
 
-/// Groups that are told apart; further ones are counted with the last.
+/// Maximum number of distinct groups. Further reasons are merged into one group per kind.
 const MAX_GROUPS: usize = 64;
 
-/// Clients that are explained at once.
+/// Maximum number of clients explained per call.
 const MAX_CLIENTS: usize = 64;
 
 impl Allocator {
-    /// Why a framework, or the frameworks in a role and below it, get what they get now. At most
-    /// about `work` pairs of clients and agents are looked at, and a copy is made of at most so
-    /// many agents; 20,000 take some milliseconds.
+    /// Explains the current offers to a framework, or to the frameworks in a role and its subroles.
+    ///
+    /// About `work_limit` client-agent pairs are examined at most, and the allocator is copied only
+    /// if it has no more than `work_limit` agents. A limit of 20,000 takes a few milliseconds.
     pub fn explain(
         &self,
         now: Instant,
@@ -343,7 +348,7 @@ impl Allocator {
             let framework_clients = self.framework(at).clients.iter();
             framework_clients
                 .filter(|(role, _)| in_role(role))
-                // Clients that are about to be dropped are of no interest.
+                // Skip clients that are about to be removed.
                 .filter(|(_, client)| !self.tree.client(*client).is_idle())
                 .map(|(_, client)| client)
         };
@@ -362,7 +367,7 @@ impl Allocator {
         }
     }
 
-    /// Whether a cycle now might give something.
+    /// Returns whether running a cycle now might allocate anything.
     fn is_cycle_due(&self, now: Instant) -> bool {
         self.interrupted_cycle.is_some()
             || self.expiry.next().is_some_and(|it| it <= now)
@@ -371,7 +376,7 @@ impl Allocator {
                 .is_cycle_due(&self.agents, self.quotas.version)
     }
 
-    /// By client, its place among those who want offers.
+    /// Returns each client's 1-based position among the clients that want offers.
     fn client_positions(&self) -> BTreeMap<u32, usize> {
         let mut tree = self.tree.clone();
         tree.sort();
@@ -446,7 +451,7 @@ impl Allocator {
         })
     }
 
-    /// Why the client is given nothing of the agent.
+    /// Returns why the client is not offered the agent's resources now.
     fn explain_agent(
         &self,
         now: Instant,
@@ -512,7 +517,7 @@ impl Allocator {
         })
     }
 
-    /// Why the client sees nothing of what is left.
+    /// Returns why none of the remaining resources are visible to the client.
     pub(crate) fn explain_empty_view(
         &self,
         client: u32,
@@ -560,7 +565,8 @@ impl Allocator {
         }
     }
 
-    /// What keeps a role with this quota from getting more of a dimension.
+    /// Returns the limit or headroom requirement that keeps a role under `quota` from getting more
+    /// of `dimension`.
     pub(crate) fn explain_quota_block(
         &self,
         quota: Option<u32>,
@@ -594,7 +600,7 @@ impl Allocator {
     }
 }
 
-/// Counts an agent with those of the same reason.
+/// Adds the agent to the group for `reason`.
 fn add_to_group(
     groups: &mut BTreeMap<String, AgentGroup>,
     reason: AllocationReason,
@@ -606,7 +612,7 @@ fn add_to_group(
     };
     let mut key = format!("{} {reason}", reason.name());
     if groups.len() >= MAX_GROUPS && !groups.contains_key(&key) {
-        // Too many numbers: by kind alone, under one of them.
+        // Too many distinct messages: group by kind only, represented by the first reason added.
         key = format!("{} ...", reason.name());
     }
     let group = groups.entry(key).or_insert_with(|| AgentGroup {

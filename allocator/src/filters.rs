@@ -1,40 +1,40 @@
-//! Declined offers: what a client refused of an agent, and until when.
+//! Offer filters: the resources that a client declined on an agent, and until when.
 //!
-//! A filter keeps away what is contained in what was refused; one unit more of anything passes.
-//! Each agent has its own list of 16 bytes a filter; what was refused stands once for all who
-//! refused the same. One heap knows which agent's next filter ends when.
+//! A filter blocks any offer contained in the declined resources; an offer with one more unit of
+//! any resource passes. Each agent has its own list, at 16 bytes per filter, and equal declined
+//! resources are stored once. A single heap tracks each agent's next expiry.
 
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 use tepui_model::{Resources, time::Instant};
 
-/// A filter.
+/// One declined offer.
 #[derive(Clone, Copy, Debug)]
 struct OfferFilter {
     client: u32,
-    /// Place in [`AgentFilters::refused`].
+    /// Index into [`AgentFilters::refused`].
     refused: u32,
-    /// Holds before this time.
+    /// Expiry time (exclusive).
     until: Instant,
 }
 
-/// New filters stand behind the ordered ones until there are so many of them: an insertion costs
-/// a part of a merge then, and a search looks through few.
+/// New filters are appended after the sorted ones until there are more than this many. This
+/// amortizes the cost of sorting and keeps the linear part of a lookup short.
 const MAX_UNSORTED_FILTERS: usize = 32;
 
-/// How many of those who refused something last are looked at for the same.
+/// Number of trailing `refused` entries that are checked for a duplicate.
 const DEDUP_WINDOW: usize = 4;
 
-/// The filters on one agent.
+/// The offer filters on one agent.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentFilters {
-    /// Ordered by client up to `ordered`.
+    /// The first `sorted_len` entries are sorted by client.
     filters: Vec<OfferFilter>,
     sorted_len: u32,
-    /// What was refused, and by how many filters; nobody's when that is 0.
+    /// Declined resources, each with its reference count. A count of 0 marks a free slot.
     refused: Vec<(Arc<Resources>, u32)>,
-    /// Places in `refused` that are nobody's.
+    /// Indexes of the free slots in `refused`.
     free_slots: Vec<u32>,
-    /// When the next one ends, or earlier.
+    /// Lower bound on the next expiry time.
     next_expiry: Instant,
 }
 
@@ -52,9 +52,10 @@ impl Default for AgentFilters {
 
 const NEVER: Instant = Instant(u64::MAX);
 
-/// The place of the first filter of this client or a later one. When many clients refuse, theirs
-/// are nearly all numbers there are, so that the place can be guessed: a search by halves would
-/// wait for memory at each step.
+/// Returns the index of the first filter whose client is at least `client`.
+///
+/// Uses interpolation search. When many clients have filters their ordinals are nearly contiguous,
+/// so the index can be estimated; a binary search would incur a cache miss at each step.
 fn lower_bound(sorted: &[OfferFilter], client: u32) -> usize {
     let (Some(first), Some(last)) = (sorted.first(), sorted.last()) else {
         return 0;
@@ -95,9 +96,10 @@ impl AgentFilters {
         sorted.chain(unsorted.iter().filter(move |it| it.client == client))
     }
 
-    /// Adds a filter, unless another of the client says as much already; those that say less
-    /// than the new one go, so that a client has few however often it declines. When the agent
-    /// must be looked at earlier than before, says when; whether it was added.
+    /// Adds a filter unless an existing filter of the client subsumes it. Filters that the new one
+    /// subsumes are removed, so a client has few filters however often it declines.
+    ///
+    /// Returns whether the filter was added, and the agent's next expiry time if it moved earlier.
     pub(crate) fn add(
         &mut self,
         client: u32,
@@ -125,7 +127,7 @@ impl AgentFilters {
         }
         let refused = self.intern(refused);
         if self.filters.len() == self.filters.capacity() {
-            // Doubling would leave half of a long list empty.
+            // Grow by an eighth; doubling would leave half of a long list unused.
             self.filters.reserve_exact(self.filters.len() / 8 + 4);
         }
         self.filters.push(OfferFilter {
@@ -144,7 +146,8 @@ impl AgentFilters {
         (true, Some(until))
     }
 
-    /// The place of what was refused; one for all who refused the same, as far as is found soon.
+    /// Returns the slot for `refused`, sharing one of the last [`DEDUP_WINDOW`] slots if it is
+    /// equal.
     fn intern(&mut self, refused: &Arc<Resources>) -> u32 {
         let window_start = self.refused.len().saturating_sub(DEDUP_WINDOW);
         let same = |it: &(Arc<Resources>, u32), deep: bool| {
@@ -190,7 +193,7 @@ impl AgentFilters {
         });
         self.sorted_len = sorted_len;
         if self.filters.is_empty() {
-            // Keep no memory of busier times.
+            // Release the buffers.
             let next_expiry = self.next_expiry;
             *self = AgentFilters {
                 next_expiry,
@@ -199,7 +202,7 @@ impl AgentFilters {
         }
     }
 
-    /// Whether the client refused `resources`, or more: until when.
+    /// Returns the latest expiry among the client's filters that cover `resources`, if any.
     pub(crate) fn blocked_until(&self, client: u32, resources: &Arc<Resources>) -> Option<Instant> {
         if self.filters.is_empty() {
             return None;
@@ -210,14 +213,14 @@ impl AgentFilters {
         blocks.map(|it| it.until).max()
     }
 
-    /// Drops all filters of the client.
+    /// Removes all filters of the client.
     pub(crate) fn remove(&mut self, client: u32) {
         if self.of_client(client).next().is_some() {
             self.retain(|it| it.client != client);
         }
     }
 
-    /// Drops what has ended: whose filters did, and when the next one ends.
+    /// Removes expired filters. Returns their clients and the next expiry time.
     pub(crate) fn expire(&mut self, now: Instant) -> (Vec<u32>, Option<Instant>) {
         let expired = self.filters.iter().filter(|it| it.until <= now);
         let expired: Vec<u32> = expired.map(|it| it.client).collect();
@@ -227,24 +230,25 @@ impl AgentFilters {
         (expired, next)
     }
 
-    /// When the next one ends, or earlier.
+    /// Returns a lower bound on the next expiry time.
     pub(crate) fn next_expiry(&self) -> Instant {
         self.next_expiry
     }
 
-    /// How many there are.
+    /// Returns the number of filters.
     pub(crate) fn len(&self) -> usize {
         self.filters.len()
     }
 
-    /// Clients with filters; several times those with several.
+    /// Iterates over the client of each filter. A client with several filters appears several
+    /// times.
     pub(crate) fn clients(&self) -> impl Iterator<Item = u32> + '_ {
         self.filters.iter().map(|it| it.client)
     }
 }
 
-/// When agents must be looked at because a filter or a claim ends there. Entries outlive what was
-/// dropped before; such an entry says nothing more than that it is worth looking.
+/// Min-heap of the times at which a filter or claim expires on an agent. Entries are not removed
+/// with their filter or claim, so an entry only means that the agent should be checked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExpiryQueue(BinaryHeap<Reverse<(Instant, u32)>>);
 
@@ -257,7 +261,7 @@ impl ExpiryQueue {
         self.0.peek().map(|Reverse((until, _))| *until)
     }
 
-    /// The agent of an entry that is due.
+    /// Pops an entry that is due at `now` and returns its agent.
     pub(crate) fn pop(&mut self, now: Instant) -> Option<u32> {
         if self.next()? > now {
             return None;
@@ -281,7 +285,7 @@ mod tests {
         for client in 0..1000 {
             filters.add(client, &parse_resources("cpus:4;mem:10"), Instant(5));
         }
-        // What all refused stands once, and the list has little to spare.
+        // The declined resources are stored once, and the list has little spare capacity.
         assert_eq!(filters.refused.len(), 1);
         assert!(filters.filters.capacity() * 16 <= 1000 * 18 + 64);
     }

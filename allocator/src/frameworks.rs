@@ -1,4 +1,4 @@
-//! Frameworks: what they want, and what they can use.
+//! Per-framework state: subscribed roles, and the rules for which resources a framework can use.
 
 use crate::{
     amounts::{ResourceDimensions, ScalarAmounts},
@@ -14,56 +14,58 @@ use tepui_model::{
     wire,
 };
 
-/// What a framework is and wants.
+/// A framework's roles, capabilities and offer requirements.
 #[derive(Clone, Debug, Default)]
 pub struct FrameworkSpec {
-    /// Roles that it subscribes to.
+    /// Subscribed roles.
     pub roles: BTreeSet<Role>,
-    /// Roles for which it wants no offers.
+    /// Roles for which offers are suppressed.
     pub suppressed: BTreeSet<Role>,
-    /// What it understands.
+    /// The framework's capabilities.
     pub capabilities: FrameworkCapabilities,
-    /// Smallest useful offers by role, alternatives; an empty list means that every offer is.
-    /// Roles that are absent have [`crate::Options::min_allocatable`].
+    /// Minimum offer sizes by role, as alternatives; an empty list accepts any offer. Roles without
+    /// an entry use [`crate::AllocatorOptions::min_allocatable`].
     pub offer_filters: BTreeMap<Role, Vec<Quantities>>,
-    /// Which agents are of use, by role.
+    /// Offer constraints by role.
     pub constraints: wire::scheduler::OfferConstraints,
-    /// Whether it gets offers at all.
+    /// Whether the framework receives offers.
     pub active: bool,
 }
 
-/// One framework.
+/// The allocator's state for one framework.
 #[derive(Clone, Debug)]
 pub(crate) struct FrameworkEntry {
     pub(crate) id: FrameworkId,
-    /// None for one that is known only by what it holds.
+    /// `None` if the framework is known only from its allocations.
     pub(crate) spec: Option<FrameworkSpec>,
-    /// It is behind with reading: no offers until it has caught up.
+    /// Backpressure: the framework gets no offers until it has caught up on its event stream.
     pub(crate) paused: bool,
-    /// It lets offers lie: it is served after all others.
+    /// The framework leaves offers idle and is served after all others.
     pub(crate) dormant: bool,
-    /// It came a moment ago: so it is as well.
+    /// The framework has only just subscribed and is served after all others.
     pub(crate) is_newcomer: bool,
-    /// Its clients: roles that it subscribes to, and others in which it still holds something.
+    /// One client for each subscribed role and for each other role in which the framework still has
+    /// allocations.
     pub(crate) clients: ClientsByRole,
-    /// Roles whose clients are yet to be made or dropped, the last one first.
+    /// Roles whose clients are still to be added or removed, processed from the end.
     pub(crate) unsynced_roles: Vec<Role>,
 }
 
 impl FrameworkEntry {
-    /// Whether it wants offers for a role that it subscribes to.
+    /// Returns whether the framework wants offers for `role`, which must be a subscribed role.
     pub(crate) fn wants_offers(&self, role: &Role) -> bool {
         let spec = self.spec.as_ref().filter(|it| it.active && !self.paused);
         spec.is_some_and(|it| !it.suppressed.contains(role))
     }
 }
 
-/// Clients by role, in order. Thousands of them come and go in order, at the ends of a queue.
+/// Client ordinals, sorted by role. A deque, because thousands of roles may be added or removed in
+/// sorted order, that is, at either end.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientsByRole(VecDeque<(Role, u32)>);
 
 impl ClientsByRole {
-    /// Where the role is, or where it belongs.
+    /// Returns the role's index, or its insertion point as `Err`.
     fn search(&self, role: &Role) -> Result<usize, usize> {
         match (self.0.front(), self.0.back()) {
             (Some((first, _)), _) if first == role => Ok(0),
@@ -76,7 +78,7 @@ impl ClientsByRole {
         self.search(role).ok().map(|at| self.0[at].1)
     }
 
-    /// Adds a role that is not there.
+    /// Adds a role. Does nothing if it is already present.
     pub(crate) fn insert(&mut self, role: Role, client: u32) {
         if let Err(at) = self.search(&role) {
             self.0.insert(at, (role, client));
@@ -102,7 +104,7 @@ impl ClientsByRole {
     }
 }
 
-/// Alternatives of which an allotment has at least one; empty for no minimum.
+/// Alternative minimums, of which an allocation must meet at least one. Empty means no minimum.
 pub(crate) type MinAllocatable = Arc<[ScalarAmounts]>;
 
 pub(crate) fn to_min_allocatable(
@@ -115,7 +117,7 @@ pub(crate) fn to_min_allocatable(
     amounts.collect()
 }
 
-/// What one client can use.
+/// The rules that determine which agents and resources one client can use.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientRules {
     pub(crate) minimum: MinAllocatable,
@@ -127,7 +129,7 @@ pub(crate) struct ClientRules {
     pub(crate) constraints: Option<RoleConstraints>,
 }
 
-/// Resources that only frameworks with a capability understand; others do not see them.
+/// The kinds of capability-gated resources that are visible to a framework.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ResourceVisibility {
     pub(crate) shared: bool,
@@ -142,7 +144,7 @@ impl ResourceVisibility {
         refined: true,
     };
 
-    /// Whether a client of the role sees the resource.
+    /// Returns whether the resource is visible to a client in `role`.
     pub(crate) fn is_visible(self, resource: &Resource, role: &Role) -> bool {
         (self.shared || !resource.shared)
             && (self.revocable || !resource.revocable)

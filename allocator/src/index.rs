@@ -1,7 +1,7 @@
-//! From ids to ordinals: a hash table that is only ever asked for one id, never gone through, so
-//! that its order cannot reach an output.
+//! A hash table from IDs to ordinals. It supports only point lookups, not iteration, so its order
+//! cannot affect any output.
 
-/// FNV-1a, 64 bits.
+/// Returns the 64-bit FNV-1a hash of `id`.
 pub(crate) fn hash(id: &str) -> u64 {
     id.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -10,22 +10,23 @@ pub(crate) fn hash(id: &str) -> u64 {
 
 const EMPTY_SLOT: u32 = u32::MAX;
 
-/// Open addressing with linear probing over hashes and ordinals; the ids themselves stay with
-/// their owners, which `is` asks.
+/// An open-addressing table of hashes and ordinals with linear probing. The IDs are stored by their
+/// owners and compared through the `is_match` callback.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdIndex {
-    /// A power of two long, at most half full.
+    /// The length is a power of two, and the load factor is at most 0.5.
     slots: Vec<(u64, u32)>,
     length: usize,
 }
 
 impl IdIndex {
     fn home_slot(&self, hash: u64) -> usize {
-        // The low bits of FNV depend on the last bytes mostly; those of numbered ids differ there.
+        // The low bits of FNV depend mostly on the last bytes, which is where sequential IDs
+        // differ.
         (hash ^ hash >> 32) as usize & (self.slots.len() - 1)
     }
 
-    /// The ordinal of the id with this hash for which `is` holds.
+    /// Returns the ordinal with this hash for which `is_match` is true.
     pub(crate) fn get(&self, hash: u64, is_match: impl Fn(u32) -> bool) -> Option<u32> {
         let slot = self.find_slot(hash, is_match)?;
         Some(self.slots[slot].1)
@@ -48,7 +49,7 @@ impl IdIndex {
         }
     }
 
-    /// Adds an id that is not there.
+    /// Inserts an ID that is not yet present.
     pub(crate) fn insert(&mut self, hash: u64, ordinal: u32) {
         if 2 * (self.length + 1) > self.slots.len() {
             let size = (4 * (self.length + 1)).next_power_of_two();
@@ -74,7 +75,7 @@ impl IdIndex {
             return;
         };
         self.length -= 1;
-        // Those behind that would no longer be found move up.
+        // Backward-shift deletion: move up the later entries that the hole would make unreachable.
         let mask = self.slots.len() - 1;
         let mut slot = hole;
         loop {
@@ -106,7 +107,7 @@ mod tests {
     fn lookup_reflects_inserts_and_removals() {
         let mut index = IdIndex::default();
         let mut known = BTreeSet::new();
-        // Few hashes, so that many collide and the table's end is crossed.
+        // Use few distinct hashes, so that many entries collide and probes wrap around.
         let hash_of = |it: u32| u64::from(it % 7) * 5;
         for step in 0_u32..5000 {
             let it = step.wrapping_mul(2_654_435_761) % 60;

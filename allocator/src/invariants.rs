@@ -1,4 +1,4 @@
-//! What must always hold of the allocator's tables.
+//! Invariant checks for the allocator's state.
 
 use crate::{
     agents::{AgentEntry, ResourceSummary},
@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use tepui_model::{AgentId, Resources};
 
 impl Allocator {
-    /// Checks that per agent what is allocated and what is available make the total; that all
-    /// sums and orders are what a count from scratch finds; that every agent that was changed is
-    /// marked. For tests: takes time in proportion to everything.
+    /// Checks that allocated plus available resources equal the total on every agent, that all sums
+    /// and orders match a recomputation from scratch, and that every changed agent is marked.
+    /// Intended for tests: the cost is proportional to the entire state.
     ///
     /// # Panics
-    /// When a table contradicts another: a bug here.
+    /// If an invariant is violated, which indicates a bug in the allocator.
     pub fn check_invariants(&self) {
         let mut total = ScalarAmounts::default();
         let mut headroom = ScalarAmounts::default();
@@ -76,10 +76,11 @@ impl Allocator {
         assert_eq!(claims.count(), self.claim_count, "claims");
     }
 
-    /// The same of one agent alone, if it is known: takes time in proportion to what is held of it.
+    /// Checks the invariants of one agent, if it exists. The cost is proportional to its
+    /// allocations.
     ///
     /// # Panics
-    /// When a table contradicts another: a bug here.
+    /// If an invariant is violated, which indicates a bug in the allocator.
     pub fn check_agent(&self, id: &AgentId) {
         if let Some(agent) = self.find_agent(id) {
             self.check_agent_entry(agent, self.agent(agent));
@@ -132,7 +133,7 @@ impl Allocator {
         }
     }
 
-    /// Amounts of resources whose names are all known.
+    /// Checks that `summary` matches `resources`.
     fn check_summary(&self, id: &AgentId, resources: &Resources, summary: &ResourceSummary) {
         assert_eq!(
             self.sum_amounts(resources),

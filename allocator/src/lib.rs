@@ -1,50 +1,55 @@
-//! Who is offered what: hierarchical dominant resource fairness over roles and frameworks.
+//! The resource allocator: hierarchical Dominant Resource Fairness (DRF) over roles and frameworks.
 //!
 //! # Rules
 //!
-//! The rules are Mesos' but for the deviations in `docs/allocator.md`, where ties, costs and the
-//! map from Mesos' terms stand as well.
+//! The rules match Mesos, except for the deviations in `docs/allocator.md`, which also covers
+//! tie-breaking, costs and the mapping from Mesos terms. A *client* is one framework in one role.
 //!
-//! - Roles form a tree. A node's share is the largest fraction of any cluster resource that its
-//!   subtree holds, divided by its weight. Siblings go by rising share; the frameworks of a role
-//!   that has roles below it compete with those as one more sibling, named `.`, of weight 1.
-//!   Within a role frameworks go by rising share. Ties: who was given fewer allotments so far
-//!   (since it subscribes or holds something), then the smaller name.
-//! - Agents are visited in an order drawn anew for each cycle; the order of clients is taken when
-//!   the visit begins. The first client that takes anything gets all that it can be given
-//!   (unreserved resources, and what is reserved to its role or one above it); the others share
-//!   the rest.
-//! - A client is given nothing of an agent that it cannot use (capabilities, GPUs, region,
-//!   constraints), that is not active or not on the whitelist, whose offer would be below the
-//!   minimum, or contained in something that it refused before and whose time is not over.
-//! - Shared, revocable and refined resources are left out for frameworks that do not understand
-//!   them. Shared volumes are given even while in use, once per agent and cycle.
-//! - Quotas, of roles at any level: in a first stage whoever may claim something of what
-//!   guarantees lack gets it, where an agent has something of it. What guarantees still lack is
-//!   kept free from everyone otherwise. Limits cut what is unreserved, never reservations; those
-//!   of a role bind all roles below it.
-//! - Frameworks that let offers lie, and those that came a moment ago, are served after all others. An agent that is claimed for
-//!   somebody is given to nobody else.
+//! - Roles form a tree. A node's share is the largest fraction of any cluster resource allocated to
+//!   its subtree, divided by its weight. Siblings are served in order of increasing share. In a
+//!   role that has subroles, the role's own frameworks compete with them as one extra sibling,
+//!   named `.`, with weight 1. Within a role, frameworks are served in order of increasing share.
+//!   Ties go to the client with fewer allocations so far (counted while it is subscribed or holds
+//!   resources), then to the smaller name.
+//! - Agents are visited in a new pseudorandom order in each cycle. The client order is fixed at the
+//!   start of each visit. The first client that can take anything gets everything it is eligible
+//!   for (unreserved resources, and reservations for its role or an ancestor); the other clients
+//!   share the remainder.
+//! - A client gets nothing from an agent that it cannot use (capabilities, GPUs, region,
+//!   constraints) or that is inactive or not whitelisted. It also gets nothing if the offer would
+//!   be below the minimum, or is contained in resources that it declined with an unexpired filter.
+//! - Shared and revocable resources and refined reservations are omitted for frameworks that lack
+//!   the matching capability. Shared volumes are offered even while in use, once per agent and
+//!   cycle.
+//! - Roles at any level can have a quota. The first stage of a cycle allocates to clients that can
+//!   claim part of an unsatisfied guarantee, on agents that have such resources. Headroom for the
+//!   guarantees that remain unsatisfied is withheld from all other allocations. Limits reduce
+//!   unreserved resources, never reservations, and also apply to all subroles.
+//! - Dormant frameworks (those that leave offers idle) and newly subscribed frameworks are served
+//!   after all others. An agent that is claimed for a client is offered to no other client.
 //!
-//! # How it is made
+//! # Design
 //!
-//! Work follows what changed. A call charges the difference to the nodes above a client, and
-//! marks the agents concerned as pending; a cycle visits pending agents only. Each agent knows
-//! which clients refuse what it has (one bit each), so that those are passed by without asking;
-//! so are clients whose constraints do not suit its class. One function, `decide`, says what a
-//! client takes of an agent: cycles, explanations and those who look for a taker ask it.
-//! `tests/oracle` holds a second allocator that computes everything from scratch; the two
-//! give the same to the bit.
+//! Allocation is incremental. Each call charges its delta to the nodes above the client and marks
+//! the affected agents as pending; a cycle visits only pending agents. Each agent caches which
+//! clients refuse its available resources (one bit per client), so those clients are skipped
+//! without evaluation, as are clients whose constraints do not match the agent's class. A single
+//! function, `select_offer`, determines what a client gets from an agent; cycles, explanations and
+//! the starvation check all call it. `tests/oracle` contains a reference allocator that computes
+//! everything from scratch; the two produce identical results.
 //!
 //! # Invariants
 //!
-//! - Per agent, what is allocated and what is available make the total.
-//! - An allotment is taken from what is available when it is made; nothing is given twice.
+//! - On each agent, allocated plus available resources equal the total.
+//! - An allocation is taken from the resources available at that time; nothing is allocated twice.
 //! - Amounts are integers; shares are compared exactly by cross-multiplication.
-//! - Same calls at the same times, same seed: same allotments, however cycles are cut.
-//! - A filter that has not expired keeps what was refused, or less, away from who refused it.
-//! - An agent that is not pending has nothing that anybody would be given.
-//! - No clock, no randomness, no I/O; no call panics, whatever a client made the caller say.
+//! - The same calls at the same times with the same seed produce the same allocations, however
+//!   cycles are sliced.
+//! - An unexpired filter withholds the declined resources, and any subset, from the client that
+//!   declined them.
+//! - An agent that is not pending has nothing that any client would be offered.
+//! - There is no clock, randomness or I/O. No call panics, even with invalid arguments that
+//!   originate from a client.
 
 mod agent_classes;
 mod agent_order;

@@ -1,7 +1,8 @@
-//! What one client is given of one agent, and if nothing, why.
+//! Offer selection: the resources that one client gets from one agent, or the reason why it gets
+//! none.
 //!
-//! Cycles and explanations ask the same function. It reads and changes nothing but the [`Lot`],
-//! and tells its reasons to a [`Report`], which is nobody in a cycle and costs nothing then.
+//! Cycles and explanations call the same function. It modifies only the [`RemainingResources`], and
+//! reports reasons to a [`ReasonSink`], which is a zero-cost no-op during a cycle.
 
 use crate::{
     agents::AgentEntry, allocator::Allocator, amounts::ScalarAmounts, explain::AllocationReason,
@@ -10,15 +11,15 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_model::{Quantities, Resource, Resources, Role, Scalar, agent::Capability as AgentCan};
 
-/// Lists of resources longer than this are not gone through once per client.
+/// Resource lists longer than this are not scanned once per client.
 pub(crate) const LONG_LIST_THRESHOLD: usize = 48;
 
-/// Who hears the reasons.
+/// Receives the reason why a client is offered nothing.
 pub(crate) trait ReasonSink {
     fn record(&mut self, reason: impl FnOnce() -> AllocationReason);
 }
 
-/// Nobody.
+/// A sink that discards reasons without building them.
 pub(crate) struct DiscardReasons;
 
 impl ReasonSink for DiscardReasons {
@@ -31,64 +32,65 @@ impl ReasonSink for Option<AllocationReason> {
     }
 }
 
-/// What becomes of a client's turn.
+/// The result of evaluating one client for one agent.
 #[derive(Debug)]
 pub(crate) enum OfferDecision {
-    /// It takes a view, or what quotas leave of it.
+    /// The client gets the view, or the `trimmed` part of it that quotas allow.
     Offer {
         view: usize,
         trimmed: Option<Arc<Resources>>,
     },
-    /// Nobody in its role would be given anything.
+    /// No client in this role can be offered anything.
     NothingForRole,
-    /// The agent is of no use to it, whatever is available.
+    /// The client cannot use the agent, regardless of its available resources.
     CannotUse,
-    /// It refuses what there is for it, and so less.
+    /// The client refuses the resources visible to it, and therefore any subset.
     Refused,
-    /// In the stage of guarantees: it has none that this fills, nor has anybody in its role when
-    /// `role`.
+    /// Guarantee stage only: the resources satisfy no guarantee of this client. If `skip_role` is
+    /// set, the same is true for all clients in its role.
     NotForGuarantee { skip_role: bool },
-    /// It would take more than quotas leave.
+    /// Quotas leave nothing that the client would accept.
     QuotaBlocked,
 }
 
-/// What a client may be given of an agent, before quota.
+/// The part of an agent's remaining resources that a client is eligible for, before quotas are
+/// applied.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientView {
     visibility: ResourceVisibility,
-    /// The role's node when something is reserved for it; none for all others.
+    /// The role's node if the view includes reservations; `None` otherwise.
     node: Option<u32>,
-    /// Places in the lot.
+    /// Indexes into the list of remaining resources.
     entries: Vec<u32>,
     pub(crate) resources: Arc<Resources>,
     pub(crate) amounts: ScalarAmounts,
 }
 
-/// What an agent has left in the course of a visit.
+/// An agent's unallocated resources during a visit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemainingResources {
-    /// What was available when the visit began, or when a part of it was cut out.
+    /// The resources available at the start of the visit, or after the last trimmed allocation.
     list: Arc<Resources>,
-    /// Everybody sees everything.
+    /// Whether all resources are visible to every client.
     is_plain: bool,
-    /// By place in the list: given away. Not for plain lots.
+    /// Whether each entry of `list` has been allocated. Unused if `is_plain`.
     taken: Vec<bool>,
     remaining_count: usize,
-    /// Places of what is reserved for nobody.
+    /// Indexes of the unreserved entries.
     unreserved: Vec<u32>,
-    /// Places by the role of the innermost reservation.
+    /// Indexes of the reserved entries, by the role of the most refined reservation.
     reserved: BTreeMap<Role, Vec<u32>>,
-    /// Shared volumes were given to somebody in this cycle.
+    /// Whether shared volumes were already allocated in this cycle.
     pub(crate) shared_withheld: bool,
     shared_allocated: bool,
     modified: bool,
     views: Vec<ClientView>,
-    /// Clients that refused, and whether they would refuse the most that was available lately.
+    /// Clients that refused, each with whether it would also refuse the agent's recent peak.
     pub(crate) refusals: Vec<(u32, bool)>,
 }
 
 impl RemainingResources {
-    /// A visit begins.
+    /// Resets the state for a visit to `agent`.
     pub(crate) fn begin(&mut self, agent: &AgentEntry, round: u64) {
         let shared_withheld = agent.last_shared_round == round;
         self.begin_with(
@@ -107,7 +109,7 @@ impl RemainingResources {
         }
     }
 
-    /// The same for a list that an agent might have.
+    /// Resets the state for an arbitrary, possibly hypothetical, resource list.
     pub(crate) fn begin_with(
         &mut self,
         list: Arc<Resources>,
@@ -122,7 +124,7 @@ impl RemainingResources {
         self.set_list(list);
     }
 
-    /// Keeps memory, but nothing of the agent.
+    /// Drops the references to the agent's resources but keeps the buffers.
     pub(crate) fn end(&mut self) {
         self.views.clear();
         self.reserved.clear();
@@ -158,12 +160,12 @@ impl RemainingResources {
         self.remaining_count == 0
     }
 
-    /// Whether all of it is reserved for nobody, and neither shared nor revocable.
+    /// Returns whether all resources are unreserved, non-shared and non-revocable.
     pub(crate) fn is_plain(&self) -> bool {
         self.is_plain
     }
 
-    /// Whether something was given away.
+    /// Returns whether anything was allocated during this visit.
     pub(crate) fn is_modified(&self) -> bool {
         self.modified
     }
@@ -172,7 +174,8 @@ impl RemainingResources {
         &self.views[index]
     }
 
-    /// What is left, and whether shared volumes were given. `nothing` is an empty list.
+    /// Returns the remaining resources and whether shared volumes were allocated. `empty` is a
+    /// shared empty list.
     pub(crate) fn remainder(&self, empty: &Arc<Resources>) -> (Arc<Resources>, bool) {
         let rest = match self.remaining_count {
             0 => empty.clone(),
@@ -185,7 +188,7 @@ impl RemainingResources {
         (rest, self.shared_allocated)
     }
 
-    /// All of a view was given. Shared volumes stay, for others in other cycles.
+    /// Marks a whole view as allocated. Shared volumes remain, for other clients in later cycles.
     pub(crate) fn take_view(&mut self, view: usize) {
         self.modified = true;
         if self.is_plain {
@@ -205,7 +208,7 @@ impl RemainingResources {
         self.views.clear();
     }
 
-    /// A part of what is left was given.
+    /// Marks `part` of the remaining resources as allocated.
     pub(crate) fn take_part(&mut self, part: &Resources) {
         let (rest, _) = self.remainder(&Arc::default());
         self.modified = true;
@@ -218,7 +221,8 @@ impl RemainingResources {
 }
 
 impl Allocator {
-    /// What the client takes of what is left of the agent, or why not.
+    /// Selects the resources to offer to the client from what remains on the agent, or reports why
+    /// there are none.
     pub(crate) fn select_offer(
         &self,
         agent: &AgentEntry,
@@ -265,7 +269,8 @@ impl Allocator {
         )
     }
 
-    /// Capabilities, GPUs, region and constraints.
+    /// Returns whether the client can use the agent, considering capabilities, GPUs, region and
+    /// constraints.
     pub(crate) fn can_use(
         &self,
         agent: &AgentEntry,
@@ -298,11 +303,12 @@ impl Allocator {
         false
     }
 
-    /// The view of what the client sees of what is left, shared volumes at most once per cycle.
-    /// Clients that see the same share one.
+    /// Returns the index of the view with the remaining resources that are visible to the client.
+    /// Shared volumes are included at most once per cycle. Clients with the same visible resources
+    /// share a view.
     fn view_for(&self, client: u32, remaining: &mut RemainingResources) -> usize {
         if remaining.is_plain {
-            // What is left of a plain lot after a cut has no view yet.
+            // After a trimmed allocation, the plain remainder has no view yet.
             if remaining.views.is_empty() {
                 let amounts = self.dimensions.amounts_of_known(&remaining.list, |_| true);
                 remaining.views.push(ClientView {
@@ -348,7 +354,7 @@ impl Allocator {
         remaining.views.len() - 1
     }
 
-    /// Cuts what quotas have a say in to what they leave.
+    /// Trims the view's headroom resources to the amounts that quotas allow.
     fn apply_quota(
         &self,
         agent: &AgentEntry,
@@ -383,7 +389,7 @@ impl Allocator {
                     && (fits || it.is_divisible())
             };
             if !view.resources.iter().any(fills_guarantee) {
-                // Not for the guarantee; the other stage may give it all the same.
+                // The resources satisfy no guarantee, but the second stage may still offer them.
                 return OfferDecision::NotForGuarantee { skip_role: false };
             }
         }
@@ -435,7 +441,7 @@ impl Allocator {
 }
 
 impl RemainingResources {
-    /// Places of what is reserved for the role or one around it, and not given away.
+    /// Returns the indexes of the unallocated entries reserved for `role` or an ancestor.
     fn reserved_for(&self, role: &Role) -> Vec<u32> {
         let mut indexes = Vec::new();
         let is_untaken = |it: &&u32| !self.taken[**it as usize];
@@ -458,7 +464,7 @@ impl RemainingResources {
         }
     }
 
-    /// Whom something that is left is reserved for.
+    /// Returns the roles that have remaining reserved resources.
     pub(crate) fn reserved_roles(&self) -> impl Iterator<Item = &Role> {
         self.reserved
             .iter()
@@ -466,7 +472,7 @@ impl RemainingResources {
             .map(|(role, _)| role)
     }
 
-    /// What is left.
+    /// Returns the remaining resources.
     pub(crate) fn to_resources(&self) -> Arc<Resources> {
         self.remainder(&Arc::default()).0
     }

@@ -1,57 +1,59 @@
-//! Settings of the allocator and quotas of roles.
+//! Allocator options and role quotas.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
 use tepui_model::{Quantities, Scalar, time::Instant};
 
-/// Settings, after the Mesos flags of the same names.
+/// Allocator options, named after the corresponding Mesos flags.
 #[derive(Clone, Debug)]
 pub struct AllocatorOptions {
-    /// `--allocation_interval`: the shortest time that a refusal holds, and the time between two
-    /// beats, on which refusals end.
+    /// `--allocation_interval`: the minimum lifetime of an offer filter, and the period of the
+    /// ticks on which filters expire.
     pub allocation_interval: Duration,
-    /// `--fair_sharing_excluded_resource_names`: they count in no share.
+    /// `--fair_sharing_excluded_resource_names`: resources that are ignored when computing shares.
     pub fair_sharing_excluded: BTreeSet<String>,
-    /// `--min_allocatable_resources`: an allotment has at least one of these; empty for no
-    /// minimum. A framework's own filters replace it, role by role.
+    /// `--min_allocatable_resources`: an allocation must contain at least one of these; empty means
+    /// no minimum. A framework's own offer filters override this per role.
     pub min_allocatable: Vec<Quantities>,
-    /// `--filter_gpu_resources`: agents with GPUs are only for frameworks with GPU_RESOURCES.
+    /// `--filter_gpu_resources`: offer agents with GPUs only to frameworks with GPU_RESOURCES.
     pub filter_gpu_resources: bool,
-    /// The region of the master, when it has a domain: agents of other regions are only for
+    /// The master's region, if it has a fault domain. Agents in other regions are offered only to
     /// frameworks with REGION_AWARE.
     pub region: Option<String>,
-    /// In which order a cycle visits agents.
+    /// The order in which a cycle visits agents.
     pub agent_order: AgentOrder,
-    /// Roles of a framework that are looked at in one go, see [`crate::Allocator::settle_roles`]: about a
-    /// tenth of a millisecond.
+    /// Number of a framework's roles processed per batch, which takes about 0.1 ms. See
+    /// [`crate::Allocator::sync_next_role_batch`].
     pub role_batch_size: usize,
 }
 
 impl AllocatorOptions {
-    /// The first beat that is not before `at`. Refusals end on beats, so that what was declined
-    /// together comes back together, in one cycle: many frameworks plan with what one event
-    /// offers, and would never see two agents at once.
+    /// Returns the first multiple of the allocation interval (a tick) at or after `at`.
+    ///
+    /// Filters expire on ticks so that offers declined together are offered again in the same
+    /// cycle. Many frameworks plan with the offers of a single event and would otherwise never see
+    /// two agents at once.
     pub fn round_up_to_tick(&self, at: Instant) -> Instant {
         let interval = u64::try_from(self.allocation_interval.as_nanos()).unwrap_or(u64::MAX);
-        // An interval of no time has a beat at any moment; at the end of time there is none left.
+        // With a zero interval every instant is a tick. Saturate on overflow.
         let tick = at.0.checked_next_multiple_of(interval.max(1));
         Instant(tick.unwrap_or(u64::MAX))
     }
 }
 
-/// In which order a cycle visits agents.
+/// The order in which a cycle visits agents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AgentOrder {
-    /// Drawn anew for each cycle from the seed, the round and the agent's id, so that no agent
-    /// and no framework is preferred for its name.
+    /// A new order for each cycle, derived from the seed, the round and the agent ID, so that no
+    /// agent or framework is favored by its name.
     #[default]
     Hashed,
-    /// By rising id: for comparisons with other allocators.
+    /// Ascending agent ID, for comparisons with other allocators.
     Id,
 }
 
 impl Default for AllocatorOptions {
-    /// Mesos' defaults: 1 s, 0.01 cpus or 32 MB.
+    /// Returns the Mesos defaults: a 1 s interval and a minimum of 0.01 cpus or 32 MB.
     fn default() -> AllocatorOptions {
         let single_quantity = |name: &str, amount| {
             let mut quantities = Quantities::new();
@@ -72,13 +74,13 @@ impl Default for AllocatorOptions {
     }
 }
 
-/// Guarantees and limits of a top-level role, in amounts of unreserved resources; see
+/// The guarantees and limits of a role and its subroles, in amounts of unreserved resources; see
 /// [`crate::Allocator::set_quota`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// Kept free for the role until it has them.
+    /// Amounts withheld from other roles until this role consumes them.
     pub guarantees: Quantities,
-    /// Never exceeded by an allotment to the role itself; an absent name is not limited, a zero
-    /// is a limit of nothing.
+    /// Amounts that allocations to the role and its subroles never exceed. A missing name is
+    /// unlimited; zero allows nothing.
     pub limits: Quantities,
 }

@@ -1,16 +1,15 @@
-//! Quotas: what roles are guaranteed and limited to, what they consume, and the room that is left
-//! for everybody else.
+//! Quota accounting: role guarantees and limits, consumption, and the cluster's headroom.
 //!
-//! Consumed is everything reserved for the role or a role below it, given away or not, and what
-//! is given to them of the unreserved, not revocable resources. The headroom is what is free of
-//! such resources in the whole cluster; as much of it as guarantees still lack is kept from
-//! everything that does not fill a guarantee.
+//! A role's **consumption** is everything reserved for it or a subrole, allocated or not, plus the
+//! unreserved, non-revocable resources allocated to them. The **headroom** is the unallocated
+//! amount of such unreserved resources in the whole cluster. Enough headroom to cover the
+//! unsatisfied guarantees is withheld from every allocation that does not satisfy a guarantee.
 //!
-//! Roles with quotas form a forest. What a role **requires** is what it lacks itself, or what the
-//! roles below it require together if that is more: what a child is guaranteed is a part of what
-//! its parent is. A role **may claim**, of what is kept free, what it and each role around it
-//! lacks beyond the requirements of its children. All sums are kept up as amounts change, so that
-//! a question costs as much as the role is deep, however many quotas there are.
+//! Roles with quotas form a forest. A role **requires** its own shortfall or the sum of its
+//! children's requirements, whichever is larger, because a child's guarantee is part of its
+//! parent's. From the withheld headroom, a role **may claim** the shortfall of itself and of each
+//! ancestor beyond the requirements of that role's children. All sums are maintained incrementally,
+//! so a query costs time proportional to the role's depth, regardless of the number of quotas.
 
 use crate::{
     allocations::AllocationChange,
@@ -20,7 +19,8 @@ use crate::{
 use std::collections::BTreeMap;
 use tepui_model::{Resource, Resources, Role};
 
-/// Whether quotas have a say in it: an amount that is unreserved, not revocable, not shared.
+/// Returns whether the resource counts toward the quota headroom: an unreserved, non-revocable,
+/// non-shared scalar.
 pub(crate) fn is_headroom_resource(resource: &Resource) -> bool {
     resource.is_unreserved()
         && !resource.revocable
@@ -31,14 +31,14 @@ pub(crate) fn is_headroom_resource(resource: &Resource) -> bool {
 #[derive(Clone, Debug)]
 struct QuotaAccount {
     role: Role,
-    /// The nearest role around it that has a quota.
+    /// The account of the nearest ancestor role that has a quota.
     parent: Option<u32>,
     guarantees: ScalarAmounts,
-    /// By dimension; `None` for no limit.
+    /// Indexed by dimension; `None` means unlimited.
     limits: Vec<Option<i128>>,
-    /// Of the whole subtree.
+    /// Consumption of the whole subtree.
     consumed: ScalarAmounts,
-    /// What is required by the quotas right below.
+    /// Sum of the child accounts' requirements.
     required_by_children: ScalarAmounts,
     required: ScalarAmounts,
 }
@@ -53,19 +53,19 @@ impl QuotaAccount {
     }
 }
 
-/// The quotas of all roles that have one.
+/// The quotas of all roles, with their consumption.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QuotaTracker {
     accounts: Vec<Option<QuotaAccount>>,
     free_slots: Vec<u32>,
     by_role: BTreeMap<Role, u32>,
-    /// What is free in the cluster, of what quotas have a say in; not kept up without quotas.
+    /// Unallocated headroom resources in the cluster. Not maintained while there are no quotas.
     headroom: ScalarAmounts,
-    /// Of all roots of the forest.
+    /// Sum of the root accounts' requirements.
     required: ScalarAmounts,
-    /// Dimensions that some quota names lie before this.
+    /// Exclusive upper bound on the dimensions used by any quota.
     dimension_count: usize,
-    /// Changes with everything that may give somebody more.
+    /// Incremented by every change that may allow a further allocation.
     pub(crate) version: u64,
 }
 
@@ -74,7 +74,7 @@ impl QuotaTracker {
         self.by_role.is_empty()
     }
 
-    /// Whether some guarantee lacks something.
+    /// Returns whether any guarantee is unsatisfied.
     pub(crate) fn has_unsatisfied_guarantees(&self) -> bool {
         !self.required.is_zero()
     }
@@ -91,7 +91,7 @@ impl QuotaTracker {
             .expect("quota account index should be in use")
     }
 
-    /// The account and those around it, the nearest first.
+    /// Iterates over the account and its ancestors, nearest first.
     fn ancestors(&self, nearest: Option<u32>) -> impl Iterator<Item = &QuotaAccount> {
         let mut next = nearest;
         core::iter::from_fn(move || {
@@ -101,12 +101,12 @@ impl QuotaTracker {
         })
     }
 
-    /// The account of exactly the role.
+    /// Returns the role's own account, if it has a quota.
     pub(crate) fn account_of(&self, role: &Role) -> Option<u32> {
         self.by_role.get(role).copied()
     }
 
-    /// The account of the role, or of the nearest role around it that has a quota.
+    /// Returns the account of the role, or of its nearest ancestor that has a quota.
     pub(crate) fn nearest_account(&self, role: &str) -> Option<u32> {
         if self.by_role.is_empty() {
             return None;
@@ -120,8 +120,8 @@ impl QuotaTracker {
         }
     }
 
-    /// Sets quotas, and removes those that are `None`. Nothing counts as consumed after that: the
-    /// caller counts everything anew.
+    /// Sets quotas and removes those that are `None`. Resets all consumption to zero; the caller
+    /// must recompute it.
     pub(crate) fn set(
         &mut self,
         dimensions: &mut ResourceDimensions,
@@ -177,12 +177,12 @@ impl QuotaTracker {
         }
     }
 
-    /// Before the first quota is set: what is free in the cluster.
+    /// Initializes the headroom. Called before the first quota is set.
     pub(crate) fn set_headroom(&mut self, headroom: ScalarAmounts) {
         self.headroom = headroom;
     }
 
-    /// Finds parents and sums anew.
+    /// Recomputes all parent links and requirement sums.
     fn rebuild_hierarchy(&mut self) {
         self.version += 1;
         let roles: Vec<(Role, u32)> = self
@@ -203,7 +203,7 @@ impl QuotaTracker {
             self.dimension_count = self.dimension_count.max(dimensions);
         }
         self.required = ScalarAmounts::default();
-        // A role stands before those below it; so children come first in the other direction.
+        // A role sorts before its subroles, so reverse order visits children first.
         for (_, at) in roles.iter().rev() {
             let account = self.account(*at);
             let mut required = ScalarAmounts::default();
@@ -223,12 +223,13 @@ impl QuotaTracker {
         }
     }
 
-    /// What an agent holds free changed, not by an allotment.
+    /// Updates the headroom after an agent's available resources changed outside a cycle's
+    /// allocation.
     pub(crate) fn on_headroom_changed(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
         if self.by_role.is_empty() {
             return;
         }
-        // More of what guarantees lack may leave more to others.
+        // More of a resource that guarantees require may leave a surplus for other roles.
         let has_grown = self
             .required
             .iter()
@@ -237,7 +238,8 @@ impl QuotaTracker {
         self.adjust_headroom(before, after);
     }
 
-    /// What is free shrank by an allotment, which gives nobody more.
+    /// Updates the headroom without incrementing the version. Used for allocations, which cannot
+    /// make another allocation possible.
     pub(crate) fn adjust_headroom(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
         if self.by_role.is_empty() {
             return;
@@ -246,8 +248,8 @@ impl QuotaTracker {
         self.headroom.add(after);
     }
 
-    /// What is reserved on an agent counts for the roles it is reserved to and those around them
-    /// (`sign` 1), or does so no longer (-1).
+    /// Charges (`sign` 1) or refunds (`sign` -1) an agent's reservations to their roles and those
+    /// roles' ancestors.
     pub(crate) fn charge_reservations(
         &mut self,
         dimensions: &mut ResourceDimensions,
@@ -287,8 +289,7 @@ impl QuotaTracker {
         }
     }
 
-    /// An amount of what quotas have a say in is consumed by a role whose nearest account this
-    /// is, or comes back.
+    /// Charges or refunds `used` to the account `nearest` and its ancestors, depending on `cause`.
     pub(crate) fn consume(
         &mut self,
         nearest: Option<u32>,
@@ -302,7 +303,7 @@ impl QuotaTracker {
             AllocationChange::Reported | AllocationChange::Allocated => 1,
             AllocationChange::Recovered => -1,
         };
-        // Less consumed leaves more below a limit, and more to claim.
+        // Lower consumption leaves more under a limit, and more to claim.
         self.version += u64::from(cause == AllocationChange::Recovered);
         for (dimension, amount) in used.iter() {
             let mut next = nearest;
@@ -325,13 +326,14 @@ impl QuotaTracker {
             }
             if delta != 0 {
                 self.required.add_to(dimension, delta);
-                // Less is kept from others; unless it was given, so that as much less is free.
+                // A lower requirement frees headroom for other roles, unless a cycle's allocation
+                // caused it and reduced the headroom by the same amount.
                 self.version += u64::from(delta < 0 && cause != AllocationChange::Allocated);
             }
         }
     }
 
-    /// What the role may claim of what is kept free, in one dimension.
+    /// Returns how much of the withheld headroom a role may claim in one dimension.
     fn claimable(&self, nearest: Option<u32>, dimension: usize) -> i128 {
         let own_shortfall = |it: &QuotaAccount| {
             (it.shortfall(dimension) - it.required_by_children.get(dimension)).max(0)
@@ -339,7 +341,8 @@ impl QuotaTracker {
         self.ancestors(nearest).map(own_shortfall).sum()
     }
 
-    /// What a role with this nearest account may claim; `None` when that is nothing.
+    /// Returns the amounts that a role under the account `nearest` may claim, or `None` if all are
+    /// zero.
     pub(crate) fn claimable_amounts(&self, nearest: Option<u32>) -> Option<ScalarAmounts> {
         nearest?;
         let mut claims = ScalarAmounts::default();
@@ -352,20 +355,23 @@ impl QuotaTracker {
         (!claims.is_zero()).then_some(claims)
     }
 
-    /// Whether a role with this nearest account has some guarantee, met or not.
+    /// Returns whether the account or an ancestor has a guarantee, satisfied or not.
     pub(crate) fn has_guarantee(&self, nearest: Option<u32>) -> bool {
         self.ancestors(nearest).any(|it| !it.guarantees.is_zero())
     }
 
-    /// Whether nothing bounds a role with this nearest account.
+    /// Returns whether neither limits nor unsatisfied guarantees restrict a role under the account
+    /// `nearest`.
     pub(crate) fn is_unrestricted(&self, nearest: Option<u32>) -> bool {
         self.required.is_zero() && self.ancestors(nearest).all(|it| it.limits.is_empty())
     }
 
-    /// How much a role may get of a dimension; none for any amount. What guarantees lack is open
-    /// to who may claim it, in the stage of guarantees; beyond that everybody lives off the
-    /// headroom that guarantees do not need. The limits of the role and of all roles around it
-    /// bind.
+    /// Returns the maximum amount of a dimension that a role may be allocated, or `None` if it is
+    /// unrestricted.
+    ///
+    /// In the guarantee stage, the role may use the withheld headroom that it can claim. Beyond
+    /// that, all roles share the headroom that guarantees do not require. The limits of the role
+    /// and all its ancestors apply.
     pub(crate) fn max_allocatable(
         &self,
         nearest: Option<u32>,
@@ -380,12 +386,13 @@ impl QuotaTracker {
         }
     }
 
-    /// The dimensions that some quota names lie before this.
+    /// Returns an exclusive upper bound on the dimensions used by any quota.
     pub(crate) fn dimension_count(&self) -> usize {
         self.dimension_count
     }
 
-    /// What guarantees leave; none when they bind nobody.
+    /// Returns the amount that the headroom allows, or `None` if no guarantee requires this
+    /// dimension.
     fn allowed_by_headroom(
         &self,
         nearest: Option<u32>,
@@ -403,7 +410,8 @@ impl QuotaTracker {
         })
     }
 
-    /// The tightest limit around a role: whose it is, and what it leaves.
+    /// Returns the account with the tightest limit among a role and its ancestors, and the amount
+    /// remaining under it.
     fn tightest_limit(
         &self,
         nearest: Option<u32>,
@@ -416,12 +424,14 @@ impl QuotaTracker {
         limits.min_by_key(|it| it.1)
     }
 
-    /// What the limits around a role leave of a dimension; none when there are none.
+    /// Returns the amount remaining under the limits of a role and its ancestors, or `None` if
+    /// there is no limit.
     pub(crate) fn remaining_limit(&self, nearest: Option<u32>, dimension: usize) -> Option<i128> {
         self.tightest_limit(nearest, dimension).map(|it| it.1)
     }
 
-    /// For each role with guarantees around one: by dimension, what it consumes beyond them.
+    /// Returns the consumption in excess of the guarantees, by dimension, for the account and each
+    /// ancestor that has guarantees.
     pub(crate) fn excess_over_guarantees(
         &self,
         nearest: Option<u32>,
@@ -437,7 +447,8 @@ impl QuotaTracker {
             .collect()
     }
 
-    /// Why the role gets no more of a dimension than its bound, outside the stage of guarantees.
+    /// Returns the restriction that determines a role's maximum for `dimension` outside the
+    /// guarantee stage.
     pub(crate) fn restriction(
         &self,
         nearest: Option<u32>,
@@ -479,7 +490,7 @@ impl QuotaTracker {
         &self.headroom
     }
 
-    /// Panics when a sum differs from what [`Quotas::restructure`] finds.
+    /// Panics if a maintained sum differs from the result of [`QuotaTracker::rebuild_hierarchy`].
     pub(crate) fn check_invariants(&self) {
         let mut fresh = self.clone();
         fresh.rebuild_hierarchy();
@@ -503,16 +514,16 @@ impl QuotaTracker {
     }
 }
 
-/// What keeps a role from getting more of one name.
+/// The restriction that keeps a role from being allocated more of one resource.
 #[derive(Clone, Debug)]
 pub(crate) enum QuotaRestriction {
-    /// The limit of it or of a role around it.
+    /// A limit of the role or an ancestor.
     Limit {
         role: Role,
         limit: i128,
         consumed: i128,
     },
-    /// Guarantees of these roles, which still lack so much.
+    /// Headroom withheld for the unsatisfied guarantees of these roles.
     Headroom {
         shortfalls: Vec<(Role, i128)>,
         free: i128,

@@ -1,13 +1,12 @@
-//! Numbers that look random, from a seed: SplitMix64 (Steele, Lea and Flood, 2014).
+//! SplitMix64, a seeded pseudorandom number generator (Steele, Lea and Flood, 2014).
 //!
-//! They order the agents of a cycle, and are there for whatever else must look random and be repeated
-//! by whoever has the seed. The same on every machine and in every release; no secret is to rest on
-//! them.
+//! It orders the agents in a cycle, and serves any other code that needs reproducible randomness.
+//! The output is the same on every host and in every release. It is not cryptographically secure.
 
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The number behind `state`: every bit of the input moves every bit of the output, and no two
-/// inputs have the same one.
+/// Returns the SplitMix64 output for `state`. The function is a bijection in which every input bit
+/// affects every output bit.
 pub fn mix(state: u64) -> u64 {
     let mut bits = state.wrapping_add(GAMMA);
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -15,25 +14,26 @@ pub fn mix(state: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// A generator.
+/// A SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {
-    /// What it draws is a function of the seed; every seed is as good.
+    /// Creates a generator whose output is determined by `seed`. All seeds are equally good.
     pub fn new(seed: u64) -> SplitMix64 {
         SplitMix64(seed)
     }
 
-    /// The next 64 bits.
-    #[allow(clippy::should_implement_trait)] // endless, and no iterator
+    /// Returns the next 64 pseudorandom bits.
+    #[allow(clippy::should_implement_trait)] // Never ends, and is not an iterator.
     pub fn next(&mut self) -> u64 {
         let output = mix(self.0);
         self.0 = self.0.wrapping_add(GAMMA);
         output
     }
 
-    /// Below `bound`; 0 when that is 0. Small numbers are preferred by less than `bound` in 2^64.
+    /// Returns a number less than `bound`, or 0 if `bound` is 0. The modulo bias toward small
+    /// numbers is less than `bound` / 2^64.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }

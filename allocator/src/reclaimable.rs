@@ -1,11 +1,12 @@
-//! What could be given if something were freed: questions of those who decide what to free.
+//! Queries for preemption: what a client could be allocated if resources were freed.
 
 use crate::{allocator::Allocator, offer_selection::DiscardReasons};
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar, time::Instant};
 
 impl Allocator {
-    /// What is left of the agent for the framework in the role, whether it is enough or refused
-    /// or not; none when the agent is of no use to it, not offered, or kept for another.
+    /// Returns the agent's available resources that are visible to the framework in `role`,
+    /// ignoring minimums and filters. Returns `None` if the client wants no offers or cannot use
+    /// the agent, or if the agent is not offered or is claimed by another client.
     pub fn available_for(
         &self,
         now: Instant,
@@ -31,7 +32,7 @@ impl Allocator {
         Some(available.filter(|it| visibility.is_visible(it, role)))
     }
 
-    /// Whether limits leave so much more to the role.
+    /// Returns whether allocating `additional` to the role stays within all quota limits.
     pub fn is_within_limits(&self, role: &Role, additional: &Quantities) -> bool {
         let nearest = self.quotas.nearest_account(role.as_str());
         additional.iter().all(|(name, amount)| {
@@ -41,8 +42,8 @@ impl Allocator {
         })
     }
 
-    /// For each role with guarantees that `role` is or lies below: how much of what is guaranteed
-    /// it consumes beyond the guarantee, by name. What is not guaranteed is not named.
+    /// Returns the consumption in excess of the guarantees for `role` and each ancestor that has
+    /// guarantees. Only guaranteed resource names are included.
     pub fn excess_over_guarantees(&self, role: &Role) -> Vec<(Role, Quantities)> {
         let nearest = self.quotas.nearest_account(role.as_str());
         let all = self.quotas.excess_over_guarantees(nearest).into_iter();

@@ -1,21 +1,22 @@
-//! Shares as exact fractions.
+//! Dominant shares, represented as exact fractions.
 
 use crate::amounts::ScalarAmounts;
 use std::cmp::Ordering;
 
-/// Weight of what has none, in millionths.
+/// The default role weight, in millionths.
 pub(crate) const DEFAULT_WEIGHT: u64 = 1_000_000;
 
-/// What shares are fractions of.
+/// The denominators of all shares.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ShareBasis {
-    /// The whole cluster.
+    /// The cluster's total resources.
     pub(crate) total: ScalarAmounts,
-    /// Names that count in no share, by dimension.
+    /// Whether each dimension is excluded from fair sharing.
     pub(crate) excluded: Vec<bool>,
 }
 
-/// A weighted dominant share, `part / whole / weight`, and how often its owner was served.
+/// A weighted dominant share, `allocated / cluster_total / weight`, with the allocation count that
+/// breaks ties.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DominantShare {
     allocated: u64,
@@ -25,15 +26,15 @@ pub(crate) struct DominantShare {
 }
 
 impl DominantShare {
-    /// The largest fraction that `allocated` is of any of the totals, by weight (millionths).
-    /// What the cluster has none of and excluded names do not count.
+    /// Computes the largest fraction of any cluster total in `allocated`, divided by `weight` (in
+    /// millionths). Excluded resources and those with a total of zero are ignored.
     pub(crate) fn compute(
         basis: &ShareBasis,
         allocated: &ScalarAmounts,
         weight: u64,
         allocation_count: u64,
     ) -> DominantShare {
-        // A number above 64 bits is no real amount; it saturates.
+        // Amounts beyond 64 bits are unrealistic, so saturate.
         let clamp = |it: i128| u64::try_from(it.max(0)).unwrap_or(u64::MAX);
         let mut share = DominantShare {
             allocated: 0,
@@ -57,7 +58,7 @@ impl DominantShare {
         share
     }
 
-    /// The smaller share goes first, among equal ones the one served less often.
+    /// Orders by share, then by allocation count.
     pub(crate) fn compare(&self, other: &DominantShare) -> Ordering {
         self.compare_fractions(other)
             .then(self.allocation_count.cmp(&other.allocation_count))
@@ -80,7 +81,7 @@ impl DominantShare {
     }
 }
 
-/// `a * b * c` as (high, low) halves of 256 bits, of which 192 are used.
+/// Returns `a * b * c` as the (high, low) halves of a 256-bit integer, of which 192 bits are used.
 fn wide_product(a: u64, b: u64, c: u64) -> (u128, u128) {
     let ab = u128::from(a) * u128::from(b);
     let low = (ab & u128::from(u64::MAX)) * u128::from(c);
@@ -110,7 +111,7 @@ mod tests {
 
     #[test]
     fn share_uses_dominant_resource() {
-        // The example of the DRF paper, section 4: <1 cpu, 4 GB> against <3 cpus, 1 GB>.
+        // The example from section 4 of the DRF paper: <1 cpu, 4 GB> versus <3 cpus, 1 GB>.
         let compare = |a: DominantShare, b: DominantShare| a.compare(&b);
         assert_eq!(compare(share(3, 12, 1), share(6, 2, 1)), Ordering::Equal);
         assert_eq!(compare(share(1, 4, 1), share(3, 1, 1)), Ordering::Less);

@@ -1,4 +1,4 @@
-//! Who waits for what others let lie.
+//! Starvation detection: finds frameworks that could use offers that others leave idle.
 
 use crate::{
     allocations::AllocationChange,
@@ -10,20 +10,22 @@ use crate::{
 use core::time::Duration;
 use tepui_model::{AgentId, FrameworkId, Resources, Role, time::Instant};
 
-/// Frameworks that want offers and have none; see [`Allocator::waiting`].
+/// Frameworks that want offers and have none; see [`Allocator::starved_frameworks`].
 #[derive(Clone, Debug, Default)]
 pub struct StarvedFrameworks {
     clients: BitSet,
     framework_count: usize,
 }
 
-/// Looks for offers that lie in one allocation interval, at most.
+/// Maximum number of idle-offer scans per allocation interval.
 pub const MAX_SCANS_PER_INTERVAL: u32 = 50;
 
 impl StarvedFrameworks {
-    /// How long an offer may lie that somebody would take. With more who wait than there are
-    /// offers, less, so that everybody has had a turn within two intervals: the turns of a
-    /// shrinking crowd add up to a part of one, and the last takes a whole one.
+    /// Returns how long an offer may stay idle if a starved framework could use it.
+    ///
+    /// This is one interval, or less if starved frameworks outnumber the outstanding offers, so
+    /// that each gets an offer within two intervals. As their number shrinks, the shortened
+    /// timeouts add up to a fraction of an interval, and the last timeout is a full interval.
     pub fn idle_offer_timeout(&self, interval: Duration, outstanding: usize) -> Duration {
         let count = |it: usize| u32::try_from(it).unwrap_or(u32::MAX);
         let (starved_count, outstanding) = (count(self.framework_count), count(outstanding));
@@ -34,26 +36,26 @@ impl StarvedFrameworks {
         timeout.clamp(interval / MAX_SCANS_PER_INTERVAL, interval)
     }
 
-    /// How many frameworks wait.
+    /// Returns the number of starved frameworks.
     pub fn len(&self) -> usize {
         self.framework_count
     }
 
-    /// Whether nobody waits.
+    /// Returns whether no framework is starved.
     pub fn is_empty(&self) -> bool {
         self.framework_count == 0
     }
 }
 
 impl Allocator {
-    /// Whether somebody who wants offers can be told to wait: whether there are frameworks, not
-    /// dormant, that want any. Costs a few bits.
+    /// Returns whether any non-dormant framework wants offers, and so could be starved. Needs only
+    /// a few bit operations.
     pub fn has_non_dormant_demand(&self) -> bool {
         let mut non_dormant = self.tree.active.iter_difference(&self.tree.dormant);
         non_dormant.next().is_some()
     }
 
-    /// The frameworks that want offers, are not dormant, and have none, as `has_none` says.
+    /// Returns the non-dormant frameworks that want offers and for which `has_no_offers` is true.
     pub fn starved_frameworks(
         &self,
         has_no_offers: impl Fn(&FrameworkId) -> bool,
@@ -73,9 +75,12 @@ impl Allocator {
         starved
     }
 
-    /// Whether one of those who wait would take something of the agent if `offered`, which is
-    /// held now by `holder` in `role`, were free; it waits no longer then. Those who are known to
-    /// refuse cost a bit; at most `budget` others are asked, each of which is taken from it.
+    /// Returns a starved framework that would be offered resources on the agent if `offered`,
+    /// currently allocated to `holder` in `role`, were recovered. That framework is removed from
+    /// `starved`.
+    ///
+    /// Clients known to refuse cost one bit test. At most `budget` other clients are evaluated, and
+    /// each evaluation decrements it.
     pub fn find_starved_recipient(
         &mut self,
         now: Instant,
@@ -93,7 +98,7 @@ impl Allocator {
         let it = self.agent(agent);
         let holder = self.find_client(holder, role);
         let hypothetical = it.available_without(holder, &offered.unallocate().non_shared());
-        // What is known of those who refuse is known of what was available lately, or less.
+        // Cached refusals apply only to the recent peak and its subsets.
         let mut skip = match it.refusal_cache.peak().contains(&hypothetical) {
             true => it.refusal_cache.refusing_peak().clone(),
             false => BitSet::default(),
@@ -101,7 +106,7 @@ impl Allocator {
         self.add_mismatched_clients(agent, &mut skip);
         let claimant = self.claimant(agent, now);
         let summary = self.summarize(&hypothetical);
-        // As if it were free.
+        // Temporarily account for the offer as recovered.
         let used = self
             .dimensions
             .amounts(offered, quota::is_headroom_resource);

@@ -1,26 +1,26 @@
-//! Work in units that do not depend on a clock.
+//! Deterministic work counters.
 
-/// What an allocator has done since it was made; see [`crate::Allocator::counts`]. The same calls
-/// give the same counts on every machine.
+/// Work done by an allocator since its creation; see [`crate::Allocator::stats`]. The same calls
+/// produce the same counts on every host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AllocatorStats {
-    /// Cycles begun.
+    /// Allocation cycles started.
     pub cycles: u64,
-    /// Agents visited, once per stage.
+    /// Agents visited, counted once per stage.
     pub agents_visited: u64,
-    /// Clients (a framework in a role) that were asked whether they take what an agent has.
+    /// Clients (a framework in one role) evaluated for an agent's resources.
     pub clients_evaluated: u64,
-    /// Clients passed by without asking, because they are known to refuse: a bit test each.
+    /// Clients skipped because they are known to refuse. Each costs one bit test.
     pub clients_skipped: u64,
-    /// Clients and roles that were moved to another place among their siblings or found in the
-    /// right one: what a pop and a push are for a heap.
+    /// Clients and roles repositioned among their siblings, even if the position did not change.
+    /// Comparable to a pop and a push on a heap.
     pub moves: u64,
-    /// Times that every list of siblings was sorted anew, since the cluster's total changed.
+    /// Full re-sorts of all sibling lists, caused by a change of the cluster total.
     pub sorts: u64,
-    /// Constraints of a client that were evaluated for a class of agents.
+    /// Evaluations of a client's constraints against an agent class.
     pub constraint_evaluations: u64,
-    /// Allotments made.
+    /// Allocations made.
     pub allocations: u64,
-    /// Filters that were added.
+    /// Offer filters added.
     pub filters_added: u64,
 }

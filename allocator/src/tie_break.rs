@@ -1,15 +1,16 @@
-//! Framework ids as numbers in the same order, so that ties cost no comparison of texts.
+//! Order-preserving integer ranks for framework IDs, so that tie-breaking needs no string
+//! comparison.
 
 use std::collections::BTreeMap;
 use tepui_model::FrameworkId;
 
-/// Numbers of ids that are in use. A new id gets one between those of its neighbours; when there
-/// is none left, all are numbered anew.
+/// Reference-counted ranks of the IDs in use. A new ID gets a rank between those of its neighbors;
+/// if no gap is left, all IDs are renumbered.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FrameworkRanks(BTreeMap<FrameworkId, (u64, u32)>);
 
 impl FrameworkRanks {
-    /// One more use of the id: its number, and whether all numbers changed.
+    /// Adds a reference to the ID. Returns its rank and whether all IDs were renumbered.
     pub(crate) fn acquire(&mut self, id: &FrameworkId) -> (u64, bool) {
         if let Some((rank, ref_count)) = self.0.get_mut(id) {
             *ref_count += 1;
@@ -18,7 +19,8 @@ impl FrameworkRanks {
         let below = self.0.range(..id.clone()).next_back().map(|it| it.1.0);
         let above = self.0.range(id.clone()..).next().map(|it| it.1.0);
         let (low, high) = (below.unwrap_or(0), above.unwrap_or(u64::MAX));
-        // Ids usually rise: little is taken from the space above the highest.
+        // IDs usually arrive in ascending order, so use only a little of the range above the
+        // highest rank.
         let step = match above {
             None => ((high - low) / 2).min(1 << 40),
             Some(_) => (high - low) / 2,
@@ -38,7 +40,7 @@ impl FrameworkRanks {
         self.0.get(id).map_or(0, |it| it.0)
     }
 
-    /// One use less.
+    /// Drops a reference to the ID.
     pub(crate) fn release(&mut self, id: &FrameworkId) {
         if let Some((_, ref_count)) = self.0.get_mut(id) {
             *ref_count -= 1;

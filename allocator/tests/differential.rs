@@ -1,8 +1,9 @@
-//! Random histories: the allocator and its oracle perform the same commands and must agree after
-//! each one, in what they give, in the order of clients and in what everybody holds.
+//! Differential test: the allocator and the oracle execute the same random command histories. After
+//! each command they must agree on the new allocations, the client order and each client's
+//! allocated resources.
 //!
-//! A history that fails is cut down to the commands that matter and printed as a scenario.
-//! `HISTORIES=n` runs n of them instead, `SEED=n` starts elsewhere.
+//! A failing history is shrunk to the relevant commands and printed as a scenario. `HISTORIES=n`
+//! sets the number of histories, and `SEED=n` the first seed.
 
 mod harness;
 mod oracle;
@@ -189,7 +190,7 @@ fn framework_command(random: &mut CommandRng, framework: &str) -> String {
     line
 }
 
-/// Of one role, or of several at once.
+/// Generates a command that sets the quota of one or several roles.
 fn quota_command(random: &mut CommandRng) -> String {
     let mut line = format!("quota {}", random_quota(random));
     while random.one_in(4) {
@@ -237,13 +238,14 @@ fn options_command(random: &mut CommandRng) -> String {
     line
 }
 
-/// Where the two disagree, and all that happened until then and why, as a scenario.
+/// The step at which the allocator and the oracle disagree, with the history and panic message as a
+/// scenario.
 struct Divergence {
     step: usize,
     scenario: String,
 }
 
-/// Runs the commands up to the first on which the two disagree: the number of allotments.
+/// Runs the commands until the first divergence. Returns the number of allocations made.
 fn run_history(options: &str, commands: &[String]) -> Result<usize, Divergence> {
     let mut harness = AllocatorHarness::new(options, 7);
     let mut allocation_count = 0;
@@ -280,7 +282,7 @@ fn run_history(options: &str, commands: &[String]) -> Result<usize, Divergence> 
     Ok(allocation_count)
 }
 
-/// Leaves out commands while the history still fails.
+/// Removes commands as long as the history still fails.
 fn shrink(options: &str, mut commands: Vec<String>) -> Vec<String> {
     let mut chunk = commands.len() / 2;
     while chunk > 0 {
@@ -309,7 +311,7 @@ fn allocator_matches_oracle_on_random_histories() {
         text.map_or(default, |it| it.parse().expect(name))
     };
     let (histories, first) = (env_number("HISTORIES", HISTORIES), env_number("SEED", 0));
-    // Panics are expected while a failing history is cut down.
+    // Silence the panics that are expected while a failing history is shrunk.
     let hook = panic::take_hook();
     panic::set_hook(Box::new(|_| {}));
     let mut allocation_count = 0;
@@ -317,7 +319,7 @@ fn allocator_matches_oracle_on_random_histories() {
     for seed in first..first + histories {
         let mut random = CommandRng(SplitMix64::new(seed));
         let options = options_command(&mut random);
-        // Quotas concern everything: a third of the histories lives with them throughout.
+        // Quotas affect every allocation, so a third of the histories start with some.
         let quotas = if random.one_in(3) { 3 } else { 0 };
         let mut commands: Vec<String> = (0..quotas).map(|_| quota_command(&mut random)).collect();
         commands.extend((quotas..STEPS).map(|_| random_command(&mut random)));
@@ -338,7 +340,7 @@ fn allocator_matches_oracle_on_random_histories() {
     if let Some(failure) = failure {
         panic!("{failure}");
     }
-    // Histories in which nothing is ever given would prove nothing.
+    // Histories without allocations would prove nothing.
     assert!(
         allocation_count as u64 > 10 * histories,
         "only {allocation_count} allocations"

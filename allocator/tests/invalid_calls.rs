@@ -1,5 +1,5 @@
-//! Calls that contradict each other: what a client made the caller say, or what an agent claims.
-//! None of them panics, and the tables agree with each other after each one.
+//! Invalid and contradictory calls, such as those caused by a misbehaving framework or agent. No
+//! call may panic, and the invariants must hold after each.
 
 use std::time::Duration;
 use tepui_allocator::{AgentSpec, Allocator, AllocatorOptions, FrameworkSpec, Quota};
@@ -24,7 +24,7 @@ fn cpus(units: i64) -> Quantities {
     all
 }
 
-/// One framework in role `a`, one agent.
+/// Returns an allocator with one agent and one framework in role `a`.
 fn small_cluster() -> (Allocator, FrameworkId, AgentId) {
     let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
     let (framework, agent) = (FrameworkId::from("F1"), AgentId::from("S1"));
@@ -48,7 +48,7 @@ fn agent_spec(total: &str) -> AgentSpec {
     }
 }
 
-/// What the next cycle gives, as text.
+/// Runs a cycle and returns the allocated resources as strings.
 fn run_cycle(it: &mut Allocator, now: u64) -> Vec<String> {
     let cycle = it.allocate(Instant(now), u32::MAX);
     it.check_invariants();
@@ -65,7 +65,7 @@ fn repeated_recovery_is_idempotent() {
         allocator.recover(Instant(0), &framework, &agent, &all, None);
         allocator.check_invariants();
     }
-    // More than was ever held, of what the agent does not have.
+    // Recover more than was ever allocated, including resources that the agent does not have.
     let more = allocated_to_role_a("cpus:400;mem:1;licences:7;ports:[1-9]");
     allocator.recover(Instant(0), &framework, &agent, &more, None);
     assert_eq!(
@@ -98,7 +98,7 @@ fn missing_allocation_role_counts_as_default_role() {
     allocator.add_allocation(&framework, &agent, &parse_resources("cpus:1"));
     allocator.check_invariants();
     assert_eq!(allocator.allocated(&framework, &Role::star()), cpus(1));
-    // Neither this role, nor the other when it is given back in it, is one it subscribes to.
+    // The framework is not subscribed to `*`, so recovering in that role adds no filter.
     allocator.recover(
         Instant(0),
         &framework,
@@ -153,7 +153,7 @@ fn extreme_weights_and_quotas_do_not_panic() {
         allocator.set_quota(role.into(), Some(quota.clone()));
         allocator.check_invariants();
     }
-    // The limit leaves no cpus, and says nothing of memory.
+    // The limit allows no cpus and does not restrict memory.
     assert_eq!(run_cycle(&mut allocator, 0), ["mem:100"]);
     allocator.recover(
         Instant(0),
@@ -186,7 +186,7 @@ fn re_adding_agent_keeps_allocations() {
     );
 }
 
-/// A name with so many components.
+/// Returns a role with `levels` path components.
 fn nested_role(levels: usize) -> Role {
     let names: Vec<String> = (0..levels).map(|it| format!("r{it}")).collect();
     Role::from(names.join("/"))
@@ -196,7 +196,7 @@ fn nested_role(levels: usize) -> Role {
 fn roles_nested_500_deep_are_supported() {
     let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
     let role = nested_role(500);
-    // Quotas at every level, each within the one around it.
+    // Set a quota at every level, each within its parent's.
     let (mut ancestor, mut levels) = (Some(role.clone()), 500);
     while let Some(it) = ancestor {
         let mut quota = Quota::default();
@@ -274,7 +274,8 @@ fn thousands_of_ranges_and_reservations_scale_linearly() {
         allocator.add_framework(&FrameworkId::from(format!("F{at:04}")), spec);
     }
     allocator.add_agent(&AgentId::from("S"), spec, true);
-    // Each gets its four, and the first what is reserved for nobody. Quadratic work would show.
+    // Each role gets its four reservations, and the first also gets the unreserved resources.
+    // Quadratic work would make this noticeably slow.
     let allocations = allocator.allocate(Instant(1), u32::MAX).allocations;
     assert_eq!(allocations.len(), 1600);
     assert_eq!(
@@ -295,7 +296,7 @@ fn thousands_of_ranges_and_reservations_scale_linearly() {
         );
     }
     let again = allocator.allocate(Instant(1), u32::MAX).allocations;
-    // Who refused four refuses them again; what is free goes to another.
+    // The declined reservations stay filtered; the unreserved resources go to another framework.
     assert!(again.len() <= 2, "{}", again.len());
     allocator.check_invariants();
 }
@@ -337,8 +338,8 @@ fn explain_and_claim_tolerate_unknown_ids() {
     allocator.check_invariants();
 }
 
-/// An agent that comes with what is used of it: who refused the rest is known from then on, and is
-/// not asked again in each round.
+/// For an agent that registers with running tasks, a refusal of the remaining resources is cached,
+/// so the client is not evaluated again in every round.
 #[test]
 fn client_that_declined_partly_used_agent_is_skipped() {
     let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
@@ -386,8 +387,8 @@ fn client_that_declined_partly_used_agent_is_skipped() {
     assert_eq!(allocator.stats().clients_evaluated, before);
 }
 
-/// Clients of many roles come and go in slices: in the end a framework is served in the roles that it has, whatever
-/// happened in between.
+/// Clients are added and removed in batches when there are many roles. The framework is eventually
+/// served in exactly its current roles, whatever calls occur between batches.
 #[test]
 fn batched_role_sync_converges_despite_concurrent_updates() {
     let options = AllocatorOptions {
@@ -413,7 +414,7 @@ fn batched_role_sync_converges_despite_concurrent_updates() {
     allocator.revive(&id, &[]);
     assert_eq!(allocator.client_order().len(), 210);
     allocator.check_invariants();
-    // Some are new, some have gone, and of these one holds something.
+    // Add some roles and remove others, one of which still has an allocation.
     let allocations = allocator.allocate(Instant(1), u32::MAX).allocations;
     allocator.update_framework(&id, spec(100..1100));
     let held = allocations
@@ -427,7 +428,7 @@ fn batched_role_sync_converges_despite_concurrent_updates() {
     allocator.remove_framework(&id);
     assert!(allocator.client_order().is_empty());
     allocator.check_invariants();
-    // It is back before all of it was forgotten.
+    // The framework resubscribes before all its old clients are removed.
     assert!(allocator.sync_next_role_batch());
     allocator.add_framework(&id, spec(0..5));
     while allocator.sync_next_role_batch() {}
@@ -457,7 +458,7 @@ fn thousands_of_quotas_are_set_in_one_batch() {
     };
     let roles = (0..100).flat_map(|top| (0..100).map(move |it| format!("r{top}/{it}")));
     let roles: Vec<Role> = roles.map(Role::from).collect();
-    // One by one they take a thousand times as long.
+    // Setting them individually takes a thousand times as long.
     let all = roles.iter().map(|it| (it.clone(), Some(quota.clone())));
     allocator.set_quotas(all.collect());
     allocator.check_invariants();
@@ -466,7 +467,7 @@ fn thousands_of_quotas_are_set_in_one_batch() {
         sum.add(&it.resources.quantities());
         sum
     });
-    // Each had one, and gets what its limit leaves.
+    // Each role already has one cpu and is allocated the rest of its limit.
     assert_eq!(allocated_cpus.get("cpus"), Scalar::from_units(200));
     allocator.set_quotas(roles.into_iter().map(|it| (it, None)).collect());
     allocator.check_invariants();

@@ -1,14 +1,14 @@
-//! Properties that the papers prove of dominant resource fairness, as tests of this allocator.
+//! Tests of the properties that the papers prove for Dominant Resource Fairness.
 //!
-//! *DRF*: Ghodsi, Zaharia, Hindman, Konwinski, Shenker, Stoica: Dominant Resource Fairness, NSDI
-//! 2011. *H-DRF*: Bhattacharya, Culler, Friedman, Ghodsi, Shenker, Stoica: Hierarchical Scheduling
-//! for Diverse Datacenter Workloads, SoCC 2013.
+//! *DRF*: Ghodsi, Zaharia, Hindman, Konwinski, Shenker, Stoica: Dominant Resource Fairness,
+//! NSDI 2011. *H-DRF*: Bhattacharya, Culler, Friedman, Ghodsi, Shenker, Stoica: Hierarchical
+//! Scheduling for Diverse Datacenter Workloads, SoCC 2013.
 //!
-//! The papers divide one pool, task by task: whoever has the smallest dominant share launches the
-//! next task. Mesos divides agents, and offers each whole. The two are the same when the pool is
-//! one agent, whoever is offered it launches one task and gives the rest back, and whoever finds
-//! no room refuses for good: that is [`Pool`]. Each docstring says what becomes of the property
-//! when there are many agents.
+//! The papers allocate a single pool one task at a time: the user with the smallest dominant share
+//! launches the next task. Mesos instead offers whole agents. The two models are equivalent if the
+//! pool is one agent, each framework launches one task per offer and returns the rest, and a
+//! framework whose task does not fit declines permanently. [`Pool`] implements that setup. Each
+//! test's doc comment describes how the property changes with many agents.
 
 use std::time::Duration;
 use tepui_allocator::{AgentSpec, Allocator, AllocatorOptions, FrameworkSpec, random::SplitMix64};
@@ -19,7 +19,7 @@ use tepui_model::{
 
 const RESOURCE_NAMES: [&str; 3] = ["cpus", "mem", "disk"];
 
-/// What one task needs, or a pool has, of each name.
+/// A task's demand or a pool's capacity, one amount per resource name.
 type ResourceVector = [u64; 3];
 
 fn resources(amounts: &ResourceVector) -> Resources {
@@ -33,7 +33,7 @@ fn resources(amounts: &ResourceVector) -> Resources {
     all.collect()
 }
 
-/// A user: the role, its weight and what a task needs. The framework's id is its number.
+/// A user, with a role, a weight and a per-task demand. Its framework ID is its index.
 #[derive(Clone, Debug)]
 struct User {
     role: String,
@@ -49,13 +49,13 @@ fn user(task: ResourceVector) -> User {
     }
 }
 
-/// One agent, divided task by task.
+/// A single agent, allocated one task at a time.
 struct Pool {
     total: ResourceVector,
     users: Vec<User>,
     tasks: Vec<u64>,
     allocator: Allocator,
-    /// Who is offered the rest now.
+    /// The current time in nanoseconds, advanced for each cycle.
     now: u64,
 }
 
@@ -97,7 +97,7 @@ impl Pool {
         }
     }
 
-    /// The next task: whose it is; none when nobody has room for one.
+    /// Launches the next task and returns its user, or `None` if no user's task fits.
     fn launch_next_task(&mut self) -> Option<usize> {
         loop {
             self.now += 1;
@@ -108,7 +108,7 @@ impl Pool {
             let agent = AgentId::from("S");
             let offered = offer.with_allocation_role();
             if !offered.contains(&task) {
-                // It would refuse whatever is left from now on.
+                // The task will not fit in any later remainder either, so decline permanently.
                 let forever = Some(Duration::from_secs(1_000_000));
                 self.allocator.recover(
                     Instant(self.now),
@@ -127,7 +127,7 @@ impl Pool {
         }
     }
 
-    /// A task of the user ends.
+    /// Finishes one of the user's tasks.
     fn finish_task(&mut self, user: usize) {
         let role = Role::from(self.users[user].role.as_str());
         let task = resources(&self.users[user].task).allocate(&role);
@@ -142,7 +142,7 @@ impl Pool {
         self
     }
 
-    /// The dominant share of so many tasks of a user, by weight.
+    /// Returns the user's weighted dominant share when running `tasks` tasks.
     fn share(&self, user: usize, tasks: u64) -> f64 {
         let user = &self.users[user];
         let share = |at: usize| (user.task[at] * tasks) as f64 / self.total[at] as f64;
@@ -171,7 +171,8 @@ fn tasks_fitting(task: &ResourceVector, capacity: &ResourceVector) -> u64 {
     times.min().unwrap_or(0)
 }
 
-/// Users with tasks of 1 to 9 units of each name, in a pool of some hundreds.
+/// Generates a pool of a few hundred units per resource, and users whose tasks need up to 10 units
+/// of each.
 fn random_workload(seed: u64, weighted: bool) -> (ResourceVector, Vec<User>) {
     let mut random = SplitMix64::new(seed);
     let total = [0; 3].map(|_| 100 + random.below(400));
@@ -189,21 +190,22 @@ fn random_workload(seed: u64, weighted: bool) -> (ResourceVector, Vec<User>) {
 
 const WORKLOAD_COUNT: u64 = 150;
 
-/// DRF, section 4.1, figure 3: 9 CPUs and 18 GB; a task of A needs 1 CPU and 4 GB, one of B 3 CPUs
-/// and 1 GB. A launches three tasks and B two; both have two thirds of their dominant resource.
+/// DRF, section 4.1, figure 3: the pool has 9 CPUs and 18 GB. A task of A needs 1 CPU and 4 GB, and
+/// a task of B needs 3 CPUs and 1 GB. A launches three tasks and B two, so each has two thirds of
+/// its dominant resource.
 ///
-/// With several agents the numbers are the same as long as a task fits on each of them.
+/// With several agents the numbers are the same, provided that a task fits on each agent.
 #[test]
 fn drf_paper_example() {
     let pool = Pool::new([9, 18, 0], &[user([1, 4, 0]), user([3, 1, 0])]).fill();
     assert_eq!(pool.tasks, [3, 2]);
 }
 
-/// DRF, section 3, sharing incentive: everybody does at least as well as with an n-th of the pool
-/// for itself. Tasks are not divisible, which may cost one task.
+/// DRF, section 3, sharing incentive: each of n users does at least as well as with a private 1/n
+/// of the pool. Tasks are indivisible, which may cost one task.
 ///
-/// Whole-agent offers keep this in the long run only: somebody may hold all agents as offers for
-/// as long as it takes to answer; see `docs/decisions` on offers that lie.
+/// With whole-agent offers this holds only in the long run, because one framework may hold offers
+/// for all agents until it responds. See `docs/decisions` on idle offers.
 #[test]
 fn sharing_incentive() {
     for seed in 0..WORKLOAD_COUNT {
@@ -221,11 +223,11 @@ fn sharing_incentive() {
     }
 }
 
-/// DRF, section 3, strategy-proofness: nobody runs more tasks by saying that a task needs more
-/// than it does. Tasks are not divisible: a lie may by luck be worth one task, never more.
+/// DRF, section 3, strategy-proofness: no user runs more tasks by overstating its demand. Tasks are
+/// indivisible, so lying may gain one task by chance, but never more.
 ///
-/// With many agents a framework does not say what it needs; it can lie by accepting more than it
-/// needs, which is this lie, or by declining, which gives the offer to others.
+/// With many agents, a framework does not declare its demand. It can lie by accepting more than it
+/// needs, which is the case tested here, or by declining, which passes the offer to others.
 #[test]
 fn strategy_proofness() {
     for seed in 0..WORKLOAD_COUNT {
@@ -237,7 +239,7 @@ fn strategy_proofness() {
             liars[0].task[at] += random.below(4);
         }
         let lying = Pool::new(total, &liars).fill();
-        // What it was given for the lie, used for what it really needs.
+        // The number of real tasks that fit in the allocation obtained by lying.
         let useful = tasks_fitting(&users[0].task, &liars[0].task.map(|it| it * lying.tasks[0]));
         assert!(
             useful <= honest.tasks[0] + 1,
@@ -248,12 +250,12 @@ fn strategy_proofness() {
     }
 }
 
-/// DRF, section 3, envy-freeness: nobody would run more tasks with what another has. Tasks are
-/// not divisible: the last task of the other, which it was given when it had no more than oneself,
-/// is left out of the comparison.
+/// DRF, section 3, envy-freeness: no user could run more tasks with another user's allocation.
+/// Tasks are indivisible, so the comparison excludes the other user's last task, which was launched
+/// while that user's share was no larger.
 ///
-/// With many agents what another has may lie together where one's own is scattered: a framework
-/// with larger tasks than others may envy them the agents that they hold whole.
+/// With many agents, one allocation may be concentrated while another is fragmented. A framework
+/// with larger tasks may then envy others the agents that they hold entirely.
 #[test]
 fn envy_freeness() {
     for seed in 0..WORKLOAD_COUNT {
@@ -276,11 +278,11 @@ fn envy_freeness() {
     }
 }
 
-/// DRF, section 3, Pareto efficiency: when nobody launches any more, there is no room for another
-/// task of anybody.
+/// DRF, section 3, Pareto efficiency: once launching stops, no user's task fits in the remaining
+/// resources.
 ///
-/// With many agents this holds agent by agent, once everybody has seen each of them: what was
-/// refused is offered to the others, and again when there is more.
+/// With many agents this holds per agent, once each agent has been offered to every framework.
+/// Declined resources are offered to the others, and offered again when more become available.
 #[test]
 fn pareto_efficiency() {
     for seed in 0..WORKLOAD_COUNT {
@@ -299,11 +301,11 @@ fn pareto_efficiency() {
     }
 }
 
-/// DRF, section 3, bottleneck fairness: when all have the same dominant resource, it is divided by
-/// max-min fairness: nobody has more of it than another but for one task, and what is left when
-/// the largest task does not fit any more.
+/// DRF, section 3, bottleneck fairness: if all users have the same dominant resource, it is divided
+/// by max-min fairness. Allocations of it differ by at most one task, apart from the remainder in
+/// which the largest task does not fit.
 ///
-/// With many agents of which everybody uses everything, "one task" becomes "one agent".
+/// With many agents that are each used entirely by one framework, "one task" becomes "one agent".
 #[test]
 fn bottleneck_fairness() {
     for seed in 0..WORKLOAD_COUNT {
@@ -327,11 +329,11 @@ fn bottleneck_fairness() {
     }
 }
 
-/// DRF, section 4, algorithm 1, with the weights of section 4.3: as long as everybody has room for
-/// a task, two weighted dominant shares never differ by more than one task.
+/// DRF, section 4, algorithm 1, with the weights of section 4.3: while every user's task still
+/// fits, two weighted dominant shares never differ by more than one task.
 ///
-/// With many agents "one task" becomes "what one offer holds": the first in order is offered the
-/// whole of the next agent.
+/// With many agents, "one task" becomes "one offer", because the first client in the order is
+/// offered the whole next agent.
 #[test]
 fn weighted_shares_differ_by_at_most_one_task() {
     for seed in 0..WORKLOAD_COUNT {
@@ -347,7 +349,7 @@ fn weighted_shares_differ_by_at_most_one_task() {
                 for other in 0..users.len() {
                     let before = pool.share(one, pool.tasks[one].saturating_sub(1));
                     let other_share = pool.share(other, pool.tasks[other]);
-                    // Its last task was given when nobody had less.
+                    // The user's last task was launched when no other user had a smaller share.
                     assert!(
                         before <= other_share + 1e-9,
                         "seed {seed}: {one} is more than a task ahead of {other}: {:?}",
@@ -359,7 +361,7 @@ fn weighted_shares_differ_by_at_most_one_task() {
     }
 }
 
-/// Who has the larger weight has as many times more, at the same demands.
+/// With equal demands, allocations are proportional to weights.
 #[test]
 fn allocations_are_proportional_to_weights() {
     let mut users = vec![user([1, 1, 0]); 3];
@@ -369,14 +371,13 @@ fn allocations_are_proportional_to_weights() {
     assert_eq!(pool.tasks, [10, 20, 30]);
 }
 
-/// H-DRF, section 3.2, figure 3: the role `n2` has two users, one that needs the CPU and one that
-/// needs what nobody else does (here disk). A role's share is that of the resource of which its
-/// subtree holds most, as in Mesos. So the disk that `n2/2` has, which nobody else wants, counts
-/// against `n2/1`: whenever one of its tasks ends, the CPU goes to `n1`. That is the paper's
-/// starvation, and the reason for its rescaling, which neither Mesos nor this allocator does: the
-/// order of roles is Mesos'.
+/// H-DRF, section 3.2, figure 3: role `n2` has two users, one that needs CPU and one that needs an
+/// uncontended resource (here disk). As in Mesos, a role's share is the dominant share of its whole
+/// subtree. The disk allocated to `n2/2` therefore counts against `n2/1`: whenever a task of `n2/1`
+/// ends, the CPU goes to `n1`. This is the starvation that the paper solves by rescaling. Neither
+/// Mesos nor this allocator rescales; roles are ordered as in Mesos.
 ///
-/// What an operator has against it is tested here too: a guarantee for `n2/1`.
+/// The test also covers the operator's remedy, a guarantee for `n2/1`.
 #[test]
 fn guarantee_prevents_hierarchical_starvation() {
     let user = |role: &str, task| User {

@@ -1,7 +1,8 @@
-//! Scenarios: one text file per rule, commands in, allotments out, each also compared with the
-//! oracle. `UPDATE=1 cargo test -p tepui-allocator --test scenarios` writes the answers anew.
+//! Scenario tests: one file per rule, with commands and the expected allocations. Each scenario is
+//! also checked against the oracle. `UPDATE=1 cargo test -p tepui-allocator --test scenarios`
+//! rewrites the expected output.
 //!
-//! Lines that start with `#` are comments, lines that start with `->` are answers.
+//! Lines that start with `#` are comments, and lines that start with `->` are expected output.
 
 mod harness;
 mod oracle;

@@ -1,8 +1,8 @@
-//! What the fuzz target and the test of its corpus do with an input. Not part of the interface.
+//! Entry point shared by the fuzz target and its corpus test. Not part of the public API.
 
 use crate::{Credentials, acls::Acls, parse_credential};
 
-/// Reads files of accounts and of access rules.
+/// Parses the input as an ACL file and as a credentials file.
 pub fn rules(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = Acls::parse(&text);

@@ -1,8 +1,8 @@
-//! The JSON forms of Mesos' `--credentials` and `--credential` files.
+//! Parser for the JSON format of the Mesos `--credentials` and `--credential` files.
 
 use serde_json::Value;
 
-/// Principals and secrets; the error says where, never what.
+/// Parses principals and secrets. An error gives the location but never quotes the content.
 pub(crate) fn parse_credentials(text: &str) -> Result<Vec<(String, String)>, String> {
     let value: Value = serde_json::from_str(text)
         .map_err(|error| format!("line {}, column {}", error.line(), error.column()))?;
@@ -16,7 +16,7 @@ pub(crate) fn parse_credentials(text: &str) -> Result<Vec<(String, String)>, Str
         .collect()
 }
 
-/// One principal and its secret; `path` is where they stand.
+/// Parses one principal and its secret. `path` is the prefix for field names in errors.
 fn parse_credential(entry: &Value, path: &str) -> Result<(String, String), String> {
     let field = |name: &str| {
         let text = entry.get(name).and_then(Value::as_str).map(str::to_owned);

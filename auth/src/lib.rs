@@ -1,12 +1,12 @@
-//! Who is asking, and what they may do: credentials, the check of HTTP Basic authentication, and the
-//! access rules ([`acls`]).
+//! Authentication and authorization: credential files, HTTP Basic authentication and ACLs
+//! ([`acls`]).
 //!
-//! Pure: the shell reads the file of `--credentials` and hands its text in.
+//! The crate does no I/O: the caller reads the `--credentials` file and passes in its content.
 //!
 //! # Invariants
-//! - The time of a comparison of secrets does not depend on where they differ.
-//! - Without credentials everybody is admitted, and nobody has a principal.
-//! - No secret is ever formatted: [`Credentials`] prints names only.
+//! - Secrets are compared in constant time: the duration does not depend on where they differ.
+//! - With authentication disabled, every request is accepted and has no principal.
+//! - Secrets are never formatted: the `Debug` output of [`Credentials`] lists only principals.
 
 use base64::{
     Engine as _, alphabet,
@@ -22,28 +22,28 @@ pub mod fuzzing;
 mod json;
 pub mod users;
 
-/// Why a text holds no credentials.
+/// An error in a credentials file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// Neither Mesos' JSON nor its lines of `principal secret`.
+    /// The content is in neither of the Mesos formats: JSON, or `principal secret` lines.
     #[error(
         "credentials: expected {{\"credentials\": [{{\"principal\": \"...\", \"secret\": \
          \"...\"}}]}} or one `principal secret` pair per line: {0}"
     )]
     Syntax(String),
-    /// One principal, two secrets.
+    /// A principal is listed more than once.
     #[error("credentials: principal {0:?} is listed twice")]
     DuplicatePrincipal(String),
-    /// A principal nobody can be.
+    /// A principal is the empty string.
     #[error("credentials: a principal is empty")]
     EmptyPrincipal,
-    /// One is needed to be somebody.
+    /// A client's credential file has this many entries instead of exactly one.
     #[error(
         "expected exactly one credential, as `principal secret` or {{\"principal\": \"...\", \
          \"secret\": \"...\"}}, but found {0}"
     )]
     NotExactlyOne(usize),
-    /// A file that was cut off, most likely: nobody would be admitted any more.
+    /// The file has no entries. It is probably truncated, and would lock out every client.
     #[error("credentials: the file has no entries")]
     NoCredentials,
 }
@@ -61,11 +61,11 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Reads the content of Mesos' `--credentials` file: JSON, or its older form with a
-    /// line `principal secret` each.
+    /// Parses the content of a Mesos `--credentials` file: JSON, or the legacy format with one
+    /// `principal secret` pair per line.
     ///
     /// # Errors
-    /// When it is neither, or a principal is empty or listed twice.
+    /// Fails if the content is in neither format, or if a principal is empty or listed twice.
     pub fn parse(text: &str) -> Result<Credentials, CredentialsError> {
         let pairs = parse_pairs(text)?;
         let mut secrets = BTreeMap::new();
@@ -80,27 +80,28 @@ impl Credentials {
         Ok(Credentials { secrets })
     }
 
-    /// How many principals there are.
+    /// Returns the number of principals.
     pub fn len(&self) -> usize {
         self.secrets.len()
     }
 
-    /// True when there is no principal.
+    /// Returns whether there are no principals.
     pub fn is_empty(&self) -> bool {
         self.secrets.is_empty()
     }
 
-    /// The secret of a principal, for keys that are made of it.
+    /// Returns the secret of a principal, for deriving keys from it.
     pub fn secret(&self, principal: &str) -> Option<&str> {
         self.secrets.get(principal).map(String::as_str)
     }
 
-    /// Whether the secret is this principal's.
+    /// Returns whether `secret` is the secret of `principal`.
     pub fn verify(&self, principal: &str, secret: &str) -> bool {
         match self.secrets.get(principal) {
             Some(expected) => expected.as_bytes().ct_eq(secret.as_bytes()).into(),
             None => {
-                // As long as for a principal that exists, whose secret is as good as never of the same length.
+                // Take as long as for a known principal, whose secret almost never has the same
+                // length as the guess.
                 let _ = bool::from(b"".ct_eq(secret.as_bytes()));
                 false
             }
@@ -108,10 +109,11 @@ impl Credentials {
     }
 }
 
-/// Reads the content of Mesos' `--credential` file, in either form: who a client is.
+/// Parses the content of a Mesos `--credential` file, in either format, into the principal and
+/// secret that a client authenticates with.
 ///
 /// # Errors
-/// When it is neither, or has not exactly one principal.
+/// Fails if the content is in neither format or does not have exactly one non-empty principal.
 pub fn parse_credential(text: &str) -> Result<(String, String), CredentialsError> {
     let mut pairs = parse_pairs(text)?;
     match (pairs.len(), pairs.pop()) {
@@ -122,7 +124,7 @@ pub fn parse_credential(text: &str) -> Result<(String, String), CredentialsError
 }
 
 fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
-    // Some editors begin a file with a mark.
+    // Some editors start a file with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     match text.trim_start().starts_with('{') {
         true => json::parse_credentials(text).map_err(CredentialsError::Syntax),
@@ -135,7 +137,7 @@ fn parse_lines(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
     lines
         .enumerate()
         .map(|(index, line)| {
-            // The secret's content must not reach the text of the error.
+            // The error must not quote the line, which may contain a secret.
             let mut words = line.split_whitespace();
             match (words.next(), words.next(), words.next()) {
                 (Some(principal), Some(secret), None) => {
@@ -150,7 +152,7 @@ fn parse_lines(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
         .collect()
 }
 
-/// Clients pad or do not, and some leave bits behind the last byte.
+/// Lenient base64: some clients omit the padding or leave non-zero trailing bits.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -158,28 +160,30 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// Which realm a request asks for admission to.
+/// An authentication realm: a group of endpoints for which one flag requires authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Realm {
-    /// `mesos-master-readonly` and its kin: `--authenticate_http_readonly`.
+    /// Read-only endpoints, such as the Mesos realm `mesos-master-readonly`:
+    /// `--authenticate_http_readonly`.
     ReadOnly,
-    /// `--authenticate_http_readwrite`.
+    /// Read-write endpoints: `--authenticate_http_readwrite`.
     ReadWrite,
-    /// `--authenticate_http_frameworks`.
+    /// The scheduler API: `--authenticate_http_frameworks`.
     Frameworks,
-    /// Agents' links: `--authenticate_agents`.
+    /// Agent links: `--authenticate_agents`.
     Agents,
 }
 
-/// A request is not admitted: 401, with a challenge.
+/// A failed authentication. The response is a 401 with a challenge.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct AuthenticationError {
-    /// What was wrong and what would be right.
+    /// The message for the client: what was wrong and what was expected.
     pub reason: &'static str,
 }
 
-/// Who is admitted where: a snapshot, replaced as a whole.
+/// HTTP Basic authenticator: the credentials, and the realms that require them. A reload replaces
+/// the whole value.
 #[derive(Debug, Clone, Default)]
 pub struct BasicAuthenticator {
     credentials: Arc<Credentials>,
@@ -190,12 +194,13 @@ pub struct BasicAuthenticator {
 }
 
 impl BasicAuthenticator {
-    /// Admits everybody everywhere.
+    /// Returns an authenticator that accepts every request in every realm.
     pub fn disabled() -> BasicAuthenticator {
         BasicAuthenticator::default()
     }
 
-    /// Admits those with credentials, nowhere else than to the realms added later.
+    /// Returns an authenticator with these credentials. No realm requires them until
+    /// [`require`](Self::require) is called.
     pub fn new(credentials: Credentials) -> BasicAuthenticator {
         BasicAuthenticator {
             credentials: Arc::new(credentials),
@@ -203,7 +208,7 @@ impl BasicAuthenticator {
         }
     }
 
-    /// Whether the realm admits those alone who authenticate.
+    /// Sets whether `realm` requires authentication.
     #[must_use]
     pub fn require(mut self, realm: Realm, required: bool) -> BasicAuthenticator {
         match realm {
@@ -215,17 +220,17 @@ impl BasicAuthenticator {
         self
     }
 
-    /// Who is admitted.
+    /// Returns the accepted credentials.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
-    /// Whether any realm admits nobody without a name.
+    /// Returns whether any realm requires authentication.
     pub fn is_enabled(&self) -> bool {
         self.readonly || self.readwrite || self.frameworks || self.agents
     }
 
-    /// Whether the realm admits nobody without a name.
+    /// Returns whether `realm` requires authentication.
     pub fn requires(&self, realm: Realm) -> bool {
         match realm {
             Realm::ReadOnly => self.readonly,
@@ -235,11 +240,12 @@ impl BasicAuthenticator {
         }
     }
 
-    /// Who a request with this `Authorization` header is, `None` for nobody in particular.
-    /// A realm that requires nothing ignores the header, as Mesos does.
+    /// Authenticates a request to `realm` by its `Authorization` header and returns the principal.
+    /// If the realm does not require authentication, ignores the header, as Mesos does, and returns
+    /// `None`.
     ///
     /// # Errors
-    /// The realm requires credentials, and these are missing or wrong.
+    /// Fails if the realm requires credentials and they are missing or invalid.
     pub fn authenticate_for_realm(
         &self,
         realm: Realm,
@@ -251,10 +257,10 @@ impl BasicAuthenticator {
         }
     }
 
-    /// Whose `Authorization` header this is, whichever realms ask for one.
+    /// Returns the principal of an `Authorization` header, whether or not any realm requires one.
     ///
     /// # Errors
-    /// It is missing or wrong.
+    /// Fails if the header is missing or the credentials are invalid.
     pub fn authenticate(
         &self,
         authorization: Option<&str>,
@@ -269,10 +275,10 @@ impl BasicAuthenticator {
     }
 }
 
-/// Principal and secret of an `Authorization` header, whether they are known or not.
+/// Parses an `Authorization` header into principal and secret, without verifying them.
 ///
 /// # Errors
-/// It is missing, or no Basic authentication.
+/// Fails if the header is missing or is not valid Basic authentication.
 pub fn parse_basic_auth(
     authorization: Option<&str>,
 ) -> Result<(String, String), AuthenticationError> {

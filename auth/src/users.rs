@@ -1,9 +1,9 @@
-//! Users of the operating system, as far as rules care: who something is run as.
+//! The operating system user that a task runs as, for authorization.
 
-/// Who nobody in particular is: what names no user runs as the agent's own, which is root as a rule.
+/// The default user. A task that names no user runs as the agent's user, which is usually root.
 const ROOT: &str = "root";
 
-/// The user that a name stands for.
+/// Returns `user`, or root if it is empty.
 pub fn effective_user(user: &str) -> &str {
     match user {
         "" => ROOT,
@@ -11,7 +11,7 @@ pub fn effective_user(user: &str) -> &str {
     }
 }
 
-/// Whether a user is root: by name, by number, or by saying nothing.
+/// Returns whether `user` is root: by name, by UID 0, or because it is empty.
 pub fn is_root(user: &str) -> bool {
     effective_user(user) == ROOT || user.parse::<u64>() == Ok(0)
 }

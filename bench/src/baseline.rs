@@ -1,4 +1,4 @@
-//! What the machine itself can do: the denominators of the ratios.
+//! Disk and network baselines of the host, used as the denominators of ratios.
 
 use anyhow::Result;
 use std::{
@@ -9,12 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Median time of an append of `bytes` with `fdatasync`, over `rounds`.
+/// Returns the median time to append `bytes` and call `fdatasync`, over `rounds` appends.
 pub(crate) fn synced_append(dir: &Path, bytes: usize, rounds: usize) -> Result<Duration> {
     time_appends(&dir.join("floor"), bytes, rounds).map(median)
 }
 
-/// The time of each append of `bytes` with `fdatasync` to a new file.
+/// Appends `bytes` to a new file `rounds` times, each with `fdatasync`, and returns the durations.
 fn time_appends(file: &Path, bytes: usize, rounds: usize) -> Result<Vec<Duration>> {
     let mut file = File::create(file)?;
     let data = vec![7; bytes];
@@ -28,8 +28,8 @@ fn time_appends(file: &Path, bytes: usize, rounds: usize) -> Result<Vec<Duration
     Ok(times)
 }
 
-/// Median time of an append of `bytes` with `fdatasync` while so many files of one disk are written
-/// in the same way, over `rounds`.
+/// Returns the median time to append `bytes` and call `fdatasync` while `files` files on the same
+/// disk are written concurrently, `rounds` times each.
 pub(crate) fn concurrent_appends(
     dir: &Path,
     bytes: usize,
@@ -51,7 +51,7 @@ pub(crate) fn concurrent_appends(
     Ok(median(times_per_file.concat()))
 }
 
-/// Median round trip of one byte over loopback TCP.
+/// Returns the median round-trip time of one byte over loopback TCP.
 pub(crate) fn round_trip(rounds: usize) -> Result<Duration> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let address = listener.local_addr()?;
@@ -80,7 +80,7 @@ pub(crate) fn round_trip(rounds: usize) -> Result<Duration> {
     Ok(median(times))
 }
 
-/// The middle of the sorted times; zero of none.
+/// Returns the median duration, or zero if `times` is empty.
 pub(crate) fn median(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
     times.get(times.len() / 2).copied().unwrap_or_default()

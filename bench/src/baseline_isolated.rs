@@ -1,8 +1,10 @@
-//! `true` with the least that keeps a task apart, and nothing else: no master, agent or framework, no cgroup, no record
-//! and no pipe. No agent that gives its tasks a sandbox and namespaces can end more of them.
+//! Baseline for isolated task launches: runs `true` with minimal isolation and no master, agent,
+//! framework, cgroup, checkpoint or pipe. This is an upper bound on the task throughput of any
+//! agent that provides a sandbox and namespaces.
 //!
-//! Each has the sandbox of Mesos (three folders, a link, two files), an init in a new pid namespace, and a mount namespace
-//! with its own `/proc`. Both processes begin in our memory, so that none of it is copied.
+//! Each task gets a Mesos-style sandbox (three directories, a symlink, two files), an init process
+//! in a new PID namespace, and a mount namespace with its own `/proc`. Both processes start in the
+//! caller's address space (`CLONE_VM`), so no memory is copied.
 
 #![allow(unsafe_code)]
 
@@ -18,32 +20,33 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Of the task until it executes `true`, in the 16 bytes by which a stack is aligned.
+/// Stack size of the task until it executes `true`, in 16-byte units (the stack alignment).
 const TASK_STACK: usize = 1 << 10;
-/// That of its init has the task's on it.
+/// Stack size of the init process, whose stack contains the task's.
 const INIT_STACK: usize = 4 * TASK_STACK;
-/// Exit status of one that could not do its part.
+/// Exit status of a child process whose setup failed.
 const EXIT_SETUP_FAILED: c_int = 127;
 
-/// What a process does; it returns its exit status.
+/// Entry point of a child process. Returns the exit status.
 type ChildEntryPoint = extern "C" fn(*mut c_void) -> c_int;
 
-/// Where the sandboxes are. They go with it, and not before: to delete files slows down who makes others.
+/// Temporary directory that holds the sandboxes. They are deleted only on drop, because deleting
+/// files slows down concurrent file creation.
 #[derive(Debug)]
 pub(crate) struct SandboxRoot(TempDir);
 
 impl SandboxRoot {
-    /// None yet.
+    /// Creates an empty sandbox root.
     pub(crate) fn new() -> Result<SandboxRoot> {
         let root = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
         fs::create_dir(root.path().join("executors"))?;
         Ok(SandboxRoot(root))
     }
 
-    /// Runs one `true` to its end.
+    /// Runs `true` once in a new sandbox and waits for it to exit.
     ///
     /// # Errors
-    /// The disk is full, or this user may not make namespaces.
+    /// Fails if the disk is full or the user may not create namespaces.
     pub(crate) fn run(&self) -> Result<()> {
         let id = uuid::Uuid::new_v4();
         let executor = self.0.path().join(format!("executors/{id}"));
@@ -71,7 +74,8 @@ fn create_sandbox(executor: &Path, container: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Starts a process in our memory, and gives its wait status. Allocates nothing: such a process calls this, too.
+/// Starts a process that shares the caller's memory and returns its wait status. Must not allocate,
+/// because such a process also calls this function.
 fn clone_and_wait<const STACK: usize>(
     child: ChildEntryPoint,
     namespaces: c_int,
@@ -79,7 +83,8 @@ fn clone_and_wait<const STACK: usize>(
     let mut stack = [MaybeUninit::<u128>::uninit(); STACK];
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD | namespaces;
     let mut status = 0;
-    // SAFETY: this thread stands still until the child has left the stack, and the child makes system calls alone.
+    // SAFETY: `CLONE_VFORK` suspends this thread until the child no longer uses the stack, and the
+    // child only makes system calls.
     unsafe {
         let top = stack.as_mut_ptr_range().end.cast();
         let pid = libc::clone(child, top, flags, ptr::null_mut());
@@ -93,7 +98,8 @@ fn clone_and_wait<const STACK: usize>(
 extern "C" fn init_main(_: *mut c_void) -> c_int {
     let (null, proc) = (ptr::null(), c"proc".as_ptr());
     let propagation = libc::MS_REC | libc::MS_SLAVE;
-    // SAFETY: paths end in NUL, absent arguments are NULL. The first keeps the second from the machine's `/proc`.
+    // SAFETY: paths are NUL-terminated and unused arguments are NULL. The first mount keeps the
+    // second from propagating to the host's `/proc`.
     let is_mounted = unsafe {
         libc::mount(null, c"/".as_ptr(), null, propagation, ptr::null()) == 0
             && libc::mount(proc, c"/proc".as_ptr(), proc, 0, ptr::null()) == 0
@@ -106,7 +112,7 @@ extern "C" fn init_main(_: *mut c_void) -> c_int {
 
 extern "C" fn task_main(_: *mut c_void) -> c_int {
     let (arguments, environment) = ([c"true".as_ptr(), ptr::null()], [ptr::null()]);
-    // SAFETY: texts end in NUL, and lists in NULL.
+    // SAFETY: the strings are NUL-terminated and the arrays are NULL-terminated.
     unsafe {
         libc::execve(
             c"/bin/true".as_ptr(),

@@ -1,4 +1,5 @@
-//! Programs and containers that nobody but this process starts: what a machine can do of what agents do.
+//! Baseline for task launches: spawns processes and containers directly, without an agent, to
+//! measure what the host can do.
 
 use crate::baseline_isolated::SandboxRoot;
 use anyhow::{Context, Result, bail};
@@ -17,19 +18,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What is started.
+/// The kind of task to spawn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SpawnKind {
-    /// A process that ends at once.
+    /// A process that exits immediately.
     True,
-    /// A process that sleeps for a second.
+    /// A process that sleeps for one second.
     Sleep,
-    /// A container of this image that ends at once.
+    /// A container of this image that exits immediately.
     Docker(String),
 }
 
 impl SpawnKind {
-    /// What a shell is told.
+    /// Returns the shell command.
     pub(crate) fn command(&self) -> &'static str {
         match self {
             SpawnKind::True | SpawnKind::Docker(_) => "true",
@@ -38,10 +39,11 @@ impl SpawnKind {
     }
 }
 
-/// Starts so many, of which at most `alive` run at a time, and waits for their ends.
+/// Spawns `count` tasks, at most `max_concurrency` at a time, and returns the time until all have
+/// exited.
 pub(crate) async fn run(kind: &SpawnKind, count: u64, max_concurrency: u64) -> Result<Duration> {
     match kind {
-        // More at a time would only wait for a processor.
+        // More concurrency would only queue for a CPU.
         SpawnKind::True => {
             spawn_processes(kind.command(), count, max_concurrency.min(cpu_count()?))
         }
@@ -61,13 +63,13 @@ fn spawn_processes(command: &str, count: u64, concurrency: u64) -> Result<Durati
     })
 }
 
-/// So many of `true` that are [kept apart](crate::isolated).
+/// Runs `true` `count` times [in isolation](crate::baseline_isolated) and returns the elapsed time.
 pub(crate) fn run_isolated(
     sandboxes: &SandboxRoot,
     count: u64,
     max_concurrency: u64,
 ) -> Result<Duration> {
-    // One of them often waits for the kernel to give up a namespace.
+    // Use twice the CPU count, because a run often waits for the kernel to tear down a namespace.
     repeat_in_parallel(count, max_concurrency.min(2 * cpu_count()?), || {
         sandboxes.run()
     })
@@ -77,7 +79,7 @@ fn cpu_count() -> Result<u64> {
     Ok(std::thread::available_parallelism()?.get() as u64)
 }
 
-/// Does something so often, on so many threads.
+/// Calls `action` `count` times on `concurrency` threads and returns the elapsed time.
 fn repeat_in_parallel(
     count: u64,
     concurrency: u64,

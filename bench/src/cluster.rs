@@ -1,4 +1,4 @@
-//! Starts the real binaries beside this one.
+//! Starts local masters, agents and schedulers from the binaries next to `tepui-bench`.
 
 use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
@@ -10,14 +10,15 @@ use std::{
 };
 use tepui_cli::Context;
 
-/// Who is asked to end has this long.
+/// Time that a process gets to exit after SIGTERM.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A started binary, ended when dropped.
+/// A child process that is terminated on drop.
 #[derive(Debug)]
 pub(crate) struct ChildProcess {
     child: Child,
-    /// What it leaves on the machine goes when it is asked to end, and so it is.
+    /// Whether to send SIGTERM before SIGKILL, so that the process can clean up its state on the
+    /// host.
     graceful_shutdown: bool,
     pub(crate) address: SocketAddr,
 }
@@ -30,7 +31,7 @@ impl ChildProcess {
 
 impl Drop for ChildProcess {
     fn drop(&mut self) {
-        // Not reaped yet: the number is its own.
+        // The child has not been reaped, so its PID cannot have been reused.
         let pid = Pid::from_raw(self.child.id() as i32).filter(|_| self.graceful_shutdown);
         if let Some(pid) = pid
             && kill_process(pid, Signal::TERM).is_ok()
@@ -47,7 +48,7 @@ impl Drop for ChildProcess {
     }
 }
 
-/// The path of a binary built together with this one.
+/// Returns the path of a binary in the same directory as this one.
 fn binary_path(name: &str) -> Result<PathBuf> {
     let mut path = std::env::current_exe()?;
     path.set_file_name(name);
@@ -66,10 +67,10 @@ fn free_port() -> Result<u16> {
         .port())
 }
 
-/// Masters of one cluster, on loopback.
+/// The masters of one cluster, listening on loopback.
 #[derive(Debug)]
 pub(crate) struct LocalMasters {
-    /// In order of their addresses; `None` while one is dead.
+    /// In the same order as `addresses`; `None` while a master is down.
     processes: Vec<Option<ChildProcess>>,
     addresses: Vec<SocketAddr>,
     raft_addresses: Vec<SocketAddr>,
@@ -77,7 +78,7 @@ pub(crate) struct LocalMasters {
 }
 
 impl LocalMasters {
-    /// Starts so many masters with their files under `folder` and waits until they serve.
+    /// Starts `count` masters with their files under `dir` and waits until they listen.
     pub(crate) async fn start(dir: &Path, count: usize) -> Result<LocalMasters> {
         let mut masters = LocalMasters {
             processes: Vec::new(),
@@ -97,10 +98,10 @@ impl LocalMasters {
         Ok(masters)
     }
 
-    /// Starts one that is dead.
+    /// Starts the master at `index`, which must be down.
     pub(crate) async fn restart(&mut self, index: usize) -> Result<()> {
         let work_dir = self.dir.join(format!("master-{index}"));
-        // What is measured may keep much there.
+        // Workloads may store a lot of data in the state service.
         let mut flags = vec!["--state_quota=8GB".to_owned()];
         if self.raft_addresses.len() > 1 {
             let peers: Vec<String> = self
@@ -116,33 +117,33 @@ impl LocalMasters {
         Ok(())
     }
 
-    /// Ends one with SIGKILL.
+    /// Kills the master at `index` with SIGKILL.
     pub(crate) fn kill(&mut self, index: usize) {
         self.processes[index] = None;
     }
 
-    /// Where they listen.
+    /// Returns the HTTP addresses of the masters.
     pub(crate) fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// The process id of one, while it lives.
+    /// Returns the PID of the master at `index`, if it is running.
     pub(crate) fn id(&self, index: usize) -> Option<u32> {
         self.processes[index].as_ref().map(ChildProcess::id)
     }
 
-    /// Process ids of those that live.
+    /// Returns the PIDs of all running masters.
     pub(crate) fn ids(&self) -> impl Iterator<Item = u32> {
         self.processes.iter().flatten().map(ChildProcess::id)
     }
 }
 
-/// An address of loopback where nobody listens.
+/// Returns a loopback address with an unused port.
 pub(crate) fn free_address() -> Result<SocketAddr> {
     Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?)))
 }
 
-/// Starts one master on its own folder, with flags of its own, and waits until it serves.
+/// Starts a master with its own work directory and flags, and waits until it listens.
 pub(crate) async fn start_master(
     dir: &Path,
     work_dir: &Path,
@@ -166,7 +167,7 @@ async fn start_master_at(
     start_on_loopback("tepui-master", dir, port, &args).await
 }
 
-/// Starts an agent with its files under `folder` and waits until it serves.
+/// Starts an agent with its files under `dir` and waits until it listens.
 pub(crate) async fn start_agent(
     dir: &Path,
     master: SocketAddr,
@@ -182,12 +183,12 @@ pub(crate) async fn start_agent(
     Ok(agent)
 }
 
-/// Starts a scheduler of jobs with its log under `folder` and waits until it listens.
+/// Starts the Chronos scheduler with its log under `dir` and waits until it listens.
 pub(crate) async fn start_chronos(dir: &Path, masters: &Context) -> Result<ChildProcess> {
     start_scheduler("tepui-chronos", dir, masters).await
 }
 
-/// The same of services.
+/// Starts the Marathon scheduler with its log under `dir` and waits until it listens.
 pub(crate) async fn start_marathon(dir: &Path, masters: &Context) -> Result<ChildProcess> {
     start_scheduler("tepui-marathon", dir, masters).await
 }
@@ -195,18 +196,18 @@ pub(crate) async fn start_marathon(dir: &Path, masters: &Context) -> Result<Chil
 async fn start_scheduler(name: &str, dir: &Path, masters: &Context) -> Result<ChildProcess> {
     let port = free_port()?;
     let mut flags = vec![
-        // What the masters are told, too.
+        // Same quota as on the masters.
         "--state_quota=8GB".to_owned(),
         format!("--master={}", masters.masters().join(",")),
         "--http_address=127.0.0.1".to_owned(),
         format!("--http_port={port}"),
     ];
     if let Some(tls) = &masters.tls {
-        // A certificate of its own would be that of its port, too.
+        // Pass only the CA: a certificate would also enable TLS on the scheduler's own port.
         flags.push(format!("--tls_ca_file={}", tls.authorities().display()));
     }
     if let Some(credentials) = &masters.credentials {
-        // The folder is ours alone.
+        // The directory is private to this run.
         let secret_file = dir.join("secret");
         std::fs::write(&secret_file, &credentials.secret)?;
         flags.push(format!(
@@ -232,7 +233,7 @@ async fn start_on_loopback(
     spawn_and_wait(name, dir, port, &flags.collect::<Vec<_>>()).await
 }
 
-/// Starts a binary and waits until it listens at its port.
+/// Spawns a binary and waits until it listens on `port`.
 async fn spawn_and_wait(
     name: &str,
     dir: &Path,

@@ -1,10 +1,10 @@
-//! `tepui-bench commit`: what it costs to make something durable on a majority of the masters.
+//! `tepui-bench commit`: latency and throughput of writes committed by a quorum of masters.
 //!
-//! Writers set variables of the state service, each its own, one after the other: a write passes
-//! through the whole master (decoding, machine, log, disk, peers, view) and is answered when it is
-//! committed. The leader itself measures the part from the proposal of an entry until it is
-//! committed (the newest thousand of them). The floor is what no implementation could save: a round trip to a peer and a synced
-//! append, with as many masters syncing to the same disk at once.
+//! Each writer repeatedly sets its own variable in the state service. A write passes through the
+//! whole master (decoding, state machine, log, disk, peers, view) and gets its response once
+//! committed. The leader itself measures the time from proposal to commit, over the latest 1,000
+//! entries. The baseline is the unavoidable cost: one round trip to a peer plus one synced append,
+//! with as many concurrent writers on the disk as there are masters.
 
 use crate::{baseline, cluster::LocalMasters, harness::statistics::duration_quantile, http_client};
 use anyhow::{Context, Result, bail};
@@ -33,16 +33,16 @@ pub(crate) struct CommitOptions {
     masters: u8,
 }
 
-/// Writers that share a connection.
+/// Number of writers that share a connection.
 const WRITERS_PER_CLIENT: usize = 50;
 
-/// Runs the benchmark and reports.
+/// Runs the benchmark and returns its JSON report.
 pub(crate) async fn run(options: CommitOptions) -> Result<Value> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let masters = LocalMasters::start(dir.path(), options.masters.into()).await?;
     let addresses = masters.addresses().to_vec();
     let bytes = options.bytes as usize;
-    // Written once before it is measured, so that a leader is there and connections are open.
+    // Warm up, so that a leader is elected and connections are open before measuring.
     run_writers(&addresses, 1, bytes, Duration::from_millis(500)).await?;
     let sync = baseline::concurrent_appends(dir.path(), bytes, 300, options.masters.into())?;
     let round_trip = baseline::round_trip(2000)?;
@@ -106,7 +106,7 @@ pub(crate) async fn run(options: CommitOptions) -> Result<Value> {
     }))
 }
 
-/// The time that each write took.
+/// Runs the writers for `duration` and returns the latency of each write.
 async fn run_writers(
     masters: &[SocketAddr],
     writers: usize,

@@ -1,9 +1,9 @@
-//! CPU time and memory of processes, from `/proc`.
+//! Reads the CPU time and memory usage of processes from `/proc`.
 
 use anyhow::{Context, Result, bail};
 use std::time::Duration;
 
-/// CPU time that a process has used so far, user and system.
+/// Returns the CPU time (user and system) that a process has used.
 pub(crate) fn process_cpu_time(pid: u32) -> Result<Duration> {
     let process = procfs::process::Process::new(i32::try_from(pid)?)
         .with_context(|| format!("cannot inspect process {pid}"))?;
@@ -14,13 +14,13 @@ pub(crate) fn process_cpu_time(pid: u32) -> Result<Duration> {
     ))
 }
 
-/// CPU time that everything on the machine has used so far, the kernel too.
+/// Returns the CPU time used by the whole host, including the kernel.
 pub(crate) fn host_cpu_time() -> Result<Duration> {
     let contents = std::fs::read_to_string("/proc/stat")?;
     let line = contents.lines().next().unwrap_or_default();
     let ticks = line.split_whitespace().skip(1).map(str::parse::<u64>);
     let ticks = ticks.collect::<Result<Vec<_>, _>>()?;
-    // user, nice, system, idle, waiting for disks, interrupts of two kinds.
+    // Fields: user, nice, system, idle, iowait, irq, softirq.
     let [user, nice, system, _, _, irq, softirq, ..] = ticks[..] else {
         bail!("unexpected first line in /proc/stat: {line:?}");
     };
@@ -30,7 +30,7 @@ pub(crate) fn host_cpu_time() -> Result<Duration> {
     ))
 }
 
-/// Memory that belongs to this process alone, bytes.
+/// Returns the private (unshared) memory of a process, in bytes.
 pub(crate) fn private_memory(pid: u32) -> Result<u64> {
     let contents = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
     let kilobytes: u64 = contents

@@ -1,7 +1,7 @@
-//! `tepui-bench docker`: what the agent adds to the engine's own create and start.
+//! `tepui-bench docker`: the agent's overhead on top of the Docker engine's create and start.
 //!
-//! Bare launches and launches through the agent alternate on the same engine in the same
-//! run, so that the engine's mood is in both.
+//! Direct launches and launches through the agent alternate on the same engine, so that variations
+//! in its performance affect both equally.
 
 use crate::{baseline::median, cluster, cpu};
 use anyhow::{Context, Result, bail};
@@ -31,7 +31,7 @@ pub(crate) struct DockerOptions {
     docker_socket: String,
 }
 
-/// Runs the benchmark and reports.
+/// Runs the benchmark and returns its JSON report.
 pub(crate) async fn run(options: DockerOptions) -> Result<Value> {
     let docker =
         Docker::connect_with_unix(&options.docker_socket, 120, bollard::API_DEFAULT_VERSION)?
@@ -112,7 +112,7 @@ async fn launch_direct(docker: &Docker, image: &str, index: usize) -> Result<Dur
     Ok(elapsed)
 }
 
-/// From the ACCEPT to the RUNNING update, both as the framework sees them.
+/// Returns the time from ACCEPT to the TASK_RUNNING update, as observed by the framework.
 async fn launch_via_agent(
     driver: &Driver,
     events: &mut Events,
@@ -138,7 +138,7 @@ async fn launch_via_agent(
                     let mut task = task::task(&id, &offer, 0.1, 32.0, command);
                     task.container = Some(task::docker(image));
                     accepted_at = Some(Instant::now());
-                    // Zero: the rest must come back for the next launch.
+                    // No filter: the unused resources must be offered again for the next launch.
                     let filters = v1::Filters {
                         refuse_seconds: Some(0.0),
                     };
@@ -165,7 +165,7 @@ async fn launch_via_agent(
     bail!("the scheduler session ended unexpectedly")
 }
 
-/// Waits until the agent has removed what this run started.
+/// Waits up to 60 s for the agent to remove the containers that this run started.
 async fn wait_for_container_removal(docker: &Docker) -> Result<()> {
     let started = Instant::now();
     loop {

@@ -1,10 +1,9 @@
-//! `tepui-bench failover`: from the death of the leader to the next offer, over the size of the
-//! cluster.
+//! `tepui-bench failover`: time from leader failure to the next offer, by cluster size.
 //!
-//! Three masters, agents that run nothing on real sockets (a hundred share a connection unless told otherwise, each
-//! with a link to every master), tasks that do not end, one framework. The framework keeps the
-//! offers it gets, so the next one comes from the next leader. Agents' threads have the lowest
-//! priority: in a cluster they are on other machines.
+//! The cluster has three masters by default, no-op agents on real sockets, long-running tasks and
+//! one framework. Each agent has a link to every master, and by default 100 agents share a
+//! connection. The framework holds the offers that it receives, so its next offer comes from the
+//! next leader. Agent threads run at low priority, because real agents run on other hosts.
 
 use crate::{
     cluster::LocalMasters,
@@ -56,23 +55,23 @@ pub(crate) struct FailoverOptions {
     planned: bool,
 }
 
-/// How long anything may take before the run is given up.
+/// Time limit for each step, after which the run fails.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 const CPUS: f64 = 0.1;
 const MEM_MB: f64 = 32.0;
 
-/// What the framework last saw.
+/// The latest events observed by the framework.
 #[derive(Debug, Clone, Default)]
 struct FrameworkStatus {
-    /// Subscriptions so far, and the port of the master of the last one.
+    /// Number of subscriptions so far. `port` identifies the master of the latest one.
     subscriptions: u64,
     port: u16,
-    /// When it last subscribed, and when the first offer after that came.
+    /// Time of the latest subscription. `first_offer_at` is the first offer after it.
     subscribed_at: Option<Instant>,
     first_offer_at: Option<Instant>,
 }
 
-/// Runs the benchmark and reports.
+/// Runs the benchmark and returns its JSON report.
 pub(crate) async fn run(options: FailoverOptions) -> Result<Value> {
     let progress = ProgressBar::no_length();
     progress.set_style(ProgressStyle::with_template("{spinner} {msg}")?);
@@ -127,7 +126,8 @@ async fn measure_cluster_size(
     let (framework_status, mut status_rx) = watch::channel(FrameworkStatus::default());
     let tasks = options.tasks_per_agent;
     let (start_tx, start_rx) = watch::channel(false);
-    // A thread of its own: thousands of agents are not in the process of a real one.
+    // Run the framework on its own thread: a real one does not share a process with thousands of
+    // agents.
     let (result_tx, result_rx) = oneshot::channel();
     let (_stop, stopped) = oneshot::channel::<()>();
     std::thread::spawn(move || {
@@ -144,7 +144,7 @@ async fn measure_cluster_size(
         let result = runtime
             .context("failed to create the framework's runtime")
             .and_then(|it| it.block_on(run));
-        // Nobody listens when the measurement is over.
+        // The receiver is gone once the measurement has finished.
         let _ = result_tx.send(result);
     });
     workload.spawn(async move { result_rx.await? });
@@ -201,7 +201,8 @@ async fn measure_cluster_size(
     let mut unchanged = 0;
     for round in 0..options.rounds {
         progress.set_message(format!("{agents} agents: failover {}", round + 1));
-        // Everybody, the killed one of the last round included, knows who leads.
+        // Wait until every master, including the one killed in the previous round, knows the
+        // leader.
         for address in &addresses {
             wait_for_known_leader(*address).await?;
         }
@@ -225,7 +226,7 @@ async fn measure_cluster_size(
         } else {
             masters.kill(leader);
         }
-        // Alone, it is its own successor.
+        // A single master must be restarted to become the next leader.
         if addresses.len() == 1 && !options.planned {
             masters.restart(leader).await?;
         }
@@ -274,19 +275,20 @@ async fn measure_cluster_size(
     }))
 }
 
-/// Threads for agents, which are on other machines than masters and frameworks: they take the
-/// processor time that those leave.
+/// Low-priority runtime for the simulated agents. Real agents run on other hosts, so these threads
+/// should use only the CPU time that the masters and the framework leave idle.
 struct AgentRuntime(Option<Runtime>);
 
 impl AgentRuntime {
-    /// Nice value of its threads: a tenth of the share of others.
+    /// Nice value of the threads, which gives them a tenth of the default CPU share.
     const NICENESS: i32 = 10;
 
     fn new() -> Result<AgentRuntime> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .on_thread_start(|| {
-                // To Linux "this process" is the calling thread. Lower is always allowed.
+                // On Linux, `setpriority` applies to the calling thread. Lowering the priority
+                // needs no privileges.
                 let _ = rustix::process::setpriority_process(None, AgentRuntime::NICENESS);
             })
             .build()?;
@@ -304,7 +306,7 @@ impl AgentRuntime {
 impl Drop for AgentRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
-            // What still runs is not waited for.
+            // Do not wait for tasks that are still running.
             runtime.shutdown_background();
         }
     }
@@ -314,13 +316,15 @@ fn master_memory(masters: &LocalMasters, index: usize) -> Result<u64> {
     cpu::private_memory(masters.id(index).context("the leader is not running")?)
 }
 
-/// Memory of a master that has come to rest: what a burst needed is given back after a while.
+/// Returns a master's memory usage once it is stable. Memory needed for a burst is released after a
+/// delay.
 async fn steady_state_memory(
     masters: &LocalMasters,
     index: usize,
     progress: &ProgressBar,
 ) -> Result<u64> {
-    /// Readings, a [`REST`] apart, that differ by less than a hundredth.
+    /// Number of consecutive readings, [`READING_INTERVAL`] apart, that must differ by less than 1
+    /// %.
     const STABLE_READINGS: usize = 5;
     const READING_INTERVAL: Duration = Duration::from_secs(1);
     const MAX_READINGS: usize = 60;
@@ -376,7 +380,7 @@ async fn wait_for_count(
     }
 }
 
-/// Waits until the master at `address` leads or knows who does.
+/// Waits until the master at `address` is the leader or knows the leader.
 async fn wait_for_known_leader(address: SocketAddr) -> Result<()> {
     let started = Instant::now();
     loop {
@@ -390,7 +394,7 @@ async fn wait_for_known_leader(address: SocketAddr) -> Result<()> {
     }
 }
 
-/// Which task is where, and whether it was heard of.
+/// The tasks on each agent, and whether a status update has confirmed each of them.
 #[derive(Debug, Default)]
 struct TaskPlacements {
     by_agent: BTreeMap<String, HashMap<String, bool>>,
@@ -428,7 +432,7 @@ impl TaskPlacements {
     }
 }
 
-/// Once told to start, fills every agent with its tasks. What it is offered otherwise it keeps.
+/// Launches `tasks` tasks on every agent once `started` is set. Holds all other offers.
 async fn run_framework(
     session: Session,
     tasks: usize,
@@ -438,7 +442,8 @@ async fn run_framework(
     let Session { driver, mut events } = session;
     let mut placements = TaskPlacements::default();
     let mut next_task_id = 0u64;
-    // Answered one by one between events: who does not read is taken for stuck.
+    // Offers are handled one at a time between events, because a framework that stops reading is
+    // considered stalled.
     let mut held_offers = VecDeque::new();
     loop {
         let is_waiting = !*started.borrow();
@@ -464,7 +469,8 @@ async fn run_framework(
                     it.subscribed_at = Some(now);
                     it.first_offer_at = None;
                 });
-                // What runs all the same is told by the reconciliation that follows.
+                // The reconciliation that follows reports any of these tasks that are in fact
+                // running.
                 placements.remove_unconfirmed();
             }
             Event::Update(status) => placements.handle_status(&status),
@@ -475,14 +481,14 @@ async fn run_framework(
                 });
                 held_offers.extend(offers);
             }
-            // What was offered before is no more.
+            // A disconnect invalidates all outstanding offers.
             Event::Disconnected { .. } => held_offers.clear(),
             _ => {}
         }
     }
 }
 
-/// Fills an offer with the tasks that its agent has not got yet.
+/// Uses an offer to launch the tasks that its agent is still missing.
 async fn launch_missing_tasks(
     driver: &Driver,
     placements: &mut TaskPlacements,
@@ -508,7 +514,7 @@ async fn launch_missing_tasks(
         refuse_seconds: Some(0.0),
     };
     match driver.launch(&offer, task_infos, Some(filters)).await {
-        // It is heard of, or placed again.
+        // After a disconnect, the tasks are either confirmed by an update or launched again.
         Ok(()) | Err(Error::Disconnected(_)) => Ok(()),
         Err(error) => Err(error.into()),
     }

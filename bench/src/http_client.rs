@@ -1,4 +1,5 @@
-//! One plain request to a master: what a benchmark has to ask beside its workload.
+//! Minimal HTTP client for the control requests that a benchmark sends to masters outside its
+//! workload.
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -8,7 +9,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// The status and the body of the answer.
+/// Sends one request and returns the status code and body of the response.
 pub(crate) async fn send_request(
     address: SocketAddr,
     method: &str,
@@ -33,7 +34,7 @@ pub(crate) async fn send_request(
     Ok((status, body.to_owned()))
 }
 
-/// Everything that a master counts, by name.
+/// Returns the master's metrics snapshot, keyed by metric name.
 pub(crate) async fn fetch_metrics(address: SocketAddr) -> Result<BTreeMap<String, f64>> {
     let (status, body) = send_request(address, "GET", "/metrics/snapshot", "").await?;
     if status != 200 {
@@ -42,7 +43,7 @@ pub(crate) async fn fetch_metrics(address: SocketAddr) -> Result<BTreeMap<String
     Ok(serde_json::from_str(&body)?)
 }
 
-/// The term of the masters' log; a change of leader makes it rise.
+/// Returns the highest Raft term among the masters. It increases with each leader change.
 pub(crate) async fn fetch_raft_term(masters: &[SocketAddr]) -> Result<u64> {
     let mut max_term = 0;
     for address in masters {
@@ -52,12 +53,12 @@ pub(crate) async fn fetch_raft_term(masters: &[SocketAddr]) -> Result<u64> {
     Ok(max_term)
 }
 
-/// Whether the master at `address` leads or knows who does.
+/// Returns whether the master at `address` is the leader or knows the leader.
 pub(crate) async fn knows_leader(address: SocketAddr) -> Result<bool> {
     Ok(send_request(address, "GET", "/redirect", "").await?.0 == 307)
 }
 
-/// Which of `masters` leads.
+/// Returns the index of the leader in `masters`.
 pub(crate) async fn find_leader(masters: &[SocketAddr]) -> Result<usize> {
     for (index, address) in masters.iter().enumerate() {
         if fetch_metrics(*address).await?.get("master/elected") == Some(&1.0) {
@@ -67,7 +68,7 @@ pub(crate) async fn find_leader(masters: &[SocketAddr]) -> Result<usize> {
     bail!("no master is the leader")
 }
 
-/// Hands leadership over to any other master; returns when it is done.
+/// Transfers leadership to any other master and waits for the transfer to complete.
 pub(crate) async fn transfer_leadership(leader: SocketAddr) -> Result<Value> {
     let path = "/tepui/v1/masters/transfer";
     let (status, body) = send_request(leader, "POST", path, "{}").await?;

@@ -1,4 +1,4 @@
-//! The store of a master of a large cluster, made without running one.
+//! Generates the Raft store of a large cluster's master without running a cluster.
 
 use anyhow::{Context, Result};
 use prost::Message;
@@ -15,18 +15,18 @@ use tepui_replication::{
 use tepui_state::ClusterState;
 
 const FRAMEWORKS: usize = 10;
-/// Rows of one write.
+/// A batch is written once more than this many records are dirty.
 const WRITE_BATCH_RECORDS: usize = 10_000;
 
-/// What was made.
+/// Size of a generated store.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct GeneratedStore {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
 }
 
-/// Makes the store of the only master of a cluster with so many agents, and so many running tasks
-/// on each.
+/// Generates the store of a single-master cluster with `agents` agents and `tasks_per_agent`
+/// running tasks on each.
 pub(crate) fn generate_store(
     work_dir: &Path,
     agents: usize,

@@ -1,4 +1,4 @@
-//! `tepui-bench launch`: the rate at which launches become acknowledged RUNNING.
+//! `tepui-bench launch`: measures launch throughput, from ACCEPT to acknowledged TASK_RUNNING.
 
 use crate::{
     baseline,
@@ -47,18 +47,18 @@ pub(crate) struct LaunchOptions {
     http: bool,
 }
 
-/// Resources of one task: 24 cpus hold 240 of them at a time.
+/// Resources per task: an agent with 24 CPUs fits 240 tasks.
 const CPUS: f64 = 0.1;
 const MEM_MB: f64 = 32.0;
 
-/// What the frameworks of a run count together.
+/// Counters shared by all frameworks of a run.
 #[derive(Debug, Default)]
 struct AcceptCounters {
     launches: AtomicU64,
     accepts: AtomicU64,
 }
 
-/// Runs the benchmark and reports.
+/// Runs the benchmark and returns the result as JSON.
 pub(crate) async fn run(options: LaunchOptions) -> Result<Value> {
     let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let local_masters = match options.master.is_empty() {
@@ -76,7 +76,7 @@ pub(crate) async fn run(options: LaunchOptions) -> Result<Value> {
     )?);
     progress.set_message("registering agents");
     let counters = Arc::new(NoopAgentCounters::default());
-    // Ended before the master is, so that its end is no news to them.
+    // Dropped before the masters, so that agents and frameworks do not see them exit.
     let mut workload = JoinSet::new();
     let connections = Arc::new(ConnectionPool::new(&masters, options.agents)?);
     for index in 0..options.agents {
@@ -180,7 +180,7 @@ pub(crate) async fn run(options: LaunchOptions) -> Result<Value> {
     }))
 }
 
-/// Waits for `done`; an error when an agent or a framework ends before.
+/// Waits for `done`. Fails if an agent or a framework exits first.
 async fn run_unless_workload_exits<T>(
     workload: &mut JoinSet<Result<()>>,
     done: impl Future<Output = T>,
@@ -209,13 +209,13 @@ async fn wait_for_agents(progress: &ProgressBar, counter: &AtomicU64, target: u6
     }
 }
 
-/// All counters at one moment.
+/// All counters at one point in time.
 struct CounterSample {
     at: Instant,
     running: u64,
     launches: u64,
     accepts: u64,
-    /// Of each master that was started here.
+    /// CPU time of each master that the benchmark started.
     master_cpu: Vec<Duration>,
     own_cpu: Duration,
 }
@@ -242,7 +242,7 @@ impl CounterSample {
         self.master_cpu.iter().sum()
     }
 
-    /// CPU time since `before` of the master that used the most: the leader.
+    /// Returns the CPU time that the busiest master (the leader) has used since `before`.
     fn busiest_master_cpu_since(&self, before: &CounterSample) -> Duration {
         let pairs = self.master_cpu.iter().zip(&before.master_cpu);
         pairs
@@ -262,7 +262,7 @@ fn example_task() -> v1::TaskInfo {
     task::task("bench-0-1000000", &offer, CPUS, MEM_MB, task::shell("true"))
 }
 
-/// Fills every offer with tasks.
+/// Runs a framework that launches tasks on every offer.
 async fn run_framework(
     index: usize,
     session: Session,
@@ -304,7 +304,7 @@ async fn fill_offer(
     }
     accepted.launches.fetch_add(count as u64, Ordering::Relaxed);
     accepted.accepts.fetch_add(1, Ordering::Relaxed);
-    // No filter: what is left is offered again at once.
+    // A zero filter, so that the remainder is re-offered immediately.
     let filters = v1::Filters {
         refuse_seconds: Some(0.0),
     };

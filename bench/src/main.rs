@@ -1,9 +1,9 @@
-//! `tepui-bench`: what the system costs, measured.
+//! `tepui-bench`: the benchmark harness.
 //!
-//! Workloads of the allocator run in this process; the others drive a cluster over real sockets.
-//! Every one measures in the same run what the machine can do (bare loops, bare disk, loopback):
-//! ratios to that say something, absolute numbers depend on the machine. `docs/bench.md` says how
-//! to read the results.
+//! Allocator workloads run in this process; the others drive a cluster over real sockets. Each
+//! workload also measures a host baseline in the same run (bare loops, raw disk, loopback). Ratios
+//! to the baseline are meaningful, whereas absolute numbers depend on the host. `docs/bench.md`
+//! explains how to read the results.
 
 mod allocator;
 mod baseline;
@@ -33,7 +33,7 @@ use std::process::exit;
 #[global_allocator]
 static ALLOCATOR: memory::CountingAllocator = memory::CountingAllocator;
 
-/// Benchmarks of Tepui.
+/// Benchmarks for Tepui
 #[derive(Debug, Parser)]
 #[command(version, about)]
 struct BenchCli {
@@ -74,7 +74,7 @@ enum BenchCommand {
     Workload(Vec<String>),
 }
 
-/// Everything that `run` can run.
+/// Returns all workloads that the `run` command supports.
 fn all_workloads() -> Vec<&'static Workload> {
     [allocator::ALL, cluster_workloads::ALL].concat()
 }
@@ -89,7 +89,7 @@ fn main() {
     }
 }
 
-/// The status to end with.
+/// Runs the subcommand and returns the exit status.
 fn run(arguments: BenchCli) -> anyhow::Result<i32> {
     Ok(match arguments.command {
         BenchCommand::List => {
@@ -127,7 +127,7 @@ fn run(arguments: BenchCli) -> anyhow::Result<i32> {
     })
 }
 
-/// Runs one of those that print a report as JSON.
+/// Runs a standalone benchmark and prints its report as JSON.
 fn run_json_benchmark(
     run: impl Future<Output = anyhow::Result<serde_json::Value>>,
 ) -> anyhow::Result<i32> {

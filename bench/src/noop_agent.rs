@@ -1,9 +1,11 @@
-//! An agent that runs nothing: it keeps a link to every master, attaches to the one that leads,
-//! reports every task as running at once and, when told to, as finished once that was
-//! acknowledged or once the time is over that its command would sleep.
+//! A no-op agent for benchmarks: it speaks the agent protocol but starts no processes.
 //!
-//! What is left is the cost of the masters, the links and the framework. Agents share
-//! connections, on which each link is a stream of gRPC, unless a run gives each its own.
+//! It keeps a link to every master, attaches to the leader, and immediately reports every task as
+//! TASK_RUNNING. Depending on [`TaskLifetime`], it reports TASK_FINISHED once that update is
+//! acknowledged, or after the time that the task's command would sleep.
+//!
+//! Only the cost of the masters, the links and the framework remains. Unless a run gives each agent
+//! its own connection, agents share connections and each link is one gRPC stream.
 
 use anyhow::{Context, Result};
 use futures_util::stream::BoxStream;
@@ -34,53 +36,53 @@ use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::transport::{Channel, Endpoint};
 
-/// What all agents of a run count together.
+/// Counters shared by all agents of a run.
 #[derive(Debug, Default)]
 pub(crate) struct NoopAgentCounters {
-    /// Attachments that a leader has confirmed.
+    /// Attachments confirmed by a leader.
     pub(crate) attached: AtomicU64,
-    /// Of those, the ones for which a digest was enough.
+    /// Attachments for which the digest matched, so that no full registration was needed.
     pub(crate) attached_by_digest: AtomicU64,
-    /// Bytes of the frames by which agents attached.
+    /// Total size of the `Attach` and `Register` messages sent.
     pub(crate) attach_bytes: AtomicU64,
-    /// Tasks whose RUNNING the framework has acknowledged.
+    /// Tasks whose TASK_RUNNING the framework has acknowledged.
     pub(crate) running: AtomicU64,
-    /// Tasks whose FINISHED the framework has acknowledged.
+    /// Tasks whose TASK_FINISHED the framework has acknowledged.
     pub(crate) finished: AtomicU64,
-    /// Links that are open now.
+    /// Links that are currently open.
     pub(crate) links: AtomicU64,
-    /// The first task, as its framework described it.
+    /// The first task launched, as its framework sent it.
     pub(crate) example_task: OnceLock<v1::TaskInfo>,
 }
 
-/// Frames that may wait for the socket; a burst is one ACCEPT's tasks, two frames each.
+/// Capacity of a link's send queue. A burst is two frames for each task of one ACCEPT.
 const SEND_QUEUE_CAPACITY: usize = 4096;
 
-/// Agents on one connection to a master, unless a run says otherwise. A real one has its own.
+/// Default number of agents that share one connection to a master. A real agent has its own.
 pub(crate) const AGENTS_PER_CONNECTION: usize = 100;
 
-/// Wait before a link that broke is opened again, doubled with each try and partly left to chance,
-/// as agents do: thousands that try all the time would be all that a machine does.
+/// Reconnect backoff, exponential with jitter as in real agents. Without it, thousands of retrying
+/// agents would saturate the host.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Connections to the masters, shared by agents.
+/// Connections to the masters, shared by groups of agents.
 #[derive(Debug)]
 pub(crate) struct ConnectionPool {
-    /// By master, then by group of agents.
+    /// Indexed by master, then by agent group.
     channels: Vec<Vec<Channel>>,
     masters: Vec<SocketAddr>,
-    /// Agents of a group.
+    /// Number of agents per group.
     agents_per_connection: usize,
 }
 
 impl ConnectionPool {
-    /// Connections for so many agents, made when they are first used.
+    /// Creates a pool for `agents` agents. Connections are opened on first use.
     pub(crate) fn new(masters: &[SocketAddr], agents: usize) -> Result<ConnectionPool> {
         ConnectionPool::with_sharing(masters, agents, AGENTS_PER_CONNECTION)
     }
 
-    /// The same with one for every `sharing` agents.
+    /// Creates a pool with one connection per master for every `agents_per_connection` agents.
     pub(crate) fn with_sharing(
         masters: &[SocketAddr],
         agents: usize,
@@ -105,7 +107,8 @@ impl ConnectionPool {
         })
     }
 
-    /// Opens the link of an agent to a master. One that shares nothing has the kind of real agents.
+    /// Opens an agent's link to a master. An agent with its own connection uses the same upgraded
+    /// HTTP link as a real agent.
     async fn open_link(
         &self,
         master: usize,
@@ -128,30 +131,30 @@ impl ConnectionPool {
     }
 }
 
-/// When tasks of a no-op agent end.
+/// When a no-op agent's tasks finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TaskLifetime {
-    /// They stay.
+    /// Tasks never finish.
     Unlimited,
-    /// Once their RUNNING was acknowledged.
+    /// Tasks finish as soon as TASK_RUNNING is acknowledged.
     Immediate,
-    /// After as many seconds as their command `sleep N` says.
+    /// Tasks finish after the N seconds of their `sleep N` command.
     SleepDuration,
 }
 
-/// What a no-op agent is like.
+/// Resources and behavior of a no-op agent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgentProfile {
-    /// What it offers.
+    /// Total CPUs.
     pub(crate) cpus: f64,
-    /// What it offers.
+    /// Total memory in MB.
     pub(crate) mem_mb: f64,
-    /// Of its tasks.
+    /// When its tasks finish.
     pub(crate) task_lifetime: TaskLifetime,
 }
 
 impl AgentProfile {
-    /// One of the usual size.
+    /// Returns a profile with the default resources.
     pub(crate) const fn with_task_lifetime(task_lifetime: TaskLifetime) -> AgentProfile {
         AgentProfile {
             cpus: 24.0,
@@ -185,21 +188,21 @@ fn capabilities() -> Vec<String> {
     .to_vec()
 }
 
-/// A task that has not both ended and been acknowledged.
+/// A task whose terminal update has not been acknowledged yet.
 #[derive(Debug)]
 struct NoopTask {
     run: RunTask,
     state: v1::TaskState,
-    /// The update that the framework has not acknowledged.
+    /// The status update that is waiting for acknowledgement.
     pending_update: Option<v1::TaskStatus>,
-    /// When it came.
+    /// When the launch was received.
     received_at: Instant,
 }
 
-/// A framework's id and a task's.
+/// Framework ID and task ID.
 type NoopTaskKey = (String, String);
 
-/// What the agent would keep on its disk.
+/// The state that a real agent would checkpoint.
 #[derive(Debug, Default)]
 struct NoopAgentState {
     agent_id: String,
@@ -207,11 +210,11 @@ struct NoopAgentState {
     total: Vec<v1::Resource>,
     commands_done: u64,
     tasks: BTreeMap<NoopTaskKey, NoopTask>,
-    /// Tasks whose RUNNING was acknowledged, by when they end.
+    /// Tasks whose TASK_RUNNING was acknowledged, ordered by finish time.
     finish_deadlines: BTreeSet<(Instant, NoopTaskKey)>,
 }
 
-/// One agent.
+/// A no-op agent.
 #[derive(Debug)]
 pub(crate) struct NoopAgent {
     index: usize,
@@ -222,7 +225,7 @@ pub(crate) struct NoopAgent {
 }
 
 impl NoopAgent {
-    /// A new agent.
+    /// Creates an unregistered agent.
     pub(crate) fn new(
         index: usize,
         profile: AgentProfile,
@@ -247,7 +250,7 @@ impl NoopAgent {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Distinct addresses: agents at the same one replace each other.
+    /// Returns a unique address, because agents with the same address replace each other.
     fn address(&self) -> String {
         let index = self.index;
         format!(
@@ -262,7 +265,7 @@ impl NoopAgent {
         format!("boot-{}", self.index)
     }
 
-    /// Keeps a link to one master, for ever.
+    /// Keeps a link open to one master, reconnecting with backoff. Never returns.
     pub(crate) async fn maintain_link(
         self: Arc<Self>,
         connections: Arc<ConnectionPool>,
@@ -271,7 +274,7 @@ impl NoopAgent {
         let mut backoff = INITIAL_BACKOFF;
         loop {
             let mut was_open = false;
-            // The end of a link is a master's end, which is what some runs are about.
+            // A link ends when its master exits, which some benchmarks cause on purpose.
             let _ = self.run_link(&connections, master, &mut was_open).await;
             if was_open {
                 self.counters.links.fetch_sub(1, Ordering::Relaxed);
@@ -294,7 +297,7 @@ impl NoopAgent {
             .await?;
         *was_open = true;
         self.counters.links.fetch_add(1, Ordering::Relaxed);
-        // Only the leader is told what ends.
+        // Only the link to the leader reports finished tasks.
         let mut is_leader = false;
         loop {
             let deadline = match is_leader {
@@ -329,12 +332,12 @@ impl NoopAgent {
         }
     }
 
-    /// When the next task ends.
+    /// Returns when the next task is due to finish.
     fn next_finish_deadline(&self) -> Option<Instant> {
         self.lock().finish_deadlines.first().map(|it| it.0)
     }
 
-    /// Ends the tasks whose time is over.
+    /// Finishes the tasks that are due and returns their status updates.
     fn finish_due_tasks(&self) -> Vec<agent_message::Kind> {
         let mut state = self.lock();
         let now = Instant::now();
@@ -381,7 +384,7 @@ impl NoopAgent {
                 let mut replies = vec![agent_message::Kind::CommandsDone(CommandsDone { up_to })];
                 if let Some(command::Kind::RunTask(run)) = command.kind {
                     let key = (run.framework_id.clone(), run.task_id.clone());
-                    // Sent again after a change of leader.
+                    // A new leader may resend the launch.
                     if !state.tasks.contains_key(&key) {
                         let status = task_status(&state, &run, v1::TaskState::TaskRunning);
                         replies.push(update_message(&run.framework_id, &status));
@@ -400,7 +403,7 @@ impl NoopAgent {
                 replies
             }
             Some(Kind::AcknowledgeUpdate(it)) => self.handle_acknowledgement(it),
-            // It has subscribed again, and what was told while it was away has not reached it.
+            // The framework has resubscribed and missed the updates sent while it was disconnected.
             Some(Kind::UpdateFramework(it)) => {
                 self.lock().unacknowledged_updates(Some(&it.framework_id))
             }
@@ -486,7 +489,7 @@ impl NoopAgent {
             state.total = registered.total;
         }
         self.counters.attached.fetch_add(1, Ordering::Relaxed);
-        // What was not acknowledged is told to the new leader.
+        // Resend unacknowledged updates to the new leader.
         state.unacknowledged_updates(None)
     }
 
@@ -518,7 +521,7 @@ impl NoopAgent {
 }
 
 impl NoopAgentState {
-    /// Updates that wait for their acknowledgements: of one framework, or of all.
+    /// Returns the unacknowledged updates of one framework, or of all if `framework_id` is `None`.
     fn unacknowledged_updates(&self, framework_id: Option<&str>) -> Vec<agent_message::Kind> {
         let tasks = self.tasks.values();
         tasks
@@ -534,7 +537,8 @@ impl NoopAgentState {
             .collect()
     }
 
-    /// Ends a task that nothing is unacknowledged of.
+    /// Finishes a task and returns its TASK_FINISHED update. The task must have no unacknowledged
+    /// update.
     fn finish(&mut self, key: &NoopTaskKey) -> Option<agent_message::Kind> {
         let run = self.tasks.get(key)?.run.clone();
         let status = task_status(self, &run, v1::TaskState::TaskFinished);
@@ -546,7 +550,7 @@ impl NoopAgentState {
     }
 }
 
-/// How long the command of a task sleeps; no time for another command.
+/// Returns the duration of a task's `sleep N` command, or zero for any other command.
 fn sleep_duration(run: &RunTask) -> Duration {
     let info = v1::TaskInfo::decode(run.task_info_payload.clone()).ok();
     let command = info.and_then(|it| it.command?.value).unwrap_or_default();
@@ -591,7 +595,8 @@ mod tests {
     use master_message::Kind as From;
     use tepui_proto::tepui::{agent::v1::UpdateFramework, log::v1::Command};
 
-    /// A new leader may have the agent back before the framework: without this a run would wait for ever.
+    /// After a failover the agent may reattach before the framework resubscribes. Without a resend,
+    /// the run would hang.
     #[test]
     fn resubscribed_framework_receives_unacknowledged_updates() {
         let agent = NoopAgent::new(

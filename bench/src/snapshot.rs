@@ -1,8 +1,8 @@
-//! `tepui-bench snapshot`: a master joins a large cluster and is sent all of its state.
+//! `tepui-bench snapshot`: a new master joins a large cluster and receives a snapshot of its state.
 //!
-//! The store of a cluster of that size is made on the disk, a master started on it, and another one
-//! joins. Meanwhile a client of the state service writes without a pause: the longest time that a
-//! write takes is what others notice of the snapshot.
+//! The benchmark generates the cluster's store on disk, starts a master on it, and lets a second
+//! master join. Meanwhile a client writes to the state service continuously. Its maximum write
+//! latency shows the snapshot's impact on other clients.
 
 use crate::{
     cluster::{self, ChildProcess},
@@ -35,12 +35,12 @@ pub(crate) struct SnapshotOptions {
     before: u64,
 }
 
-/// How long the other master may take.
+/// Timeout for the first master to become leader, and for the second to catch up.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(600);
-/// Between two looks at memory and members.
+/// Interval for polling memory use and membership.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs the benchmark and reports.
+/// Runs the benchmark and returns the result as JSON.
 pub(crate) async fn run(options: SnapshotOptions) -> Result<Value> {
     let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let work_dir = temp_dir.path().join("master-0");
@@ -122,7 +122,8 @@ pub(crate) async fn run(options: SnapshotOptions) -> Result<Value> {
     }))
 }
 
-/// Waits for the other master to be a voter; the most memory of each meanwhile.
+/// Waits until the follower is a voter. Returns the peak memory of the leader and of the follower
+/// in that time.
 async fn wait_until_voter(leader: &ChildProcess, follower: &ChildProcess) -> Result<(u64, u64)> {
     let started_at = Instant::now();
     let mut peaks = (0, 0);
@@ -143,7 +144,7 @@ async fn wait_until_voter(leader: &ChildProcess, follower: &ChildProcess) -> Res
     }
 }
 
-/// Writes without a pause; when each write began and what it took.
+/// Writes in a loop until stopped. Returns the start time and latency of each write.
 async fn write_continuously(
     master: String,
     stop: Arc<AtomicBool>,

@@ -1,4 +1,4 @@
-//! `tour`: the workloads with sizes that fit into some minutes, and a page of what they gave.
+//! `tour`: runs a suite of workloads, sized to finish in a few minutes, and writes an HTML report.
 
 use crate::harness::{interrupt, report, result::RunResults, runner, table, workload::Workload};
 use anyhow::{Context, Result};
@@ -18,17 +18,17 @@ pub(crate) struct SuiteOptions {
     only: Vec<String>,
 }
 
-/// One run of the tour.
+/// One workload run of the suite.
 struct SuiteEntry {
     workload: &'static str,
     parameters: &'static [&'static str],
     sizes: &'static [&'static str],
-    /// When it is to be quick.
+    /// Sizes used with `--quick`.
     quick_sizes: &'static [&'static str],
 }
 
 impl SuiteEntry {
-    /// Whether its samples take a second each.
+    /// Returns whether each sample of this workload takes one second.
     fn samples_take_one_second(&self) -> bool {
         matches!(self.workload, "offers" | "launch")
     }
@@ -157,10 +157,11 @@ const SUITE: &[SuiteEntry] = &[
     },
 ];
 
-/// Runs the tour: the status to end with.
+/// Runs the suite and returns the process exit code.
 ///
 /// # Errors
-/// The folder cannot be written. A workload that fails is named on the page.
+/// Fails if the output directory cannot be written. A failed workload is listed in the report
+/// instead.
 pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Result<i32> {
     let out_dir = &options.out;
     std::fs::create_dir_all(out_dir)

@@ -1,4 +1,5 @@
-//! Counts the system calls of processes and of everything that they start, where `perf` is there and may.
+//! Counts the system calls of processes and their descendants with `perf`, if it is installed and
+//! permitted.
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
@@ -8,17 +9,17 @@ use std::{
     time::Duration,
 };
 
-/// Within this time `perf` says that it must not, if that is so.
+/// If `perf` lacks permission, it exits within this time.
 const PERF_STARTUP_WAIT: Duration = Duration::from_millis(500);
 
-/// A `perf` that counts.
+/// A running `perf stat` process.
 pub(crate) struct SyscallCounter {
     perf: Child,
     output_path: PathBuf,
 }
 
 impl SyscallCounter {
-    /// Begins to count; nothing where that is not possible. Notes are written into `folder`.
+    /// Starts counting, with the output file in `dir`. Returns `None` if `perf` is unavailable.
     pub(crate) fn start(processes: &[u32], dir: &Path) -> Result<Option<SyscallCounter>> {
         let mut pids = Vec::new();
         for pid in processes {
@@ -44,7 +45,7 @@ impl SyscallCounter {
         Ok((!has_exited).then_some(SyscallCounter { perf, output_path }))
     }
 
-    /// Ends it: how many there were.
+    /// Stops counting and returns the number of system calls.
     pub(crate) fn finish(mut self) -> Result<u64> {
         let pid = Pid::from_child(&self.perf);
         kill_process(pid, Signal::INT)?;
@@ -58,20 +59,21 @@ impl SyscallCounter {
 
 impl Drop for SyscallCounter {
     fn drop(&mut self) {
-        // It has ended after a count.
+        // `perf` has already exited if `finish` was called.
         let _ = self.perf.kill();
         let _ = self.perf.wait();
     }
 }
 
-/// What a process will start is counted with it, what it has started is not.
+/// Adds a process and its descendants to `pids`. `perf` follows future children, but not existing
+/// ones.
 fn collect_process_tree(pid: u32, pids: &mut Vec<u32>) -> Result<()> {
     pids.push(pid);
     for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
-        // A thread may have ended meanwhile.
+        // The thread may have exited in the meantime.
         let children = std::fs::read_to_string(task?.path().join("children")).unwrap_or_default();
         for child in children.split_whitespace().filter_map(|it| it.parse().ok()) {
-            // So may a child.
+            // The child may have exited in the meantime.
             let _ = collect_process_tree(child, pids);
         }
     }

@@ -1,5 +1,5 @@
-//! `tepui-bench replay` as others use it: files in, lines out, a partner on a pipe; and what it
-//! gives beside dominant resource fairness computed here from nothing but the papers.
+//! Tests of `tepui-bench replay`: golden files, and an interactive session over pipes that is
+//! checked against an independent implementation of DRF from the papers.
 
 use serde_json::{Value, json};
 use std::{
@@ -19,7 +19,7 @@ fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/replay")
 }
 
-/// Every `.in` gives its `.out`; `TEPUI_GOLDEN=write` writes those anew.
+/// Each `.in` file must produce its `.out` file. `TEPUI_GOLDEN=write` regenerates the `.out` files.
 #[test]
 fn golden_files() {
     let mut count = 0;
@@ -45,7 +45,7 @@ fn golden_files() {
     assert!(count >= 2);
 }
 
-/// A partner that speaks over pipes and waits for each answer.
+/// A `replay` child process, driven over pipes one response at a time.
 struct ReplayProcess {
     input: std::process::ChildStdin,
     output: BufReader<std::process::ChildStdout>,
@@ -85,22 +85,22 @@ impl ReplayProcess {
     }
 }
 
-/// Hierarchical dominant resource fairness, written for this test: shares as fractions, summed
-/// over everything that is held whenever one is needed. Sections 4 of the DRF paper and of the
-/// H-DRF paper; a role that has both frameworks and roles below it has its frameworks in a role
-/// `.` of their own (behaviour of Mesos).
+/// Reference implementation of hierarchical dominant resource fairness, following section 4 of the
+/// DRF paper and of the H-DRF paper. Shares are recomputed from all allocations on every use. As in
+/// Mesos, a role with both frameworks and child roles keeps its frameworks in a virtual child role
+/// `.`.
 #[derive(Default)]
 struct ReferenceDrf {
     total: [u128; 2],
     weights: BTreeMap<String, u128>,
-    /// Roles by framework.
+    /// Role of each framework.
     frameworks: BTreeMap<String, String>,
-    /// By framework: cpus and memory in thousandths.
+    /// CPUs and memory allocated to each framework, in thousandths.
     allocated: BTreeMap<String, [u128; 2]>,
 }
 
 impl ReferenceDrf {
-    /// From the root to the framework.
+    /// Returns the tree nodes from the root to the framework.
     fn path(&self, framework: &str) -> Vec<String> {
         let role = &self.frameworks[framework];
         let mut path: Vec<String> = Vec::new();
@@ -116,7 +116,7 @@ impl ReferenceDrf {
         path
     }
 
-    /// The weighted dominant share of a node: as a numerator over the product of all denominators.
+    /// Returns the weighted dominant share of a node.
     fn share(&self, node: &str) -> f64 {
         let mut sum = [0; 2];
         for (framework, allocated) in &self.allocated {
@@ -130,7 +130,7 @@ impl ReferenceDrf {
         f64::max(share(0), share(1)) / weight as f64
     }
 
-    /// Whether somebody else should have been served, who would have taken it.
+    /// Describes the violation if one of `candidates` should have been served before `served`.
     fn find_violation(&self, served: &str, candidates: &[&String]) -> Option<String> {
         let path = self.path(served);
         for other in candidates {
@@ -162,8 +162,8 @@ impl Lcg {
     }
 }
 
-/// Random clusters; each agent goes to a framework than which nobody who wants something has less,
-/// at every level of the roles, at the moment at which it is given.
+/// On random clusters, each agent must be offered to a framework that, at that moment, has the
+/// lowest share among unsuppressed frameworks at every level of the role tree.
 #[test]
 fn offers_go_to_the_lowest_share_at_every_role_level() {
     for seed in 0..12 {
@@ -219,7 +219,8 @@ fn offers_go_to_the_lowest_share_at_every_role_level() {
                     allocated[index] += (amount * 1000.0).round() as u128;
                 }
             }
-            // Some is declined without a filter, some used in part, the rest kept on offer.
+            // Decline some offers without a filter, use some in part, and leave the rest
+            // outstanding.
             for it in &allotments {
                 let operation = |op: &str| {
                     json!({"op": op, "agent": it["agent"], "framework": it["framework"],

@@ -1,4 +1,4 @@
-//! What is made, moved and removed, all with the rights of the folder's owner.
+//! Creating, renaming and removing files, all with the credentials of the base directory's owner.
 
 use crate::{
     SafeDir, SafeFsError,
@@ -17,11 +17,11 @@ use std::{
 };
 
 impl SafeDir {
-    /// Makes a file, open for reading and writing, in the place of whatever file, link or empty
-    /// folder is there; and the folders above it.
+    /// Creates a file and its parent directories, and opens it for reading and writing. Replaces an
+    /// existing file, symlink or empty directory.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn create_file(&self, path: &Path, mode: u32) -> Result<File, SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let location = self.remove_existing(path)?;
@@ -32,15 +32,15 @@ impl SafeDir {
             flags,
             Mode::from(0o600),
         )?;
-        // Not cut by the process' own mask.
+        // Set the mode separately so that the umask does not apply.
         fs::fchmod(&file, Mode::from(mode))?;
         Ok(file.into())
     }
 
-    /// Makes a file where nothing is, open for writing at its end.
+    /// Creates a new file with mode 0644 and opens it for appending.
     ///
     /// # Errors
-    /// See [`Error`]; something is there.
+    /// Fails if `path` already exists; see also [`SafeFsError`].
     pub fn create_log_file(&self, path: &Path) -> Result<File, SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let location = self.resolve_for_create(path)?;
@@ -56,15 +56,15 @@ impl SafeDir {
         Ok(file.into())
     }
 
-    /// Makes a folder, and those above it. A link in its place is replaced.
+    /// Creates a directory and its parents. Replaces a symlink at `path`.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn create_dir(&self, path: &Path, mode: u32) -> Result<(), SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let location = PathWalker::new(self, path, true)?.resolve_parent()?;
         if location.is_dir_itself() {
-            // Not for an archive to change.
+            // An archive must not change the mode of the base directory.
             return Ok(());
         }
         let is_link = |it: fs::Stat| FileType::from_raw_mode(it.st_mode).is_symlink();
@@ -81,11 +81,11 @@ impl SafeDir {
         Ok(fs::fchmod(&dir, Mode::from(mode))?)
     }
 
-    /// Opens a folder, which is made with those above it when it is missing. No part of the path
-    /// may be a link.
+    /// Opens a subdirectory as a new base directory, creating it and its parents if missing. No
+    /// component of `path` may be a symlink.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn open_or_create_dir(&self, path: &Path) -> Result<SafeDir, SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let mut dir_fd = self.fd.try_clone().map_err(SafeFsError::Io)?;
@@ -102,20 +102,22 @@ impl SafeDir {
         SafeDir::from_fd(dir_fd, self.path.join(path))
     }
 
-    /// Makes a symbolic link, to anywhere: nothing here goes through one that leaves the folder.
+    /// Creates a symlink. Any target is allowed, because [`SafeDir`] never follows a link that
+    /// escapes the base directory.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let location = self.remove_existing(path)?;
         Ok(fs::symlinkat(target, location.parent_fd(), &location.name)?)
     }
 
-    /// Gives a file below another name. `false` when there is no such file (yet).
+    /// Creates a hard link to `target`, which is also inside the base directory. Returns `false` if
+    /// `target` does not exist (yet).
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn hard_link(&self, path: &Path, target: &Path) -> Result<bool, SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let target = match PathWalker::new(self, target, false)?.resolve_parent() {
@@ -128,23 +130,24 @@ impl SafeDir {
             other => other?,
         };
         let location = self.resolve_for_create(path)?;
-        // A name of the same file would be cleared away with the last of its names.
+        // If `path` is already a link to the target, unlinking it could delete the file's last
+        // name.
         match fs::statat(location.parent_fd(), &location.name, no_follow) {
             Ok(it) if (it.st_dev, it.st_ino) == (target_stat.st_dev, target_stat.st_ino) => {
                 return Ok(true);
             }
             _ => unlink_entry(location.parent_fd(), &location)?,
         }
-        // Without AT_SYMLINK_FOLLOW a link gets another name, not what it points to.
+        // Without `AT_SYMLINK_FOLLOW`, `linkat` links to a symlink itself, not to its target.
         let (from, to) = (target.parent_fd(), location.parent_fd());
         fs::linkat(from, &target.name, to, &location.name, AtFlags::empty())?;
         Ok(true)
     }
 
-    /// Makes a named pipe.
+    /// Creates a FIFO (named pipe).
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn create_fifo(&self, path: &Path, mode: u32) -> Result<(), SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let location = self.remove_existing(path)?;
@@ -155,10 +158,11 @@ impl SafeDir {
         )?)
     }
 
-    /// Makes a device of this major and minor number. The kernel lets nobody but root.
+    /// Creates a device node with the given major and minor number. The kernel allows this only for
+    /// root.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn create_device(
         &self,
         path: &Path,
@@ -174,7 +178,7 @@ impl SafeDir {
         };
         let (mode, number) = (Mode::from(mode), fs::makedev(number.0, number.1));
         fs::mknodat(location.parent_fd(), &location.name, kind, mode, number)?;
-        // Not cut by the process' own mask: others may write to `/dev/null`.
+        // Set the mode again so that the umask does not apply: `/dev/null` must be world-writable.
         Ok(fs::chmodat(
             location.parent_fd(),
             &location.name,
@@ -183,10 +187,10 @@ impl SafeDir {
         )?)
     }
 
-    /// Gives something another name, in the place of whatever file has it.
+    /// Renames `from` to `to`, replacing an existing file.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn rename(&self, from: &Path, to: &Path) -> Result<(), SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         let (from, to) = (self.resolve_for_create(from)?, self.resolve_for_create(to)?);
@@ -198,10 +202,10 @@ impl SafeDir {
         )?)
     }
 
-    /// Removes a file, a link or an empty folder; no error when it is gone.
+    /// Removes a file, symlink or empty directory. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn remove(&self, path: &Path) -> Result<(), SafeFsError> {
         let _credentials = self.switch_to_owner()?;
         self.remove_existing(path).map(drop)
@@ -213,7 +217,7 @@ impl SafeDir {
         Ok(location)
     }
 
-    /// Where something is to be; the folders above are made.
+    /// Resolves the location of a new entry and creates its parent directories.
     fn resolve_for_create(&self, path: &Path) -> Result<EntryLocation<'_>, SafeFsError> {
         let location = PathWalker::new(self, path, true)?.resolve_parent()?;
         match location.is_dir_itself() {
@@ -225,7 +229,7 @@ impl SafeDir {
     }
 }
 
-/// Why there is no folder of that name.
+/// Converts the error from opening `name` as a directory.
 fn dir_open_error(error: Errno, name: &OsStr) -> SafeFsError {
     match error {
         Errno::NOTDIR | Errno::LOOP => {
@@ -238,7 +242,7 @@ fn dir_open_error(error: Errno, name: &OsStr) -> SafeFsError {
 fn unlink_entry(dir_fd: BorrowedFd<'_>, location: &EntryLocation<'_>) -> Result<(), SafeFsError> {
     match fs::unlinkat(dir_fd, &location.name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
-        // What the kernel says of a folder.
+        // `unlinkat` returns these errors for a directory.
         Err(Errno::ISDIR | Errno::PERM) => {
             match fs::unlinkat(dir_fd, &location.name, AtFlags::REMOVEDIR) {
                 Err(Errno::NOTEMPTY) => Err(SafeFsError::Unusable(

@@ -1,4 +1,4 @@
-//! The rights of another user, for one thread and a while.
+//! Temporarily switches one thread to another user's credentials.
 
 use rustix::{
     fs::{Gid, Uid},
@@ -8,22 +8,23 @@ use rustix::{
 };
 use std::marker::PhantomData;
 
-/// While it lives, this thread of root's may do to files what a user may, and no more. In Linux
-/// rights belong to threads; only the effective ones change, so that the user can neither signal
-/// the thread nor look into it.
+/// Limits the file access of a root thread to that of another user until dropped. On Linux,
+/// credentials are per thread. Only the effective IDs change, so the user can neither signal nor
+/// trace the thread.
 #[derive(Debug)]
 pub struct CredentialsGuard {
     saved_groups: Vec<Gid>,
     saved_gid: Gid,
-    /// It stays in its thread.
+    /// The guard must be dropped on the thread that created it.
     _not_send: PhantomData<*const ()>,
 }
 
 impl CredentialsGuard {
-    /// Takes the rights of a user with these groups.
+    /// Switches the current thread to the given user, group and supplementary groups.
     ///
     /// # Errors
-    /// What the system says, above all to who is not root. The rights are as before then.
+    /// Fails if a system call fails, usually because the process is not root. The credentials are
+    /// then unchanged.
     pub fn switch_to(uid: u32, gid: u32, groups: &[u32]) -> Result<CredentialsGuard, Errno> {
         let guard = CredentialsGuard {
             saved_groups: getgroups()?,
@@ -33,7 +34,7 @@ impl CredentialsGuard {
         let groups: Vec<Gid> = groups.iter().map(|it| Gid::from_raw(*it)).collect();
         set_thread_groups(&groups)?;
         set_thread_res_gid(None, Gid::from_raw(gid), None)?;
-        // The last: who is not root may not change the others.
+        // Change the UID last: only root may change the groups.
         set_thread_res_uid(None, Uid::from_raw(uid), None)?;
         Ok(guard)
     }
@@ -44,8 +45,8 @@ impl Drop for CredentialsGuard {
         let restored = set_thread_res_uid(None, Uid::ROOT, None)
             .and_then(|()| set_thread_res_gid(None, self.saved_gid, None))
             .and_then(|()| set_thread_groups(&self.saved_groups));
-        // The kernel cannot refuse it to a thread that is root's but for its effective user. One
-        // that stayed somebody else would do all that follows as him.
+        // This cannot fail, because only the effective UID differs from root. If it did, the thread
+        // would keep running as the other user, so abort.
         if restored.is_err() {
             std::process::abort();
         }

@@ -1,24 +1,24 @@
-//! Why something in a folder cannot be reached or made.
+//! The error type of [`SafeDir`](crate::SafeDir) operations.
 
 use rustix::io::Errno;
 use std::io;
 
-/// What went wrong with a path.
+/// A failure to resolve, open or create a path.
 #[derive(Debug, thiserror::Error)]
 pub enum SafeFsError {
-    /// It leads out of the folder, by itself or through a link.
+    /// The path escapes the base directory, directly or through a symlink.
     #[error("{0}")]
     Escape(String),
-    /// Something else is there.
+    /// The path exceeds a limit or names an unsuitable file, for example one of the wrong type.
     #[error("{0}")]
     Unusable(String),
-    /// What the system says.
+    /// A system call failed.
     #[error(transparent)]
     Io(io::Error),
 }
 
 impl SafeFsError {
-    /// The kind of the system's error.
+    /// Returns the corresponding [`io::ErrorKind`].
     pub fn kind(&self) -> io::ErrorKind {
         match self {
             SafeFsError::Escape(_) => io::ErrorKind::PermissionDenied,

@@ -1,21 +1,23 @@
-//! Files and folders below one folder: what is made appears nowhere else, what is read was there.
+//! Symlink-safe file access confined to one base directory.
 //!
-//! A sandbox belongs to the user of its task, who may put links, pipes and other names of foreign
-//! files into it, at any moment. A path that was checked and is then opened again by its name is
-//! another file by then. So [`Beneath`] holds the open folder, finds paths from there, and works
-//! on with what it has found.
+//! A sandbox belongs to the task's user, who can create symlinks, FIFOs and hard links to other
+//! users' files in it at any time. Checking a path and then reopening it by name is therefore a
+//! TOCTOU race. [`SafeDir`] holds a descriptor of the base directory, resolves paths relative to
+//! it, and operates on the resolved descriptors.
 //!
 //! # Invariants
 //!
-//! - No path leads out of the folder, whatever is swapped for a link meanwhile. The kernel sees to
-//!   that (`openat2`, from Linux 5.6); without it, and where folders have to be made, paths are
-//!   walked part by part from an open folder to the next, which is as safe and slower.
-//! - Whatever is made, changed or removed is so with the [rights](Rights) of the folder's owner.
-//!   Root lends him nothing: neither a file of others nor one under another name.
-//! - A file that is a further name of somebody else's is not opened, unless everybody may read it.
-//! - Nothing waits for a pipe, and no device is opened.
+//! - No path escapes the base directory, even if a component is concurrently replaced by a symlink.
+//!   The kernel enforces this (`openat2`, Linux 5.6 and later). On older kernels, and when
+//!   directories must be created, paths are resolved one component at a time from descriptor to
+//!   descriptor, which is equally safe but slower.
+//! - Files are created, changed and removed with the [credentials](CredentialsGuard) of the
+//!   directory's owner. The owner cannot use root's privileges to reach another user's file,
+//!   directly or through a hard link.
+//! - A hard link to another user's file is opened only if the file is world-readable.
+//! - No call blocks on a FIFO or opens a device.
 //!
-//! What is ours and no task's is kept apart from it by [`private_folder`].
+//! [`ensure_private_dir`] keeps Tepui's own files out of the reach of tasks.
 
 mod create;
 mod credentials;
@@ -46,21 +48,22 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// An open folder, and what is below it.
+/// An open base directory. All operations are confined to the tree below it.
 #[derive(Debug)]
 pub struct SafeDir {
     fd: OwnedFd,
-    /// As it was opened: links below may name it so.
+    /// The path that the directory was opened by. Absolute symlinks that start with it are
+    /// followed.
     path: PathBuf,
-    /// Whose it is. What is in it is his, or root is told to stay out of it.
+    /// UID and GID of the directory. Modifications run with these credentials instead of root's.
     owner: (u32, u32),
 }
 
 impl SafeDir {
-    /// Opens a folder. Its own path is the caller's: links in it are followed.
+    /// Opens a base directory. `path` itself is trusted, so symlinks in it are followed.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if the directory cannot be opened.
     pub fn open(path: &Path) -> Result<SafeDir, SafeFsError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let fd = fs::openat(CWD, path, flags, Mode::empty())?;
@@ -76,13 +79,13 @@ impl SafeDir {
         })
     }
 
-    /// User and group of the folder.
+    /// Returns the UID and GID of the base directory.
     pub fn owner(&self) -> (u32, u32) {
         self.owner
     }
 
-    /// The rights of the folder's owner, for this thread, until it is dropped; nothing when we have
-    /// no others.
+    /// Switches this thread to the credentials of the directory's owner until the guard is dropped.
+    /// Returns `None` if the process is not root or the owner is root.
     fn switch_to_owner(&self) -> Result<Option<CredentialsGuard>, Errno> {
         let (uid, gid) = self.owner;
         match geteuid().is_root() && uid != 0 {
@@ -91,8 +94,8 @@ impl SafeDir {
         }
     }
 
-    /// Whether a file is somebody else's, under a further name. Any user may give one to a file
-    /// that he cannot read, where `fs.protected_hardlinks` is off.
+    /// Returns whether `stat` describes a hard link to another user's file. With
+    /// `fs.protected_hardlinks` off, any user can link to a file that they cannot read.
     fn is_foreign_hard_link(&self, stat: &Stat) -> bool {
         let (uid, _) = self.owner;
         stat.st_nlink > 1 && stat.st_uid != uid && uid != 0

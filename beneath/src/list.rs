@@ -1,4 +1,4 @@
-//! What is in a folder below.
+//! `stat` and directory listings.
 
 use crate::{SafeDir, SafeFsError};
 use rustix::fs::{self, AtFlags, Dir, FileType, OFlags, Stat};
@@ -9,42 +9,46 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Entries of a folder that are listed; a larger one is refused. A task can make any number.
+/// Maximum number of entries in a listing; a larger directory is an error. A task can create any
+/// number of files.
 pub const MAX_ENTRIES: usize = 100_000;
 
-/// For so long links of a folder are followed: a task can make many that lead far.
+/// Time after which a listing stops resolving symlinks. A task can create many that are slow to
+/// resolve.
 const SYMLINK_TIME_LIMIT: Duration = Duration::from_secs(1);
 
-/// One thing in a folder.
+/// An entry of a directory listing.
 #[derive(Debug, Clone)]
 pub struct DirEntry {
-    /// Its name.
+    /// The file name.
     pub name: OsString,
-    /// Of what a link leads to, if that is below; else of the link.
+    /// For a symlink, the metadata of its target if that is inside the base directory, otherwise of
+    /// the link itself.
     pub stat: Stat,
 }
 
 impl SafeDir {
-    /// What is known of a path, links followed as far as they stay below.
+    /// Returns the metadata of `path`, following symlinks that stay inside the base directory.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`SafeFsError`].
     pub fn stat(&self, path: &Path) -> Result<Stat, SafeFsError> {
         Ok(fs::fstat(self.resolve(path, OFlags::PATH)?)?)
     }
 
-    /// Whether a path is a folder.
+    /// Returns whether `path` is a directory.
     ///
     /// # Errors
-    /// See [`Error`]; there is nothing.
+    /// Fails if `path` does not exist; see also [`SafeFsError`].
     pub fn is_dir(&self, path: &Path) -> Result<bool, SafeFsError> {
         Ok(FileType::from_raw_mode(self.stat(path)?.st_mode).is_dir())
     }
 
-    /// The entries of a folder, in no order. What vanishes meanwhile is left out.
+    /// Lists a directory in unspecified order, omitting entries that are deleted meanwhile.
     ///
     /// # Errors
-    /// See [`Error`]; there is no folder, or it has more than [`MAX_ENTRIES`].
+    /// Fails if `path` is not a directory or has more than [`MAX_ENTRIES`] entries; see also
+    /// [`SafeFsError`].
     pub fn list(&self, path: &Path) -> Result<Vec<DirEntry>, SafeFsError> {
         let dir = self.resolve(path, OFlags::RDONLY | OFlags::DIRECTORY)?;
         let (mut entries, started_at) = (Vec::new(), Instant::now());

@@ -1,4 +1,4 @@
-//! One folder's content, moved into another one.
+//! Merges the content of one directory into another.
 
 use crate::{SafeDir, SafeFsError};
 use rustix::{
@@ -12,15 +12,15 @@ use std::{
     os::fd::{AsFd, BorrowedFd, OwnedFd},
 };
 
-/// Folders within one another that are merged; each holds two descriptors.
+/// Maximum nesting depth of a merge. Each level holds two descriptors.
 const MAX_DEPTH: usize = 256;
 
 impl SafeDir {
-    /// Moves everything into another folder. Files of the same name are replaced, folders are
-    /// merged; links in their place are not followed.
+    /// Moves all entries into `other`. Replaces files of the same name and merges directories.
+    /// Symlinks in the destination are not followed.
     ///
     /// # Errors
-    /// See [`Error`]; what was moved stays so.
+    /// See [`SafeFsError`]. Entries that were already moved are not moved back.
     pub fn move_into(&self, other: &SafeDir) -> Result<(), SafeFsError> {
         let _rights = self.switch_to_owner()?;
         merge_dirs(self.fd.as_fd(), other.fd.as_fd(), MAX_DEPTH)
@@ -48,7 +48,7 @@ fn merge_dirs(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> Result<
         }
         match fs::renameat_with(from, name, to, name, RenameFlags::NOREPLACE) {
             Ok(()) => continue,
-            // It is there, or on another disk.
+            // The destination exists or is on another file system.
             Err(Errno::EXIST | Errno::XDEV | Errno::INVAL) => {}
             Err(error) => return Err(error.into()),
         }
@@ -66,7 +66,7 @@ fn merge_dirs(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> Result<
     Ok(())
 }
 
-/// Opens a folder in another one to be read, links not followed.
+/// Opens a subdirectory for reading, without following a symlink.
 pub(crate) fn open_subdir(parent: BorrowedFd<'_>, name: &CStr) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     fs::openat(parent, name, flags, Mode::empty())
@@ -76,7 +76,7 @@ fn permission_bits(stat: &Stat) -> Mode {
     Mode::from_raw_mode(stat.st_mode & 0o777)
 }
 
-/// Moves a file or a link to another disk.
+/// Moves a regular file or symlink to another file system by copying and unlinking it.
 fn move_across_filesystems(
     from: BorrowedFd<'_>,
     to: BorrowedFd<'_>,

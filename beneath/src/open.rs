@@ -1,4 +1,4 @@
-//! What is there, opened.
+//! Opening existing files.
 
 use crate::{
     SafeDir, SafeFsError,
@@ -18,20 +18,22 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Without O_NONBLOCK a pipe would hold us for ever; a terminal is not to become ours.
+/// `O_NONBLOCK` avoids blocking forever on a FIFO. `O_NOCTTY` avoids acquiring a controlling
+/// terminal.
 const SAFE_OPEN_FLAGS: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY);
 
 impl SafeDir {
-    /// Opens a regular file for reading, through links that stay below.
+    /// Opens a regular file for reading, following symlinks that stay inside the base directory.
     ///
     /// # Errors
-    /// There is none, or what is there is none.
+    /// Fails if `path` does not exist or is not a regular file.
     pub fn open_read(&self, path: &Path) -> Result<File, SafeFsError> {
         let fd = self.resolve(path, OFlags::PATH)?;
         self.reopen_regular_file(fd, path, OFlags::RDONLY)
     }
 
-    /// Opens a regular file for reading that is no link itself; nothing when there is none.
+    /// Opens a regular file for reading, without following a symlink in the last component. Returns
+    /// `None` on any failure.
     pub fn open_no_follow(&self, path: &Path) -> Option<File> {
         let location = PathWalker::new(self, path, false)
             .ok()?
@@ -43,7 +45,7 @@ impl SafeDir {
             .ok()
     }
 
-    /// Where a link leads; nothing when there is none.
+    /// Returns the target of a symlink, or `None` if there is no symlink at `path`.
     pub fn read_link(&self, path: &Path) -> Option<PathBuf> {
         let location = PathWalker::new(self, path, false)
             .ok()?
@@ -53,12 +55,12 @@ impl SafeDir {
         Some(OsString::from_vec(target.into_bytes()).into())
     }
 
-    /// Opens a regular file for writing at its end. A link in its place is not followed.
+    /// Opens a regular file for appending, without following a symlink in the last component.
     ///
     /// # Errors
-    /// There is none, or what is there is none.
+    /// Fails if `path` does not exist or is not a regular file.
     pub fn open_append(&self, path: &Path) -> Result<File, SafeFsError> {
-        // With root's rights the task could add to a file that it may only read.
+        // With root's credentials, a task could get data appended to a file that it may only read.
         let _credentials = self.switch_to_owner()?;
         let location = PathWalker::new(self, path, false)?.resolve_parent()?;
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -66,7 +68,7 @@ impl SafeDir {
         self.reopen_regular_file(fd, path, OFlags::WRONLY | OFlags::APPEND)
     }
 
-    /// Opens whatever is at a path, through links that stay below.
+    /// Opens a file of any type, following symlinks that stay inside the base directory.
     pub(crate) fn resolve(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, SafeFsError> {
         let relative = path.strip_prefix("/").unwrap_or(path);
         let relative = match relative.as_os_str().as_bytes() {
@@ -76,8 +78,9 @@ impl SafeDir {
         let flags = flags | OFlags::CLOEXEC;
         match fs::openat2(&self.fd, relative, flags, Mode::empty(), RESOLVE_FLAGS) {
             Ok(fd) => Ok(fd),
-            // A kernel without the call, one that had to give up on a folder that was moved, and
-            // links that begin with the folder's own path.
+            // Fall back to a manual walk if the kernel lacks `openat2`, if it gave up because a
+            // directory was moved concurrently, or for absolute symlinks that start with the base
+            // directory's path.
             Err(Errno::NOSYS | Errno::PERM | Errno::AGAIN | Errno::XDEV) => {
                 PathWalker::new(self, path, false)?.open(flags)
             }
@@ -85,8 +88,8 @@ impl SafeDir {
         }
     }
 
-    /// Opens what was found, if it is a regular file: to open a device may do something already, and one may have
-    /// been made by who is root in a container.
+    /// Reopens an `O_PATH` descriptor if it refers to a regular file. Merely opening a device can
+    /// have side effects, and root in a container may have created one.
     fn reopen_regular_file(
         &self,
         fd: OwnedFd,

@@ -1,4 +1,4 @@
-//! Who may look into what we make: nobody else, unless it is made for others.
+//! Permissions of the files that Tepui creates: owner-only, unless they are explicitly shared.
 
 use rustix::{
     fs::{Dir, FileType, Mode, OFlags, ResolveFlags, fchmod, fstat, openat, openat2},
@@ -14,27 +14,28 @@ use std::{
     path::Path,
 };
 
-/// From now on what this process makes is its user's alone, but for what is [made for
-/// others](shared_folder). For the start of a program: it holds for all threads.
+/// Sets the umask to 077, so that new files are accessible only to this process's user, except for
+/// [shared directories](create_shared_dir). Call it at startup: the umask applies to all threads.
 pub fn set_private_umask() {
     rustix::process::umask(Mode::from(0o077));
 }
 
-/// Makes a folder that nobody else can look into, or closes one that is there with all that is in
-/// it: an older version may have made it. What is mounted in there is left as it is.
+/// Creates a directory that only its owner can access. If it exists, removes group and other
+/// permissions recursively, because an older version may have created it. Does not descend into
+/// mounts.
 ///
 /// # Errors
-/// What the system says.
+/// Fails if a system call fails.
 pub fn ensure_private_dir(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let dir = File::open(path)?;
-    // The folder first: nobody is in the way behind that.
+    // Restrict the directory first, so that other users cannot interfere with the rest.
     dir.set_permissions(Permissions::from_mode(0o700))?;
     Ok(restrict_to_owner(dir.as_fd())?)
 }
 
-/// Takes the rights of others from what is in a folder. By descriptors, since a name may stand for something else by
-/// then.
+/// Recursively removes group and other permissions from the entries of a directory. Operates on
+/// descriptors, because a name could be replaced between check and change.
 fn restrict_to_owner(dir: BorrowedFd<'_>) -> Result<(), Errno> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let resolve = ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
@@ -50,7 +51,8 @@ fn restrict_to_owner(dir: BorrowedFd<'_>) -> Result<(), Errno> {
         };
         let opened = match opened {
             Ok(opened) => opened,
-            // A link or a socket, a mount, or removed meanwhile. The folder keeps others from all of them.
+            // A symlink, socket or mount point, or removed meanwhile. The directory's own mode
+            // protects all of these.
             Err(Errno::LOOP | Errno::NXIO | Errno::XDEV | Errno::NOENT | Errno::ACCESS) => continue,
             Err(error) => return Err(error),
         };
@@ -65,10 +67,10 @@ fn restrict_to_owner(dir: BorrowedFd<'_>) -> Result<(), Errno> {
     Ok(())
 }
 
-/// Makes a folder that everybody may enter, and those above it.
+/// Creates a directory and its missing parents with mode 0755.
 ///
 /// # Errors
-/// What the system says.
+/// Fails if a system call fails.
 pub fn create_shared_dir(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Ok(()) => fs::set_permissions(path, Permissions::from_mode(0o755)),

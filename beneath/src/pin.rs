@@ -1,4 +1,4 @@
-//! What is at a path, under a name that its owner cannot swap.
+//! Pins a file with a bind mount, at a path that the file's owner cannot replace.
 
 use crate::{SafeDir, SafeFsError};
 use rustix::{
@@ -13,19 +13,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A second name of a file or folder, for a program that takes nothing but names: a bind mount. It is gone when
-/// this is dropped; what was mounted from it meanwhile stays.
+/// A bind mount of a file or directory, for programs that accept only paths and not descriptors. It
+/// is unmounted on drop; mounts made from it in the meantime remain.
 #[derive(Debug)]
 pub struct PinnedPath {
     path: PathBuf,
 }
 
 impl SafeDir {
-    /// Gives what is at `path`, through links that stay below, the new name `name`. Nobody else may write to
-    /// that name's folder. `None` when this process may not mount.
+    /// Bind-mounts `path` at `mount_point`, following symlinks that stay inside the base directory.
+    /// No other user may have write access to the parent of `mount_point`. Returns `None` if this
+    /// process is not allowed to mount.
     ///
     /// # Errors
-    /// Nothing is there, or it cannot be reached, or the name is taken.
+    /// Fails if `path` does not exist or is inaccessible, or if `mount_point` already exists.
     pub fn pin(
         &self,
         path: &Path,
@@ -40,7 +41,7 @@ impl SafeDir {
                 path.display()
             )));
         }
-        // Something of the same kind has to be there to be mounted over.
+        // The mount point must exist and be of the same kind: directory or file.
         match FileType::from_raw_mode(stat.st_mode).is_dir() {
             true => fs::create_dir(&mount_point)?,
             false => {
@@ -62,15 +63,15 @@ impl SafeDir {
 }
 
 impl PinnedPath {
-    /// The name.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Takes away the names that a process has left in a folder when it was killed.
+    /// Removes the mount points that a killed process left in `dir`.
     ///
     /// # Errors
-    /// One is still in use, or is no such name.
+    /// Fails if an entry is still in use or is not such a mount point.
     pub fn remove_stale(dir: &Path) -> io::Result<()> {
         let entries = match fs::read_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -85,16 +86,17 @@ impl PinnedPath {
 
 impl Drop for PinnedPath {
     fn drop(&mut self) {
-        // What cannot be taken away now is found by `clear`.
+        // If this fails, `remove_stale` cleans up later.
         let _ = unmount_and_remove(&self.path);
     }
 }
 
-/// Never deletes what was mounted: only an empty folder or file can go.
+/// Unmounts and removes a mount point. Removes only an empty directory or file, so mounted data is
+/// never deleted.
 fn unmount_and_remove(mount_point: &Path) -> io::Result<()> {
     loop {
         match unmount(mount_point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
-            // More than one may lie there.
+            // Several mounts may be stacked.
             Ok(()) => {}
             Err(Errno::INVAL | Errno::PERM | Errno::NOENT) => break,
             Err(error) => return Err(error.into()),

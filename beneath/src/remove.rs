@@ -1,4 +1,4 @@
-//! Deleting folders of others, however deep they are.
+//! Recursive deletion of untrusted directory trees of any depth.
 
 use crate::merge::open_subdir;
 use rustix::{
@@ -13,22 +13,23 @@ use std::{
     path::Path,
 };
 
-/// Folders within one another that are entered, with two descriptors each. What is deeper is moved up first: a task
-/// may make folders within folders without end.
+/// Maximum recursion depth; each level holds two descriptors. Deeper subtrees are first moved to
+/// the root of the tree, because a task can nest directories without limit.
 const MAX_DEPTH: usize = 64;
 
-/// Deletes a folder with everything in it. No link is followed, but for those in the path to the folder, which is
-/// the caller's.
+/// Deletes a directory recursively. Follows no symlinks, except in the parent components of `path`,
+/// which are trusted.
 ///
 /// # Errors
-/// What the system says; somebody still writes into it.
+/// Fails if a system call fails, for example because a process is still writing to the tree.
 pub fn remove_all(path: &Path) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = match fs::openat(CWD, path, flags, Mode::empty()) {
         Err(Errno::LOOP | Errno::NOTDIR) => return Ok(fs::unlink(path)?),
         other => other?,
     };
-    // Nobody else comes in any more. Where that is not allowed, we are its owner or delete nothing.
+    // Lock other users out. If that is not permitted, this process either owns the directory or
+    // cannot delete anything in it.
     if geteuid().is_root() {
         fs::fchown(&root, Some(Uid::ROOT), Some(Gid::ROOT))?;
     }
@@ -49,12 +50,14 @@ pub fn remove_all(path: &Path) -> io::Result<()> {
 
 struct TreeRemover<'a> {
     root: BorrowedFd<'a>,
-    /// Folders that were moved to the top, or could not be since their new name was taken.
+    /// Number of attempts to move a directory to the root, including those whose new name was
+    /// taken.
     move_count: u64,
 }
 
 impl TreeRemover<'_> {
-    /// Deletes what is in a folder; what is deeper than `depth` is moved to the top.
+    /// Deletes the entries of a directory. Subtrees deeper than `depth` are moved to the root
+    /// instead.
     fn remove_entries(&mut self, dir: BorrowedFd<'_>, depth: usize) -> Result<(), Errno> {
         for entry in Dir::read_from(dir)? {
             let entry = entry?;
@@ -88,7 +91,7 @@ impl TreeRemover<'_> {
             return self.move_to_root(dir, name);
         };
         if !geteuid().is_root() {
-            // Package managers leave folders in which nobody may change anything.
+            // Package managers leave read-only directories behind.
             let _ = fs::fchmod(&subdir, Mode::from(0o700));
         }
         self.remove_entries(subdir.as_fd(), depth)?;

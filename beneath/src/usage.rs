@@ -1,4 +1,4 @@
-//! How much is in a folder, and how much more may be.
+//! Disk usage of a directory tree, and free space on its file system.
 
 use crate::SafeDir;
 use rustix::{
@@ -16,27 +16,27 @@ use std::{
     rc::Rc,
 };
 
-/// A longer path is walked from a folder on its way, which stays open for it: a task may make
-/// folders within folders without end, and what is in the last of them counts too.
+/// A directory whose relative path is longer than this is kept open, and its descendants are
+/// resolved from it. A task can nest directories without limit, and the deepest files count too.
 const REBASE_PATH_LEN: usize = 1024;
 
-/// So many such folders are open at a time. What is deeper is more than any disk is for.
+/// Maximum number of such open directories on one path. A deeper tree counts as infinitely large.
 const MAX_OPEN_DIRS: usize = 64;
 
-/// Bytes of a disk that are left free; of a small one a part.
+/// Free space to reserve: 256 MiB, or a twentieth of the file system if that is less.
 const MAX_RESERVED_BYTES: u64 = 256 << 20;
 const RESERVED_DIVISOR: u64 = 20;
 
 impl SafeDir {
-    /// Bytes that everything in the folder holds on the disk, links not followed, files counted
-    /// once even when they have several names. Blocks for as long as that takes, but no longer than until there is more
-    /// than `most`, or what is deeper than anybody needs.
+    /// Returns the bytes allocated on disk for the whole tree. Does not follow symlinks, and counts
+    /// hard-linked files once. Blocks during the scan, which stops early once the total exceeds
+    /// `limit`. Returns `u64::MAX` if the tree is unreasonably deep.
     pub fn disk_usage(&self, limit: u64) -> u64 {
         let Ok(base) = self.fd.try_clone() else {
             return 0;
         };
         let (mut seen, mut total) = (HashSet::new(), 0);
-        // Folders may have millions of others in them: what these have in common is there once.
+        // A directory may have millions of subdirectories, so they share their parent's path.
         let start: Rc<Path> = Path::new("").into();
         let mut pending = vec![(Rc::new(base), 0, start, OsString::new())];
         while let Some((mut start_dir, mut open_dirs, parent, name)) = pending.pop() {
@@ -44,7 +44,7 @@ impl SafeDir {
                 break;
             }
             let mut path: Rc<Path> = parent.join(name).into();
-            // Things come and go while we look; what cannot be read is not counted.
+            // The tree changes during the scan. Entries that cannot be read are not counted.
             let Ok(dir) = open_dir_no_symlinks(start_dir.as_fd(), &path) else {
                 continue;
             };
@@ -83,8 +83,8 @@ impl SafeDir {
 }
 
 impl SafeDir {
-    /// Bytes that may be written before the disk is nearly full: others need some of it, we above
-    /// all.
+    /// Returns how many bytes may be written before the file system is nearly full. A reserve is
+    /// left for other processes, above all the agent.
     pub fn available_bytes(&self) -> u64 {
         let Ok(disk) = fs::fstatvfs(&self.fd) else {
             return u64::MAX;
@@ -95,7 +95,7 @@ impl SafeDir {
     }
 }
 
-/// Opens a folder below another one; no part may be a link.
+/// Opens a directory relative to `base`. No component may be a symlink.
 fn open_dir_no_symlinks(base: BorrowedFd<'_>, path: &Path) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     if path.as_os_str().is_empty() {

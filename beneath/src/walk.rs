@@ -1,4 +1,4 @@
-//! From the folder to a path below it, part by part.
+//! Path resolution in user space, one component at a time, confined to the base directory.
 
 use crate::{SafeDir, SafeFsError};
 use rustix::{
@@ -14,53 +14,54 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// Links followed on one path, as many as the kernel follows.
+/// Maximum number of symlinks followed per path, as in the kernel.
 const MAX_SYMLINKS: usize = 40;
 
-/// Folders within one another that a walk enters: it holds a descriptor for each.
+/// Maximum directory depth of a walk, which holds one descriptor per level.
 const MAX_DEPTH: usize = 256;
 
-/// The longest path that the kernel takes.
+/// Maximum path length, as in the kernel (`PATH_MAX`).
 const MAX_PATH: usize = 4096;
 
-/// What `openat2` is asked for: nothing outside, and nothing through `/proc`.
+/// `openat2` flags: stay inside the base directory and do not follow `/proc` magic links.
 pub(crate) const RESOLVE_FLAGS: ResolveFlags =
     ResolveFlags::BENEATH.union(ResolveFlags::NO_MAGICLINKS);
 
-/// Where one thing is, or is to be.
+/// The parent directory and name of an entry, which need not exist.
 pub(crate) struct EntryLocation<'a> {
     base: BorrowedFd<'a>,
     parent: Option<OwnedFd>,
-    /// One part of a path; `.` for the folder itself.
+    /// A single path component; `.` for the directory itself.
     pub name: OsString,
 }
 
 impl EntryLocation<'_> {
-    /// The folder that it is in.
+    /// Returns the descriptor of the parent directory.
     pub fn parent_fd(&self) -> BorrowedFd<'_> {
         self.parent.as_ref().map_or(self.base, AsFd::as_fd)
     }
 
-    /// Whether it is the folder of which there was no more to walk.
+    /// Returns whether the path has no final name, and so refers to the directory where the walk
+    /// ended.
     pub fn is_dir_itself(&self) -> bool {
         self.name == "."
     }
 }
 
-/// A way through the folder.
+/// The state of resolving one path.
 pub(crate) struct PathWalker<'a> {
     base: &'a SafeDir,
-    /// Folders that are missing are made.
+    /// Whether to create missing directories.
     create_missing: bool,
-    /// The folders from the top to where we are, so that `..` is where we came from.
+    /// The open directories from the base to the current one. `..` pops one.
     dir_stack: Vec<OwnedFd>,
-    /// The parts ahead, the next one last.
+    /// The unresolved components in reverse order.
     remaining: Vec<OsString>,
     symlink_count: usize,
 }
 
 impl<'a> PathWalker<'a> {
-    /// A leading `/` means the folder, as `tar` has it.
+    /// Starts a walk. A leading `/` refers to the base directory, as in `tar`.
     pub fn new(
         base: &'a SafeDir,
         path: &Path,
@@ -85,7 +86,7 @@ impl<'a> PathWalker<'a> {
         self.dir_stack.last().unwrap_or(&self.base.fd).as_fd()
     }
 
-    /// Walks to the folder of the last part.
+    /// Resolves all components but the last.
     pub fn resolve_parent(mut self) -> Result<EntryLocation<'a>, SafeFsError> {
         let name = self.walk_to_last_component()?;
         Ok(EntryLocation {
@@ -95,15 +96,16 @@ impl<'a> PathWalker<'a> {
         })
     }
 
-    /// Opens the last part, through links.
+    /// Resolves and opens the whole path, following symlinks.
     pub fn open(mut self, flags: OFlags) -> Result<OwnedFd, SafeFsError> {
         loop {
             let name = self.walk_to_last_component()?;
             let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             match fs::openat(self.current_dir(), &name, flags, Mode::empty()) {
-                // With O_DIRECTORY a link is "not a directory".
+                // With `O_DIRECTORY`, a symlink fails with `ENOTDIR`.
                 Err(error @ (Errno::LOOP | Errno::NOTDIR)) => self.follow_symlink(&name, error)?,
-                // With O_PATH it is opened itself, and whoever uses that would follow it anywhere.
+                // `O_PATH` opens the symlink itself, and a later user of the descriptor would
+                // follow it unchecked.
                 Ok(fd) if flags.contains(OFlags::PATH) && is_symlink(&fd)? => {
                     self.follow_symlink(&name, Errno::LOOP)?;
                 }
@@ -112,7 +114,7 @@ impl<'a> PathWalker<'a> {
         }
     }
 
-    /// Enters every folder but the last part, whose name is returned.
+    /// Descends through all components but the last, and returns the last.
     fn walk_to_last_component(&mut self) -> Result<OsString, SafeFsError> {
         while let Some(component) = self.remaining.pop() {
             if component == ".." {
@@ -146,7 +148,8 @@ impl<'a> PathWalker<'a> {
         }
     }
 
-    /// Puts the target of a link ahead; `error` is why the name could not be opened as it is.
+    /// Makes the target of the symlink `name` the next components to resolve. `error` is the error
+    /// from opening `name`, reported if it is not a symlink.
     fn follow_symlink(&mut self, name: &OsStr, error: Errno) -> Result<(), SafeFsError> {
         let Ok(target) = fs::readlinkat(self.current_dir(), name, Vec::new()) else {
             return Err(match error {
@@ -184,7 +187,7 @@ fn escape_error() -> SafeFsError {
     SafeFsError::Escape("the path escapes the base directory".into())
 }
 
-/// Makes a folder, unless there is one, and opens it for reading, links not followed.
+/// Creates a directory if it is missing and opens it for reading, without following a symlink.
 pub(crate) fn create_and_open_dir(parent: BorrowedFd<'_>, name: &OsStr) -> Result<OwnedFd, Errno> {
     let created = match fs::mkdirat(parent, name, Mode::from(0o700)) {
         Err(Errno::EXIST) => false,
@@ -193,13 +196,13 @@ pub(crate) fn create_and_open_dir(parent: BorrowedFd<'_>, name: &OsStr) -> Resul
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let dir = fs::openat(parent, name, flags, Mode::empty())?;
     if created {
-        // Not cut by the process' own mask.
+        // Set the mode separately so that the umask does not apply.
         fs::fchmod(&dir, Mode::from(0o755))?;
     }
     Ok(dir)
 }
 
-/// Opens a folder in another one for what is below it, links not followed.
+/// Opens a subdirectory with `O_PATH` for further lookups, without following a symlink.
 fn open_dir_path(parent: BorrowedFd<'_>, name: &OsStr) -> Result<OwnedFd, Errno> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     fs::openat(parent, name, flags, Mode::empty())
@@ -209,7 +212,7 @@ fn is_symlink(file: &OwnedFd) -> Result<bool, Errno> {
     Ok(FileType::from_raw_mode(fs::fstat(file)?.st_mode).is_symlink())
 }
 
-/// The parts that lead somewhere, the last one first.
+/// Returns the normal and `..` components of `path`, last first.
 pub(crate) fn reversed_components(path: &Path) -> Vec<OsString> {
     let components = path.components().rev().filter_map(|it| match it {
         Component::Normal(name) => Some(name.to_owned()),

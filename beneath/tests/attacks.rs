@@ -1,6 +1,7 @@
-//! A task's user swaps what is in his folder for links and other names of files, as fast as he can,
-//! while paths below are read and written. Run as root it is `nobody`, and what he wants are files
-//! of root's; else he is who runs the tests, and wants what is outside.
+//! Symlink and hard link attacks. An attacker thread swaps sandbox entries as fast as it can while
+//! paths in the sandbox are read and written. If the tests run as root, the attacker is `nobody`
+//! and targets root's files. Otherwise it is the current user and targets files outside the
+//! sandbox.
 
 use rustix::fs::{CWD, FileType, RenameFlags, renameat_with};
 use std::{
@@ -13,16 +14,16 @@ use std::{
 use tepui_beneath::{CredentialsGuard, SafeDir};
 
 const NOBODY: u32 = 65_534;
-/// Tries of one kind at most. Each outcome is seen within a few hundred.
+/// Maximum number of attempts per race. Each outcome normally occurs within a few hundred.
 const MAX_ATTEMPTS: usize = 200_000;
-/// Times that each outcome has to be seen.
+/// Number of times that both success and failure must occur in a race.
 const MIN_OUTCOMES: usize = 300;
 
 struct SandboxFixture {
     temp_dir: tempfile::TempDir,
 }
 
-/// Stops the swapping.
+/// Stops the attacker thread when dropped.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -32,7 +33,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 impl SandboxFixture {
-    /// `sandbox/here/file` is the task's, `outside/file` is not.
+    /// Creates `sandbox/here/file`, which belongs to the task, and `outside/file`, which does not.
     fn new() -> SandboxFixture {
         let fixture = SandboxFixture {
             temp_dir: tempfile::tempdir().expect("create a temporary directory"),
@@ -62,8 +63,8 @@ impl SandboxFixture {
         SafeDir::open(&self.path("sandbox")).expect("open")
     }
 
-    /// Does something again and again while `here` and `link` are swapped, until it has both worked
-    /// and failed often enough. The folder outside has to stay as it is.
+    /// Repeats `operation` while another thread swaps `here` and `link`, until it has both
+    /// succeeded and failed often enough. Asserts that the `outside` directory is unchanged.
     fn race(&self, mut operation: impl FnMut(&SafeDir) -> bool) {
         let done = AtomicBool::new(false);
         let (here, link) = (self.path("sandbox/here"), self.path("sandbox/link"));
@@ -75,7 +76,7 @@ impl SandboxFixture {
                     renameat_with(CWD, &here, CWD, &link, RenameFlags::EXCHANGE).expect("swap");
                 }
             });
-            // Also when `work` finds something and panics.
+            // Stop the attacker even if `operation` panics.
             let _stop = StopOnDrop(&done);
             let sandbox = self.sandbox();
             let mut outcomes = [0; 2];
@@ -145,7 +146,7 @@ fn symlink_race_cannot_redirect_pin() {
     });
 }
 
-/// Who may not mount goes on without a second name, and nobody else.
+/// `pin` returns `None` only if mounting is not permitted. Other permission errors are reported.
 #[test]
 fn pin_distinguishes_inaccessible_path_from_denied_mount() {
     if !is_root() {
@@ -191,7 +192,7 @@ fn hard_links_to_other_users_files_are_rejected() {
         return;
     }
     let fixture = SandboxFixture::new();
-    // As `nobody` can where `fs.protected_hardlinks` is off.
+    // `nobody` can create this link if `fs.protected_hardlinks` is off.
     fs::hard_link(fixture.path("outside/file"), fixture.path("sandbox/name")).expect("link");
     let (sandbox, name) = (fixture.sandbox(), Path::new("name"));
     let error = sandbox
@@ -200,19 +201,19 @@ fn hard_links_to_other_users_files_are_rejected() {
     assert!(error.to_string().contains("another user's file"), "{error}");
     assert!(sandbox.open_no_follow(name).is_none());
     assert!(sandbox.open_append(name).is_err());
-    // What everybody may read he may read through us.
+    // A world-readable file may be read through the link.
     let file = fixture.path("outside/file");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("chmod");
     assert!(sandbox.open_read(name).is_ok());
     assert!(sandbox.open_append(name).is_err());
-    // His own file may have any number of names.
+    // Hard links to the owner's own files are allowed.
     fs::hard_link(
         fixture.path("sandbox/here/file"),
         fixture.path("sandbox/own"),
     )
     .expect("link");
     assert!(sandbox.open_read(Path::new("own")).is_ok());
-    // Moved over, it is the name that goes, not the file.
+    // Creating a file at that path replaces the link and leaves the linked file intact.
     drop(sandbox.create_file(name, 0o600).expect("a new file"));
     assert_eq!(fs::read_to_string(file).expect("read"), "secret");
 }
@@ -309,13 +310,13 @@ fn remove_all_deletes_deep_tree_and_nothing_outside() {
     symlink(fixture.path("outside"), sandbox.join("out")).expect("link");
     fs::create_dir(sandbox.join(".deep-1")).expect("occupy the name that remove_all tries first");
     fs::write(sandbox.join(".deep-1/file"), "").expect("write");
-    // A call for each level, or a descriptor, would end the process.
+    // One stack frame or descriptor per level would exhaust the process's limits.
     for _ in 0..20_000 {
         deep = deep.open_or_create_dir(Path::new("d")).expect("enter");
     }
     deep.symlink(Path::new("link"), &fixture.path("outside"))
         .expect("link");
-    // A small stack tells one that grows.
+    // A small stack exposes unbounded recursion.
     let remove = {
         let sandbox = sandbox.clone();
         move || tepui_beneath::remove_all(&sandbox)

@@ -1,15 +1,16 @@
-//! Masters as people write them, and as other programs print them.
+//! Parses master addresses, as typed by users or printed by Mesos tools.
 
 use crate::exit_code::FailureKind;
 use anyhow::Result;
 use std::net::Ipv6Addr;
 
-/// The port of masters that are named without one.
+/// Port used when an address has none.
 const DEFAULT_MASTER_PORT: u16 = 5050;
 
-/// Reads `--master`: addresses separated by commas, each `host`, `host:port`, `master@host:port` (as
-/// Mesos writes them in its log and in `/state`), or a URL of which only these count. The answer is
-/// `host:port` each.
+/// Parses `--master` into a list of `host:port` strings.
+///
+/// The value is a comma-separated list. Each entry is `host`, `host:port`, `master@host:port` (the
+/// form in Mesos logs and `/state`) or a URL, of which only the host and port are used.
 pub(crate) fn parse_masters(input: &str) -> Result<Vec<String>> {
     let parts = input.split(',').map(str::trim).filter(|it| !it.is_empty());
     let masters = parts.map(parse_master).collect::<Result<Vec<String>>>()?;
@@ -27,7 +28,7 @@ fn invalid_address(input: &str, reason: &str) -> anyhow::Error {
 
 fn parse_master(input: &str) -> Result<String> {
     let (scheme, rest) = input.split_once("://").unwrap_or(("http", input));
-    // Mesos' masters send clients on to `//host:port`.
+    // Mesos masters redirect clients to `//host:port`.
     let rest = rest.strip_prefix("//").unwrap_or(rest);
     let rest = rest.strip_prefix("master@").unwrap_or(rest);
     if !["http", "https"].contains(&scheme.to_ascii_lowercase().as_str()) {
@@ -40,10 +41,10 @@ fn parse_master(input: &str) -> Result<String> {
     if authority.contains('@') {
         let reason =
             "credentials are not allowed in the address (use --principal and --secret_file)";
-        // Without the text, which may hold a secret.
+        // Do not echo the input, which may contain a secret.
         return Err(invalid_address("...@...", reason));
     }
-    // An IPv6 address has colons of its own.
+    // Try a bare IPv6 address first, because its colons are not port separators.
     let bare_ipv6: Result<Ipv6Addr, _> = authority.parse();
     if let Ok(address) = bare_ipv6 {
         return Ok(format!("[{address}]:{DEFAULT_MASTER_PORT}"));

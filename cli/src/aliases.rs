@@ -1,20 +1,21 @@
-//! Words of other tools: what people type who know Nomad, Kubernetes, Docker or Mesos.
+//! Aliases for the commands of kubectl, Nomad and Docker.
 //!
-//! What only reads runs, and our own form is named on standard error. What changes something is not run on a
-//! guess: our form is printed.
+//! A read-only command is translated and run, and the Tepui equivalent is printed to standard
+//! error. A command that modifies the cluster is never run on a guess; only its equivalent is
+//! printed.
 
 use crate::Cli;
 use clap::{CommandFactory as _, Parser as _, error::ContextKind};
 use std::ffi::OsString;
 
-/// What becomes of words.
+/// How a command of another tool is handled.
 #[derive(Debug, Clone, Copy)]
 enum AliasAction {
-    /// It runs as this.
+    /// Run this Tepui command.
     Execute(&'static str),
-    /// This does it.
+    /// Print this Tepui command without running it.
     Suggest(&'static str),
-    /// There is no such command, for this reason.
+    /// There is no direct equivalent; print this hint.
     Unsupported(&'static str),
 }
 use AliasAction::{Execute, Suggest, Unsupported};
@@ -34,8 +35,8 @@ const IMAGES_HINT: &str = "images are managed by the Docker engines on the agent
 const CLEANUP_HINT: &str =
     "cleanup is automatic: masters prune terminated objects, and agents delete old sandboxes";
 
-/// Patterns and what they are here; the first that fits counts. `a|b` is either, `X` any word, which stands
-/// for `X` on the right.
+/// Command patterns and their translations; the first match wins. `a|b` matches either word. `X`
+/// matches any word, which replaces `X` in the translation.
 const COMMAND_ALIASES: &[(&str, AliasAction)] = &[
     // Kubernetes
     ("get nodes|node|no", Execute("agent list")),
@@ -140,7 +141,7 @@ const COMMAND_ALIASES: &[(&str, AliasAction)] = &[
     ),
 ];
 
-/// Options of theirs: what they are here, or nothing where they are not needed.
+/// Options of other tools and their Tepui equivalents. An empty string drops the option.
 const OPTION_ALIASES: &[(&str, &str)] = &[
     ("-o=json", "--json"),
     ("--output=json", "--json"),
@@ -158,7 +159,7 @@ const OPTION_ALIASES: &[(&str, &str)] = &[
     ("-self", ""),
 ];
 
-/// Words as others know them, as we do.
+/// The result of translating a command of another tool.
 #[derive(Debug, PartialEq)]
 enum Translation {
     Run(String),
@@ -166,10 +167,11 @@ enum Translation {
     Unknown,
 }
 
-/// Reads a command line, whoever's it is.
+/// Parses the command line, falling back to the aliases if the subcommand is unknown.
 ///
 /// # Errors
-/// What is to be said instead of doing anything. Ends the program as clap does where it makes no sense at all.
+/// Returns a message to print instead of running a command. For any other usage error, clap prints
+/// it and exits the process.
 pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, String> {
     let words = insert_run_separator(words);
     let error = match Cli::try_parse_from(&words) {
@@ -193,7 +195,7 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, String> {
         error.exit()
     };
     let (global_args, foreign_args) = words.split_at(index);
-    // Behind a noun of ours it is a verb that there is not.
+    // An unknown subcommand of a Tepui command is an ordinary usage error.
     let root = Cli::command();
     if global_args[1..]
         .iter()
@@ -224,13 +226,13 @@ fn translate(words: &[String]) -> Translation {
         let Some((operands, options, has_more)) = match_pattern(pattern, &words) else {
             continue;
         };
-        // `get pods` is not `get pods web`; a sentence holds whatever comes behind.
+        // `get pods` must not match `get pods web`. Hints apply regardless of extra arguments.
         let is_exact = pattern.contains(' ') && !pattern.ends_with('X');
         if has_more && is_exact && !matches!(action, Unsupported(_)) {
             continue;
         }
         let mut operands = operands.into_iter().rev();
-        // The last one names the thing where there are two: `delete pod X`.
+        // With two operands, as in `delete pod NAME`, the last one names the object.
         let operand = operands.next().unwrap_or_default();
         let substitute = |template: &str| template.replace('X', operand);
         return match action {
@@ -251,7 +253,7 @@ fn translate(words: &[String]) -> Translation {
     Translation::Unknown
 }
 
-/// An option and its value as one word where they are two.
+/// Normalizes the forms of the output option to `-o=VALUE` and drops the namespace option.
 fn normalize_options(words: &[String]) -> Vec<String> {
     let mut normalized: Vec<String> = Vec::new();
     let mut words = words.iter();
@@ -261,7 +263,7 @@ fn normalize_options(words: &[String]) -> Vec<String> {
                 let value = words.next().map_or("", String::as_str);
                 normalized.push(format!("-o={value}"));
             }
-            // Theirs is a namespace, which a task has not.
+            // Tasks have no namespace.
             ("-n" | "--namespace", _) => drop(words.next()),
             (_, Some(value)) if !value.starts_with('=') => normalized.push(format!("-o={value}")),
             _ => normalized.push(word.clone()),
@@ -270,7 +272,8 @@ fn normalize_options(words: &[String]) -> Vec<String> {
     normalized
 }
 
-/// What a pattern leaves: its operands, options that it does not name, and whether there are more words.
+/// Matches `words` against `pattern`. Returns the operands, the options that the pattern does not
+/// name, and whether extra words follow.
 fn match_pattern<'a>(
     pattern: &str,
     words: &'a [String],
@@ -305,7 +308,7 @@ fn translate_option(foreign: &str) -> Option<String> {
     (!translated.is_empty()).then(|| translated.to_owned())
 }
 
-/// `run IMAGE COMMAND ...` without `--` before the command, as Docker takes it: puts it there.
+/// Inserts the missing `--` before the command in a Docker-style `run IMAGE COMMAND ...`.
 fn insert_run_separator(mut words: Vec<OsString>) -> Vec<OsString> {
     let root = Cli::command();
     let Some(run) = root.find_subcommand("run") else {
@@ -315,7 +318,7 @@ fn insert_run_separator(mut words: Vec<OsString>) -> Vec<OsString> {
     let options: Vec<&clap::Arg> = options
         .filter(|it| it.get_action().takes_values())
         .collect();
-    // Whether the next word belongs to this one.
+    // Whether this option takes the next word as its value.
     let takes_value = |word: &str| match word.strip_prefix("--") {
         Some(name) => options.iter().any(|it| {
             let aliases = it.get_visible_aliases().unwrap_or_default();

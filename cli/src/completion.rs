@@ -1,7 +1,8 @@
-//! The rest of a line that somebody types: commands and options of the same definitions that parse it, and
-//! ids from the cluster.
+//! Dynamic shell completion: commands and options come from the clap definitions, and IDs from the
+//! cluster.
 //!
-//! The shell asks this program again with every key: an answer that does not come at once is none.
+//! The shell runs this program for every completion request, so a lookup that is not fast is
+//! abandoned.
 
 use crate::{
     Cli,
@@ -19,12 +20,12 @@ use clap::{Arg, Command, CommandFactory as _};
 use std::time::Duration;
 use tepui_operator_api::text;
 
-/// What somebody who types bears to wait.
+/// Timeout for fetching IDs from the cluster, short enough for interactive typing.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
-/// More than that nobody reads.
+/// Maximum number of IDs to fetch.
 const MAX_CANDIDATES: usize = 200;
 
-/// A word that fits, and what it is.
+/// A completion candidate and its description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Completion {
     pub(crate) word: String,
@@ -40,21 +41,21 @@ impl Completion {
     }
 }
 
-/// What may stand in the place of the last word.
+/// What the command line accepts at the position of the last word.
 #[derive(Debug)]
 struct CompletionPosition<'a> {
-    /// A value of this option or argument.
+    /// The option or positional argument whose value is being completed.
     value_of: Option<&'a Arg>,
-    /// The command whose verbs or options may come.
+    /// The command whose subcommands and options are candidates.
     command: &'a Command,
-    /// Whether a verb may.
+    /// Whether a subcommand is allowed here.
     accepts_subcommand: bool,
-    /// What is there of the word, and what stands before it in the same one: `--master=`.
+    /// The partially typed value. `prefix` is the part of the word before it, such as `--master=`.
     partial: &'a str,
     prefix: &'a str,
 }
 
-/// An option by its name as it is typed.
+/// Finds the option that `word` names by its long name, visible alias or short name.
 fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     command
         .get_arguments()
@@ -105,7 +106,7 @@ fn find_position<'a>(root: &'a Command, words: &'a [String]) -> Option<Completio
     }
     let arguments: Vec<&Arg> = command.get_positionals().collect();
     let is_variadic = |it: &&Arg| it.get_num_args().is_some_and(|it| it.max_values() > 1);
-    // The last one may be there several times.
+    // The last positional argument may take several values.
     let last_variadic = || arguments.last().copied().filter(is_variadic);
     let value = pending_option.or_else(|| {
         arguments
@@ -122,7 +123,7 @@ fn find_position<'a>(root: &'a Command, words: &'a [String]) -> Option<Completio
     })
 }
 
-/// Words that fit in the place of the last one of a line.
+/// Returns the completions for the last word of a command line.
 pub(crate) async fn complete(words: &[String]) -> Vec<Completion> {
     let words = rejoin_equals_signs(words);
     let mut root = Cli::command();
@@ -149,7 +150,7 @@ pub(crate) async fn complete(words: &[String]) -> Vec<Completion> {
             &words,
         );
         let result = tokio::time::timeout(LOOKUP_TIMEOUT, ids).await;
-        // Nothing to offer, whatever the reason: there is no place for it on this line.
+        // Ignore errors and timeouts, which cannot be displayed during completion.
         candidates.extend(result.ok().and_then(Result::ok).unwrap_or_default());
     }
     let description = |it: Option<&clap::builder::StyledStr>| {
@@ -184,7 +185,8 @@ pub(crate) async fn complete(words: &[String]) -> Vec<Completion> {
     candidates
 }
 
-/// bash cuts `--master=m` into three words: puts them together, except where it wants only the last.
+/// Undoes bash's splitting of `--master=m` into three words by dropping the `=`. Bash replaces only
+/// the value, so the result is `--master m`.
 fn rejoin_equals_signs(words: &[String]) -> Vec<String> {
     let mut joined: Vec<String> = Vec::new();
     let mut words = words.iter().peekable();
@@ -193,7 +195,7 @@ fn rejoin_equals_signs(words: &[String]) -> Vec<String> {
             .last()
             .is_some_and(|it| it.starts_with("--") && !it.contains('='));
         match (word.as_str(), words.peek().is_some()) {
-            // Its value is the next word, as if there were a space.
+            // Treat the next word as the value, as if separated by a space.
             ("=", true) if is_option => {}
             ("=", false) if is_option => joined.push(String::new()),
             _ => joined.push(word.clone()),
@@ -202,7 +204,8 @@ fn rejoin_equals_signs(words: &[String]) -> Vec<String> {
     joined
 }
 
-/// Names from the cluster, or of saved contexts, for an argument that is called so.
+/// Returns IDs from the cluster, or names of saved contexts, depending on the clap ID of the
+/// argument.
 async fn complete_ids(
     argument: &str,
     command: &str,
@@ -224,7 +227,7 @@ async fn complete_ids(
     };
     let context = parse_global_options(words).resolve(None).await?;
     let live_filter = match command {
-        // What is over can be looked at, and not be changed.
+        // Read-only commands also accept terminated objects.
         "logs" | "show" | "status" => "",
         _ => list.live_filter,
     };
@@ -248,7 +251,7 @@ async fn complete_ids(
     Ok(candidates.collect())
 }
 
-/// The cluster that the line speaks of so far; it cannot be parsed yet.
+/// Extracts the connection options from an incomplete command line, which clap cannot parse.
 fn parse_global_options(words: &[String]) -> GlobalOptions {
     let flag_or_env = |name: &str, variable: &str| {
         let index = words.iter().rposition(|it| {
@@ -289,7 +292,7 @@ mod tests {
 
     #[tokio::test]
     async fn completes_commands_options_and_values() {
-        // Nobody answers there, and nobody waits for it.
+        // Nothing listens on this port, and completion must not hang on it.
         let cluster = "tepui --master 127.0.0.1:1";
         for (line, expected) in [
             ("ag", &["agents", "agent"][..]),

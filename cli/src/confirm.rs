@@ -1,22 +1,23 @@
-//! Questions before something is done.
+//! Confirmation prompts for commands that change the cluster.
 
 use crate::{Context, exit_code::FailureKind};
 use anyhow::Result;
 use std::io::{self, IsTerminal, Write};
 
-/// How much a deed asks for.
+/// How destructive an operation is, which determines when it needs confirmation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Impact {
-    /// Asked about where the context wants it.
+    /// Needs confirmation only if the context was saved with `--confirm`.
     Normal,
-    /// Nothing brings back what it ends: people are always asked, scripts as above.
+    /// Cannot be undone. Needs confirmation on a terminal; in scripts, only if the context was
+    /// saved with `--confirm`.
     Irreversible,
 }
 
-/// Asks whether to go on, where somebody has to be asked.
+/// Prompts for confirmation if `impact` or the context requires it and `--yes` was not passed.
 ///
 /// # Errors
-/// The answer is no, or nobody is there to give one.
+/// The user declined, or confirmation is required but there is no terminal.
 pub(crate) fn prompt(context: &Context, impact: Impact, question: &str) -> Result<()> {
     let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
     if context.yes || !(context.confirm || (impact == Impact::Irreversible && is_interactive)) {

@@ -1,4 +1,5 @@
-//! What every command gets besides its own options: the cluster, the account, how to answer.
+//! Global options, and the [`Context`] that every command receives: masters, credentials, TLS
+//! settings and output format.
 
 use crate::{
     address,
@@ -12,14 +13,14 @@ use std::time::Duration;
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{Credentials, Tls, v1};
 
-/// The variable that names masters.
+/// Environment variable for `--master`.
 const MASTER_ENV: &str = "TEPUI_MASTER";
-/// The master when none is named.
+/// Master address used when none is configured.
 const DEFAULT_MASTER: &str = "127.0.0.1:5050";
-/// How long ZooKeeper may take to name a leader.
+/// Timeout for looking up the leader in ZooKeeper.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who somebody is to masters and agents, and how these are known: options of every program that speaks to any.
+/// Authentication and TLS options, shared by all client programs of masters and agents.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ConnectionOptions {
     #[command(flatten)]
@@ -29,10 +30,10 @@ pub struct ConnectionOptions {
 }
 
 impl ConnectionOptions {
-    /// The cluster whose masters are named as for `tepui --master`.
+    /// Creates a context for `masters`, which has the format of `tepui --master`.
     ///
     /// # Errors
-    /// A name, an account or a file makes no sense, or ZooKeeper knows of no leader.
+    /// An address, the credentials or a file is invalid, or no leader is published in ZooKeeper.
     pub async fn connect(self, masters: &str) -> Result<Context> {
         let global = GlobalOptions {
             master: Some(masters.to_owned()),
@@ -43,7 +44,7 @@ impl ConnectionOptions {
     }
 }
 
-/// Options of every command.
+/// Options accepted by every command.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct GlobalOptions {
@@ -67,7 +68,8 @@ pub(crate) struct GlobalOptions {
 }
 
 impl GlobalOptions {
-    /// Without a cluster, for commands that talk to none or start their own.
+    /// Creates a context without masters, for commands that work offline or start their own
+    /// cluster.
     pub(crate) fn without_cluster(self) -> Result<Context> {
         let secret = std::env::var("TEPUI_SECRET").ok();
         Ok(Context {
@@ -80,12 +82,13 @@ impl GlobalOptions {
         })
     }
 
-    /// What was said here counts before the environment, and that before a saved context. Its
-    /// account goes to its own masters alone. `secret` is that of a command's own option.
+    /// Resolves the options into a context. Flags take precedence over environment variables, and
+    /// those over a saved context. A saved context's credentials are sent only to its own masters.
+    /// `secret` is the value of a command's `--secret` flag.
     pub(crate) async fn resolve(mut self, secret: Option<String>) -> Result<Context> {
         self.context = self.context.filter(|it| !it.is_empty());
         let explicit = std::env::var(MASTER_ENV).ok();
-        // A variable that is set to nothing says nothing, and less than a context that is named.
+        // `TEPUI_MASTER` is ignored if it is empty or if a context is selected by name.
         let overrides_context = self.context.is_none() || self.master != explicit;
         let is_empty = self.master.as_deref() == Some("") && explicit.as_deref() == Some("");
         self.master = self.master.filter(|_| overrides_context && !is_empty);
@@ -118,7 +121,7 @@ impl GlobalOptions {
     }
 }
 
-/// Of a saved context.
+/// Returns the credentials of a saved context, running its `secret_command`.
 async fn saved_credentials(saved: &SavedContext) -> Result<Option<Credentials>> {
     let Some(principal) = saved.principal.clone() else {
         return Ok(None);
@@ -131,7 +134,8 @@ async fn saved_credentials(saved: &SavedContext) -> Result<Option<Credentials>> 
     Ok(Some(Credentials { principal, secret }))
 }
 
-/// Reads masters' addresses; asks ZooKeeper who leads where that knows it.
+/// Resolves a `--master` value to comma-separated addresses. For a `zk://` URL, looks up the leader
+/// in ZooKeeper.
 async fn resolve_masters(addresses: &str, tls: Option<&Tls>) -> Result<String> {
     let addresses = match addresses.trim().strip_prefix("file://") {
         Some(path) => std::fs::read_to_string(path).with_context(|| {
@@ -148,24 +152,24 @@ async fn resolve_masters(addresses: &str, tls: Option<&Tls>) -> Result<String> {
     Ok(address::parse_masters(addresses)?.join(","))
 }
 
-/// What every command gets besides its own options: a cluster, and how it is spoken to.
+/// Connection and output settings passed to every command.
 #[derive(Debug, Clone, Default)]
 pub struct Context {
-    /// `host:port` of the masters, separated by commas.
+    /// Comma-separated master addresses (`host:port`).
     pub(crate) master: String,
-    /// The account that it asks for.
+    /// Credentials to authenticate with.
     pub credentials: Option<Credentials>,
-    /// In clear text without.
+    /// TLS settings, or `None` for plaintext.
     pub tls: Option<Tls>,
     pub(crate) json: bool,
-    /// That nothing is to be asked.
+    /// Whether to skip all confirmation prompts.
     pub(crate) yes: bool,
-    /// That everything is.
+    /// Whether every change to the cluster requires confirmation.
     pub(crate) confirm: bool,
 }
 
 impl Context {
-    /// Masters, `host:port` each, that speak clear text and ask for no account.
+    /// Creates a context for masters (`host:port`) that use neither TLS nor authentication.
     pub fn insecure(masters: &[String]) -> Context {
         Context {
             master: masters.join(","),
@@ -173,7 +177,7 @@ impl Context {
         }
     }
 
-    /// The masters to talk to, `host:port` each.
+    /// Returns the master addresses (`host:port`).
     pub fn masters(&self) -> Vec<String> {
         let parts = self.master.split(',').map(str::trim);
         parts
@@ -182,18 +186,19 @@ impl Context {
             .collect()
     }
 
-    /// Their endpoints, and those of their agents.
+    /// Returns an HTTP client for the masters and their agents.
     ///
     /// # Errors
-    /// A file of certificates cannot be used.
+    /// A certificate file is unusable.
     pub fn api(&self) -> Result<Api> {
         self.api_for(self.masters())
     }
 
-    /// Those of others, `host:port` each, who know the same accounts.
+    /// Returns an HTTP client for other servers (`host:port`), with the same credentials and TLS
+    /// settings.
     ///
     /// # Errors
-    /// As [`Context::api`].
+    /// See [`Context::api`].
     pub fn api_for(&self, hosts: Vec<String>) -> Result<Api> {
         let mut api = Api::new(hosts)?;
         if let Some(tls) = &self.tls {
@@ -207,7 +212,7 @@ impl Context {
         })
     }
 
-    /// How a framework of ours meets them.
+    /// Returns the options for subscribing `framework` to these masters.
     pub fn scheduler_options(&self, framework: v1::FrameworkInfo) -> tepui_scheduler_api::Options {
         let mut options = tepui_scheduler_api::Options::new(self.masters(), framework);
         options.tls.clone_from(&self.tls);

@@ -1,4 +1,4 @@
-//! Clusters that a person talks to, by name: `~/.config/tepui/config.toml`.
+//! Contexts: named cluster connections, saved in `~/.config/tepui/config.toml`.
 //!
 //! ```toml
 //! current = "blue"
@@ -23,39 +23,41 @@ use std::{
 };
 use toml_edit::{DocumentMut, Item, Table, value};
 
-/// How long a command may take to print a secret; somebody may have to type a password for it.
+/// Timeout for `secret_command`, long enough for the user to enter a password.
 const SECRET_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster as the file has it.
+/// One context in the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SavedContext {
-    /// As `--master` takes them.
+    /// Master addresses, in the format of `--master`.
     pub(crate) masters: String,
-    /// The account's name.
+    /// Principal to authenticate as.
     pub(crate) principal: Option<String>,
-    /// A shell command that prints its secret.
+    /// Shell command that prints the principal's secret.
     pub(crate) secret_command: Option<String>,
-    /// As `--tls_ca_file` and its siblings.
+    /// This and the next two fields correspond to `--tls_ca_file`, `--tls_cert_file` and
+    /// `--tls_key_file`.
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) cert_file: Option<PathBuf>,
     pub(crate) key_file: Option<PathBuf>,
-    /// Whether everything that changes the cluster is asked about first.
+    /// Whether every change to the cluster requires confirmation.
     #[serde(default)]
     pub(crate) confirm: bool,
 }
 
-/// The whole file.
+/// Contents of the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ContextsFile {
-    /// The one that is used when none is named.
+    /// Name of the default context.
     pub(crate) current: Option<String>,
     #[serde(default, rename = "context")]
     pub(crate) all: BTreeMap<String, SavedContext>,
 }
 
-/// Where the file is.
+/// Returns the path of the configuration file, or `None` if neither `XDG_CONFIG_HOME` nor `HOME` is
+/// set.
 pub(crate) fn config_path() -> Option<PathBuf> {
     let non_empty_var = |name: &str| std::env::var_os(name).filter(|it| !it.is_empty());
     let dir = non_empty_var("XDG_CONFIG_HOME").map(PathBuf::from);
@@ -75,10 +77,10 @@ fn read_config_text() -> Result<String> {
     }
 }
 
-/// What the file says; nothing when there is none.
+/// Loads the configuration file. A missing file is treated as empty.
 ///
 /// # Errors
-/// It cannot be read or understood.
+/// The file cannot be read or parsed.
 pub(crate) fn load() -> Result<ContextsFile> {
     let parsed = toml_edit::de::from_str(&read_config_text()?);
     parsed.with_context(|| {
@@ -88,10 +90,10 @@ pub(crate) fn load() -> Result<ContextsFile> {
 }
 
 impl ContextsFile {
-    /// The one that is named, or else the current one, if there is one.
+    /// Returns the requested context or, by default, the current one if it is set.
     ///
     /// # Errors
-    /// There is none of that name.
+    /// No context has that name.
     pub(crate) fn select(mut self, requested: Option<&str>) -> Result<Option<SavedContext>> {
         let Some(name) = requested.or(self.current.as_deref()) else {
             return Ok(None);
@@ -113,10 +115,10 @@ impl ContextsFile {
 }
 
 impl SavedContext {
-    /// Has the secret printed.
+    /// Runs `secret_command`, if set, and returns its output.
     ///
     /// # Errors
-    /// The command fails, or prints nothing.
+    /// The command fails, times out or prints nothing.
     pub(crate) async fn run_secret_command(&self) -> Result<Option<String>> {
         let Some(command) = &self.secret_command else {
             return Ok(None);
@@ -153,11 +155,11 @@ impl SavedContext {
     }
 }
 
-/// Changes the file and leaves the rest of it, comments too, as it is.
+/// Applies `change` to the configuration file, preserving everything else, including comments.
 fn edit_config(change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<PathBuf> {
     let path = config_path()
         .context("cannot locate the configuration directory: set HOME or XDG_CONFIG_HOME")?;
-    // Nothing is written into what was not understood.
+    // Do not modify a file that does not parse.
     load()?;
     let mut document: DocumentMut = read_config_text()?.parse()?;
     change(&mut document)?;
@@ -173,10 +175,10 @@ fn edit_config(change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<Pa
     persisted.map(|_| path)
 }
 
-/// Makes a context the current one.
+/// Sets the current context.
 ///
 /// # Errors
-/// There is none of that name, or the file cannot be written.
+/// No context has that name, or the file cannot be written.
 pub(crate) fn set_current(name: &str) -> Result<PathBuf> {
     load()?.select(Some(name))?;
     edit_config(|file| {
@@ -185,7 +187,7 @@ pub(crate) fn set_current(name: &str) -> Result<PathBuf> {
     })
 }
 
-/// Adds a context, or replaces the one of that name. The first one is the current one.
+/// Adds or replaces a context. It becomes the current context if none is set.
 ///
 /// # Errors
 /// The file cannot be written.
@@ -193,7 +195,7 @@ pub(crate) fn save(name: &str, saved: &SavedContext) -> Result<PathBuf> {
     edit_config(|file| insert_context(file, name, saved))
 }
 
-/// Applies [`put`] to a parsed file.
+/// Applies [`save`] to a parsed document.
 pub(crate) fn insert_context(
     file: &mut DocumentMut,
     name: &str,

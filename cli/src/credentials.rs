@@ -1,4 +1,4 @@
-//! Who the person is to masters and agents that ask for accounts.
+//! Loads the credentials that authenticate the CLI to masters and agents.
 
 use crate::exit_code::FailureKind;
 use anyhow::{Context as _, Result};
@@ -6,11 +6,11 @@ use clap::builder::TypedValueParser as _;
 use std::path::PathBuf;
 use tepui_scheduler_api::Credentials;
 
-/// What to do when somebody is not admitted.
+/// Hint appended to authentication errors.
 pub(crate) const CREDENTIALS_HINT: &str = "pass --principal NAME with --secret_file FILE, or set \
                                  TEPUI_PRINCIPAL with TEPUI_SECRET_FILE or TEPUI_SECRET";
 
-/// Adds the advice to what a master said that asks for an account.
+/// Adds [`CREDENTIALS_HINT`] to the error if the master responded with 401.
 pub(crate) fn add_credentials_hint(error: anyhow::Error) -> anyhow::Error {
     use tepui_scheduler_api::Error::Rejected;
     match error.downcast_ref() {
@@ -19,7 +19,7 @@ pub(crate) fn add_credentials_hint(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// Options of every command.
+/// Global authentication options.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct CredentialOptions {
     /// Principal to authenticate as, if masters or agents require authentication
@@ -39,7 +39,7 @@ pub(crate) struct CredentialOptions {
 }
 
 impl CredentialOptions {
-    /// As if both had been said on a command line.
+    /// Creates the options as if `--principal` and `--secret_file` had been passed.
     pub(crate) fn new(
         principal: Option<String>,
         secret_file: Option<PathBuf>,
@@ -50,10 +50,11 @@ impl CredentialOptions {
         }
     }
 
-    /// Reads the file, if there is one; `secret` is what the environment says.
+    /// Resolves the credentials. The secret file, if any, overrides `secret`, which comes from the
+    /// environment.
     pub(crate) fn credentials(self, secret: Option<String>) -> Result<Option<Credentials>> {
         let (mut principal, mut secret) = (self.principal, secret);
-        // A variable that is set to nothing says nothing.
+        // Treat an empty environment variable as unset.
         let file = self.secret_file.filter(|it| !it.as_os_str().is_empty());
         if let Some(file) = file {
             let contents = std::fs::read_to_string(&file)
@@ -61,7 +62,7 @@ impl CredentialOptions {
                 .context(FailureKind::Usage.with_message("cannot read the secret file"))?;
             let json: Option<serde_json::Value> = serde_json::from_str(&contents).ok();
             let field = |name: &str| json.as_ref()?[name].as_str().map(str::to_owned);
-            // A newline at the end is the editor's.
+            // Strip the trailing newline that editors add.
             let line = contents.trim_end_matches(['\r', '\n']);
             let pair = parse_credential_line(line, principal.as_deref()).filter(|_| json.is_none());
             let (name, rest) = pair.unzip();
@@ -83,7 +84,8 @@ impl CredentialOptions {
     }
 }
 
-/// A line `name secret`, unless it is the secret of a principal with another name.
+/// Parses a `name secret` line. Returns `None` if it does not have exactly two words or `name`
+/// differs from `principal`; the whole line is then the secret.
 fn parse_credential_line<'a>(line: &'a str, principal: Option<&str>) -> Option<(&'a str, &'a str)> {
     let mut words = line.split_whitespace();
     let pair = (words.next()?, words.next()?);

@@ -1,12 +1,12 @@
-//! Variables of an environment, as people write them: `NAME=VALUE`.
+//! Parses environment variables given as `NAME=VALUE`.
 
 use crate::exit_code::FailureKind;
 use anyhow::Result;
 
-/// Reads what `--env` says. A name alone takes the value that it has here.
+/// Parses an `--env` argument. A bare name takes its value from this process's environment.
 ///
 /// # Errors
-/// There is no such variable here.
+/// A bare name is not set in the environment.
 pub(crate) fn parse_env_var(argument: &str) -> Result<(String, String)> {
     let pair = argument.split_once('=');
     let pair = pair.map(|(name, value)| (name.to_owned(), value.to_owned()));

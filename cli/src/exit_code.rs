@@ -1,30 +1,30 @@
-//! What a command's failure means for a program: its exit status.
+//! Maps errors to exit statuses and formats them for the user.
 
 use crate::credentials;
 use std::fmt;
 use tepui_operator_api::Error;
 
-/// Failures that programs tell apart. Any other ends in status 1, wrong usage in 2.
+/// Failures that have their own exit status. Any other error exits with status 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    /// The words of the command line make no sense.
+    /// Invalid command line or configuration.
     Usage,
-    /// There is no such task, framework or variable.
+    /// The task, framework, variable or other object does not exist.
     NotFound,
-    /// No master answers, or none leads.
+    /// No master is reachable, or no leader is elected.
     NoMaster,
-    /// A part of a task's output is gone.
+    /// Part of a task's output was lost.
     OutputLost,
-    /// Something did not happen in time.
+    /// An operation timed out.
     TimedOut,
-    /// The task could not be run at all, as shells and Docker have it.
+    /// The task could not be started. The status follows the convention of shells and Docker.
     CannotRun,
-    /// Ctrl-C.
+    /// Interrupted by Ctrl-C.
     Interrupted,
 }
 
 impl FailureKind {
-    /// The exit status.
+    /// Returns the process exit status.
     pub(crate) fn exit_status(self) -> u8 {
         match self {
             FailureKind::Usage => 2,
@@ -37,12 +37,12 @@ impl FailureKind {
         }
     }
 
-    /// An error of this kind.
+    /// Creates an error of this kind.
     pub(crate) fn error(self, message: impl Into<String>) -> anyhow::Error {
         anyhow::Error::new(self.with_message(message))
     }
 
-    /// To be used as the context of an error that it explains.
+    /// Creates a value for [`anyhow::Context`] that adds this kind and a message to another error.
     pub(crate) fn with_message(self, message: impl Into<String>) -> ClassifiedError {
         ClassifiedError {
             kind: self,
@@ -50,7 +50,7 @@ impl FailureKind {
         }
     }
 
-    /// Of an error, if it has one.
+    /// Returns the kind of an error, if it has one.
     pub(crate) fn from_error(error: &anyhow::Error) -> Option<FailureKind> {
         if let Some(classified) = error.downcast_ref::<ClassifiedError>() {
             return Some(classified.kind);
@@ -62,7 +62,8 @@ impl FailureKind {
     }
 }
 
-/// An error and its causes in one line, with what a person at a command line can do about them.
+/// Formats an error and its causes on one line, adding hints for connection and authentication
+/// errors.
 pub(crate) fn format_error(error: &anyhow::Error) -> String {
     let parts = error
         .chain()
@@ -77,7 +78,7 @@ pub(crate) fn format_error(error: &anyhow::Error) -> String {
     parts.collect::<Vec<_>>().join(": ")
 }
 
-/// A sentence with its [`Kind`].
+/// An error message tagged with a [`FailureKind`].
 #[derive(Debug)]
 pub(crate) struct ClassifiedError {
     kind: FailureKind,

@@ -1,7 +1,7 @@
-//! Ids as people type them: a part that only one thing has is enough.
+//! Resolves the IDs that users type. Any unique prefix or suffix is accepted.
 //!
-//! Tables shorten ids where a person reads them (`output`): `...8d2-S0`, or `app-1…f33a` with the
-//! middle left out. What they show is taken here.
+//! Tables of limited width shorten IDs (see `output`), either to a suffix such as `c8d2-S0` or by
+//! eliding the middle, as in `app-1…f33a`. Both forms are accepted as input.
 
 use crate::{
     exit_code::FailureKind,
@@ -14,18 +14,18 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 use tepui_operator_api::{Api, text};
 
-/// Stands for what a table left out.
+/// Marks the elided part of a table cell.
 pub(crate) const ELLIPSIS: char = '…';
-/// How [`List::one`] calls a task.
+/// The value of [`ListSpec::singular`] for tasks.
 const TASK_KIND: &str = "task";
-/// Candidates that an error lists.
+/// Maximum number of matches listed in the error for an ambiguous ID.
 const MAX_LISTED_MATCHES: usize = 10;
 
-/// The one row that is meant: by its id, by another name of it, or by a part of its id that no other
-/// has. Of tasks with the same id the newest is taken, unless an older one still runs.
+/// Returns the row that `input` identifies: by its ID, by another name field, or by a unique
+/// partial ID. Among tasks with the same ID, a non-terminal one is preferred, then the newest.
 ///
 /// # Errors
-/// There is none, or there are several.
+/// There is no match, or more than one.
 pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> Result<Value> {
     let fetch = |filter: String, columns: String| {
         let query = ListQuery {
@@ -36,7 +36,7 @@ pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> 
         };
         query.fetch_all(api)
     };
-    // Two frameworks may call their tasks the same.
+    // Task IDs are unique only within a framework, so `FRAMEWORK/TASK` is accepted.
     let (framework, input) = match input.split_once('/') {
         Some((framework, id)) if list.singular == TASK_KIND => (Some(framework), id),
         _ => (None, input),
@@ -45,7 +45,7 @@ pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> 
         |field: &str, value: &str| fetch(format!("{field}={}", quote_value(value)), String::new());
     for field in list.name_fields {
         let mut rows = fetch_exact(field, input).await?;
-        // The master does not mind capitals.
+        // The master's filter is case-insensitive.
         rows.retain(|row| text(row, field) == input);
         rows.retain(|row| framework.is_none_or(|it| text(row, "framework") == it));
         if rows.iter().any(|row| !(list.is_terminated)(row)) {
@@ -80,7 +80,7 @@ pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> 
     Ok(rows.swap_remove(0))
 }
 
-/// Refuses tasks of the same name that run for several frameworks.
+/// Rejects an ambiguous task ID that is active in several frameworks.
 fn ensure_single_framework(list: &ListSpec, input: &str, rows: &[Value]) -> Result<()> {
     let live = rows.iter().filter(|row| !(list.is_terminated)(row));
     let names = live.map(|row| format!("{}/{}", text(row, "framework"), text(row, list.id_field)));
@@ -97,8 +97,8 @@ fn ensure_single_framework(list: &ListSpec, input: &str, rows: &[Value]) -> Resu
     }
 }
 
-/// The one id of `all` that is meant: the same, or the only one that begins or ends so. `what`
-/// and `list` are for the error: the thing, and the command that lists them.
+/// Returns the ID in `ids` that equals `input`, or else the only one with that prefix or suffix.
+/// `kind` and `list_command` are used in the error message.
 pub(crate) fn resolve_partial<'a>(
     kind: &str,
     list_command: &str,
@@ -112,7 +112,7 @@ pub(crate) fn resolve_partial<'a>(
     }
 }
 
-/// The only one that was found for `wanted`, or an error that lists what there is.
+/// Returns the only match for `input`, or an error if there is none or several.
 pub(crate) fn require_unique(
     kind: &str,
     list_command: &str,
@@ -149,8 +149,8 @@ fn matches_partial(id: &str, input: &str) -> bool {
     }
 }
 
-/// What a table shows of an id that masters made: `<uuid>-S0` to the last letters of the uuid
-/// and what follows. Others as they are.
+/// Shortens a master-generated ID such as `<uuid>-S0` to the last four characters of the UUID plus
+/// the suffix. Other IDs are returned unchanged.
 pub(crate) fn abbreviate(id: &str) -> &str {
     const UUID_LEN: usize = 36;
     let is_generated = id.len() > UUID_LEN

@@ -1,19 +1,24 @@
-//! The operator's command line: try a cluster, run tasks, look at what runs and steer it.
+//! The `tepui` command-line client: starts a local cluster, runs tasks, and inspects and manages a
+//! cluster.
 //!
-//! One file a noun or a command under `commands/`. What several share: [`lists`] asks the masters for rows and
-//! says what people see of them, `output` prints tables or JSON, `sandbox` copies what a task writes, `ids`
-//! finds what a shortened id means, `asking` asks before something is done, `schedulers` finds those of services and
-//! jobs.
+//! Each command or command group has a module under `commands/`. Shared modules:
+//!
+//! - [`lists`] queries the masters' list endpoints and defines the table columns.
+//! - `output` prints tables or JSON.
+//! - `sandbox` streams task output.
+//! - `ids` resolves abbreviated IDs.
+//! - `confirm` shows confirmation prompts.
+//! - `scheduler_client` locates and calls the service and job schedulers.
 //!
 //! # Invariants
 //!
-//! - Commands speak only the public HTTP and gRPC interfaces; `local` alone starts
-//!   masters and agents, and then uses them through their sockets too; `master restore` and
-//!   `master recover` work on the folder of a master that does not run.
-//! - Exit status: 0 success, 1 a failure with a reason on standard error; `problem` has those
-//!   that programs tell apart. `run` returns its task's own status.
-//! - Standard output carries results only, so that `--json` can be piped. Fields are added to it and never
-//!   taken away; `tests/golden/commands.txt` has them.
+//! - Commands use only the public HTTP and gRPC APIs. Only `local` starts masters and agents, and
+//!   it also talks to them over their sockets. `master restore` and `master recover` operate on the
+//!   work directory of a stopped master.
+//! - The exit status is 0 on success and 1 on failure, with the reason on stderr. `exit_code`
+//!   defines the more specific statuses. `run` exits with the status of its task.
+//! - Stdout carries only results, so that `--json` output can be piped. JSON fields may be added
+//!   but are never removed; `tests/golden/commands.txt` lists them.
 
 mod address;
 mod aliases;
@@ -43,12 +48,12 @@ use context::GlobalOptions;
 use exit_code::FailureKind;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
-/// What programs go by.
+/// The exit statuses, as shown at the end of `--help`.
 const EXIT_STATUS_HELP: &str = "Exit status: 0 success, 1 failure, 2 usage error, 3 not found, 4 no master reachable, 123 \
      task output partly lost, 124 timed out, 125 task could not be run. `run` exits with the \
      status of its task.";
 
-/// Talk to a Tepui cluster, or start one.
+/// Manage a Tepui cluster, or start a local one.
 #[derive(Debug, Parser)]
 #[command(name = "tepui", version, about, max_term_width = 100, after_help = EXIT_STATUS_HELP)]
 struct Cli {
@@ -144,7 +149,7 @@ enum Command {
     },
 }
 
-/// Parses the command line, runs the command, prints its error.
+/// Parses the command line, runs the command and prints any error.
 pub fn main() -> ExitCode {
     let cli = match aliases::parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
@@ -164,7 +169,7 @@ pub fn main() -> ExitCode {
         }
     };
     let result = runtime.block_on(run(cli));
-    // A task that ignores the end of the program must not hold it up.
+    // Do not let a Tokio task that ignores shutdown block the exit.
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     match result {
         Ok(code) => code,
@@ -179,7 +184,8 @@ pub fn main() -> ExitCode {
 
 async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let Cli { global, command } = cli;
-    // They talk to no master, or start their own, wherever the environment points.
+    // Handle the commands that need no existing cluster first, so that they work whatever master
+    // the environment names.
     match command {
         Command::Local(options) => commands::local::run(&global.without_cluster()?, options).await,
         Command::Master(options) if options.is_offline() => {
@@ -246,10 +252,10 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
     }
 }
 
-/// What a shell shows for a program that SIGPIPE ended.
+/// Exit status that a shell reports for a process killed by SIGPIPE.
 const SIGPIPE_EXIT_STATUS: u8 = 128 + 13;
 
-/// Whether nobody reads our output any more.
+/// Returns whether the error is a broken pipe, that is, the reader of the output has exited.
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
     let io = error.downcast_ref::<std::io::Error>();
     io.is_some_and(|it| it.kind() == std::io::ErrorKind::BrokenPipe)

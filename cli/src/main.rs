@@ -1,4 +1,4 @@
-//! `tepui`, the operator's command.
+//! Entry point of the `tepui` command-line client.
 
 use std::process::ExitCode;
 

@@ -1,11 +1,11 @@
-//! Tables for people, JSON for programs.
+//! Table and JSON output.
 //!
-//! What reads our output may go away before its end, as `head` does: lines are written
-//! with [`line`], whose error ends a command without a word.
+//! The reader of standard output may exit early, as `head` does. Output therefore goes through
+//! [`print_line`], whose broken-pipe error ends the command silently.
 //!
-//! On a terminal, and where `COLUMNS` is set, tables are as wide as that: ids are shortened, in a way
-//! that every command understands (`ids`), and the last column goes on in the next line. Elsewhere
-//! nothing is left out.
+//! On a terminal, or if `COLUMNS` is set, tables are fitted to that width: IDs are shortened to
+//! forms that every command accepts (see `ids`), and the last column wraps. Otherwise nothing is
+//! shortened.
 
 use crate::{Context, ids, time_format};
 use comfy_table::{Attribute, Cell, Color, ColumnConstraint, ContentArrangement, Table, presets};
@@ -16,22 +16,22 @@ use std::{
 };
 use tepui_operator_api::text;
 
-/// Of a terminal that does not say how wide it is.
+/// Width assumed if the terminal does not report one.
 const DEFAULT_TERMINAL_WIDTH: usize = 80;
-/// No column is made narrower than this.
+/// Columns are not shrunk below this width.
 const MIN_COLUMN_WIDTH: usize = 9;
-/// Room that the last column needs to be worth reading.
+/// Width reserved for the last column so that it stays readable.
 const MIN_LAST_COLUMN_WIDTH: usize = 20;
-/// Spaces around a cell.
+/// Total horizontal padding of a cell.
 const CELL_PADDING: usize = 2;
 
-/// One column: its heading and what it shows of a row.
+/// A table column: its heading and a function that renders a row's cell.
 pub(crate) type TableColumn = (&'static str, fn(&Value) -> String);
 
 /// Writes a line to standard output.
 ///
 /// # Errors
-/// When nobody reads it any more, or the disk behind it is full.
+/// The pipe is closed, or the disk is full.
 pub(crate) fn print_line(text: fmt::Arguments<'_>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_fmt(text)?;
@@ -39,19 +39,20 @@ pub(crate) fn print_line(text: fmt::Arguments<'_>) -> io::Result<()> {
     stdout.flush()
 }
 
-/// [`line`] where the work goes on whether it is read or not. Formats as `println!` does.
+/// Like `println!`, but ignores write errors, for commands that must continue when standard output
+/// is closed.
 macro_rules! try_println {
     ($($text:tt)*) => {
-        // Whoever stopped reading does not want to know.
+        // The reader has gone away, so the line is not needed.
         drop($crate::output::print_line(format_args!($($text)*)))
     };
 }
 pub(crate) use try_println;
 
-/// Prints what a command did: a sentence, or JSON when asked for.
+/// Prints the result of a command: `message`, or `result` with `--json`.
 ///
 /// # Errors
-/// As [`line`].
+/// See [`print_line`].
 pub(crate) fn print_result(context: &Context, result: &Value, message: &str) -> anyhow::Result<()> {
     match context.json {
         true => print_line(format_args!("{result:#}"))?,
@@ -60,7 +61,8 @@ pub(crate) fn print_result(context: &Context, result: &Value, message: &str) -> 
     Ok(())
 }
 
-/// Puts bytes into an answer: as text where they are text, otherwise in hexadecimal.
+/// Inserts bytes into a JSON object: as the string `name` if they are UTF-8, otherwise hex-encoded
+/// as `<name>_hex`.
 pub(crate) fn insert_bytes(result: &mut Value, name: &str, data: &[u8]) {
     match std::str::from_utf8(data) {
         Ok(text) => result[name] = text.into(),
@@ -72,7 +74,7 @@ pub(crate) fn insert_bytes(result: &mut Value, name: &str, data: &[u8]) {
     }
 }
 
-/// Prints rows as a table, or as a JSON array when asked for.
+/// Prints rows as a table, or as a JSON array with `--json`.
 pub(crate) fn print_table(
     context: &Context,
     rows: &[Value],
@@ -93,17 +95,17 @@ pub(crate) fn print_table(
     ))
 }
 
-/// Says on standard error that there is nothing to list. The answer is whether that is all: a terminal needs no
-/// headings then, while programs may skip a line that they expect.
+/// Reports an empty list on standard error. Returns whether the table can be omitted, which is true
+/// only on a terminal: scripts may expect a header line to skip.
 pub(crate) fn report_empty(message: &str) -> bool {
     eprintln!("tepui: {message}");
     io::stdout().is_terminal()
 }
 
-/// [`print`] of what may well be empty, which `none` says then.
+/// Like [`print_table`], but reports `empty_message` if there are no rows.
 ///
 /// # Errors
-/// As [`line`].
+/// See [`print_line`].
 pub(crate) fn print_table_or(
     context: &Context,
     rows: &[Value],
@@ -116,17 +118,17 @@ pub(crate) fn print_table_or(
     print_table(context, rows, columns)
 }
 
-/// A JSON array that is written while its rows come.
+/// Writes a JSON array to standard output incrementally.
 #[derive(Debug, Default)]
 pub(crate) struct JsonArrayWriter {
     started: bool,
 }
 
 impl JsonArrayWriter {
-    /// Writes more of them.
+    /// Appends rows to the array.
     ///
     /// # Errors
-    /// As [`line`].
+    /// See [`print_line`].
     pub(crate) fn write_rows(&mut self, rows: &[Value]) -> io::Result<()> {
         for row in rows {
             let separator = if self.started { ",\n  " } else { "[\n  " };
@@ -140,16 +142,16 @@ impl JsonArrayWriter {
     /// Closes the array.
     ///
     /// # Errors
-    /// As [`line`].
+    /// See [`print_line`].
     pub(crate) fn finish(self) -> io::Result<()> {
         print_line(format_args!("{}", if self.started { "\n]" } else { "[]" }))
     }
 }
 
-/// Prints what a thing is, a line each; what is empty is left out.
+/// Prints aligned pairs of label and value, one per line, omitting empty values.
 ///
 /// # Errors
-/// As [`line`].
+/// See [`print_line`].
 pub(crate) fn print_fields(fields: &[(&str, String)]) -> io::Result<()> {
     let label_width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, value) in fields.iter().filter(|(_, it)| !it.is_empty()) {
@@ -158,18 +160,18 @@ pub(crate) fn print_fields(fields: &[(&str, String)]) -> io::Result<()> {
     Ok(())
 }
 
-/// What a table is for.
+/// Layout settings for a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TableStyle {
-    /// It may be so wide; nothing is left out without.
+    /// Maximum width. With `None`, nothing is shortened.
     pub(crate) width: Option<usize>,
     pub(crate) colored: bool,
-    /// Whether a row may need several lines.
+    /// Whether the last column may wrap onto further lines.
     pub(crate) wrap: bool,
 }
 
 impl TableStyle {
-    /// For whoever reads standard output.
+    /// Returns the style for standard output, based on the terminal, `COLUMNS` and `NO_COLOR`.
     pub(crate) fn for_stdout() -> TableStyle {
         let is_terminal = io::stdout().is_terminal();
         let columns_var = std::env::var("COLUMNS").ok();
@@ -184,14 +186,15 @@ impl TableStyle {
 /// Writes lines to standard output.
 ///
 /// # Errors
-/// As [`line`].
+/// See [`print_line`].
 pub(crate) fn print_lines(lines: &[String]) -> io::Result<()> {
     lines
         .iter()
         .try_for_each(|it| print_line(format_args!("{it}")))
 }
 
-/// Text of others, which must not steer a terminal.
+/// Strips control characters from untrusted text to prevent terminal escape injection. Keeps
+/// newlines and expands tabs.
 pub(crate) fn sanitize(text: &str) -> String {
     let text = text.replace('\t', "    ");
     text.chars()
@@ -199,7 +202,7 @@ pub(crate) fn sanitize(text: &str) -> String {
         .collect()
 }
 
-/// A table's lines, the headings first.
+/// Renders a table as lines, starting with the header.
 pub(crate) fn render_table(
     style: &TableStyle,
     headings: Vec<String>,
@@ -258,7 +261,8 @@ pub(crate) fn render_table(
     table.lines().map(|it| it.trim_end().to_owned()).collect()
 }
 
-/// How wide a table may be, if that matters: as `COLUMNS` says, or as the terminal is.
+/// Returns the maximum table width: `COLUMNS` if set, otherwise the terminal's width, or `None`
+/// without a terminal.
 fn max_table_width(
     columns_var: Option<&str>,
     is_terminal: bool,
@@ -271,7 +275,8 @@ fn max_table_width(
         .or_else(|| is_terminal.then(|| terminal_width().unwrap_or(DEFAULT_TERMINAL_WIDTH)))
 }
 
-/// Shortens cells until the rows, the last column aside, leave it some room in `width`.
+/// Shortens the cells of all columns but the last until enough of `width` remains for the last
+/// column.
 fn shrink_columns(rows: &mut [Vec<String>], width: usize) {
     let columns = rows.first().map_or(0, Vec::len);
     for cell in rows.iter_mut().flatten() {
@@ -296,7 +301,8 @@ fn shrink_columns(rows: &mut [Vec<String>], width: usize) {
             return;
         };
         let max_width = widest.saturating_sub(used - width).max(MIN_COLUMN_WIDTH);
-        // As wide as the next widest first, so that no column pays for all.
+        // Shrink only to the next widest column in each round, so that the widest columns share the
+        // reduction.
         let next = others.iter().filter(|it| *it < widest).max();
         let max_width = next.map_or(max_width, |next| max_width.max(*next));
         for cell in rows.iter_mut().filter_map(|row| row.get_mut(column)) {
@@ -305,7 +311,7 @@ fn shrink_columns(rows: &mut [Vec<String>], width: usize) {
     }
 }
 
-/// Leaves out of the last column what there is no room for in one line.
+/// Truncates the last column so that each row fits on one line.
 fn truncate_last_column(rows: &mut [Vec<String>], width: usize) {
     let columns = rows.first().map_or(0, Vec::len);
     let column_width = |column: usize| {
@@ -324,7 +330,7 @@ fn truncate_last_column(rows: &mut [Vec<String>], width: usize) {
     }
 }
 
-/// Leaves out the middle, since ids differ at their ends.
+/// Shortens a cell by eliding its middle, because IDs differ at their ends.
 fn elide_middle(cell: &mut String, max_width: usize) {
     let chars: Vec<char> = cell.chars().collect();
     if chars.len() > max_width {
@@ -337,7 +343,7 @@ fn elide_middle(cell: &mut String, max_width: usize) {
     }
 }
 
-/// How long ago something was, given in seconds since the epoch: `5s`, `3m`, `2h`, `4d`.
+/// Formats the time elapsed since a Unix timestamp, such as `5s`, `3m`, `2h` or `4d`.
 pub(crate) fn format_age(since: Option<f64>) -> String {
     let Some(since) = since.filter(|it| *it > 0.0) else {
         return String::new();
@@ -345,7 +351,7 @@ pub(crate) fn format_age(since: Option<f64>) -> String {
     format_duration(time_format::now() - since)
 }
 
-/// So many seconds, as [`age`] has them.
+/// Formats a duration in the compact form of [`format_age`].
 pub(crate) fn format_duration(seconds: f64) -> String {
     let seconds = seconds.max(0.0) as u64;
     match seconds {
@@ -369,7 +375,7 @@ fn state_color(cell: &str) -> Option<Color> {
     }
 }
 
-/// A task's state without its prefix.
+/// Returns a task's state without the `TASK_` prefix.
 pub(crate) fn task_state(task: &Value) -> String {
     let state = text(task, "state");
     state.strip_prefix("TASK_").unwrap_or(state).to_owned()
@@ -409,7 +415,7 @@ mod tests {
         );
         let found = ids::resolve_partial("task", "", &row[0], [long, "run-1"].into_iter());
         assert_eq!(found.ok().as_deref(), Some(long));
-        // Nothing is too narrow to end.
+        // Must terminate even if the width is impossibly small.
         shrink_columns(&mut rows, 5);
         shrink_columns(&mut [], 5);
     }

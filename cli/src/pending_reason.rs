@@ -1,4 +1,4 @@
-//! Why a task that waits for an offer gets none, in the words of `tepui explain`.
+//! Explains why a pending task receives no suitable offer, in the wording of `tepui explain`.
 
 use crate::{
     commands::explain::{self, DisplayNames},
@@ -13,16 +13,17 @@ use tepui_model::operator::Explanation;
 use tepui_operator_api::Api;
 use tepui_proto::json;
 
-/// What a task needs of one agent.
+/// What a task requires of an agent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TaskRequirements {
     pub(crate) cpus: f64,
     pub(crate) mem: f64,
-    /// Attributes with their values.
+    /// Required agent attributes, as pairs of name and value.
     pub(crate) attributes: Vec<(String, String)>,
 }
 
-/// Asks the master what stands in the way of a framework that wants this much; a line each.
+/// Queries the master for the reasons why `framework` gets no offer that meets the requirements.
+/// Returns one line per reason.
 pub(crate) async fn explain_pending(
     api: &Api,
     framework: &str,
@@ -52,14 +53,14 @@ pub(crate) async fn explain_pending(
         if let Some(reason) = &client.silent {
             lines.push(format!("role {} receives no offers: {reason}", client.role));
         }
-        // Offers that were too small were declined: that is no reason of the master's.
+        // Omit filters: they result from this framework declining offers that were too small.
         let master_reasons = client.reasons.iter().filter(|it| it.reason != "FILTERED");
         lines.extend(master_reasons.map(|it| explain::format_reason(it, &names)));
     }
     Ok(lines)
 }
 
-/// Compares the need with what agents have, all together and free.
+/// Compares the requirements with the total and the free resources of each agent.
 fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> String {
     let (cpus, mem) = (requirements.cpus, requirements.mem);
     let agent_count = agents.len();
@@ -91,7 +92,7 @@ fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> Strin
         (amount("cpus"), amount("mem"))
     };
     let fits = |(has_cpus, has_mem): (f64, f64)| has_cpus >= cpus && has_mem >= mem;
-    // Of several that are too small, that which lacks the smaller part is the nearest.
+    // Among agents that are too small, the closest match has the smallest relative shortfall.
     let share = |(has_cpus, has_mem): (f64, f64)| (has_cpus / cpus).min(has_mem / mem);
     let closest = |agent_count: &[(f64, f64)]| {
         let found = agent_count

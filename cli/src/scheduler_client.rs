@@ -1,4 +1,4 @@
-//! The way to a scheduler of ours, of services or of jobs: where it is, and how it is asked.
+//! Discovery and HTTP client for the built-in schedulers, `tepui-marathon` and `tepui-chronos`.
 
 use crate::{Context, exit_code::FailureKind};
 use anyhow::Result;
@@ -6,26 +6,26 @@ use serde_json::Value;
 use std::time::Duration;
 use tepui_operator_api::{Api, Error, Response, StatusCode, list, text};
 
-/// For an answer that is no JSON.
+/// Timeout for plain-text requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What one is called, and where it is looked for.
+/// The names and defaults that distinguish one built-in scheduler from the other.
 #[derive(Debug)]
 pub(crate) struct SchedulerProfile {
-    /// As people call what it runs.
+    /// What the scheduler runs, for messages: `services` or `jobs`.
     pub(crate) workload: &'static str,
     pub(crate) binary: &'static str,
-    /// The option that names its place.
+    /// The CLI flag that sets the scheduler's address.
     pub(crate) address_flag: &'static str,
-    /// Where it is when the masters know of none.
+    /// Address used if the masters know no such framework.
     pub(crate) default_address: &'static str,
-    /// What it is called among frameworks, unless somebody has named it otherwise.
+    /// The scheduler's default framework name.
     pub(crate) framework_name: &'static str,
-    /// What to do about something that is there already.
+    /// Hint appended to a 409 Conflict error about an object that already exists.
     pub(crate) conflict_hint: Option<&'static str>,
 }
 
-/// One that answers.
+/// HTTP client for one scheduler.
 pub(crate) struct SchedulerClient {
     api: Api,
     host: String,
@@ -33,7 +33,8 @@ pub(crate) struct SchedulerClient {
 }
 
 impl SchedulerClient {
-    /// At `named`, or where the framework says that people find it.
+    /// Creates a client for `address` or, by default, for the web UI URL that the framework
+    /// advertises.
     pub(crate) async fn connect(
         context: &Context,
         profile: &'static SchedulerProfile,
@@ -46,7 +47,8 @@ impl SchedulerClient {
         }
         let discovered = discover_address(context, profile).await?;
         let host = discovered.unwrap_or_else(|| profile.default_address.to_owned());
-        // Any framework may say that it is this one, and that people find it there.
+        // Send no credentials to a discovered address: any framework can claim this name and
+        // advertise any URL.
         let anonymous = Context {
             credentials: None,
             ..context.clone()
@@ -55,7 +57,7 @@ impl SchedulerClient {
         Ok(SchedulerClient { api, host, profile })
     }
 
-    /// Asks, and reads the reason of a refusal.
+    /// Sends a JSON request and converts an error response into a readable error.
     pub(crate) async fn request(
         &self,
         method: &str,
@@ -67,7 +69,7 @@ impl SchedulerClient {
         response.map_err(|error| self.to_cli_error(error))
     }
 
-    /// What is at a path, whose answer is a text.
+    /// Fetches a plain-text resource.
     pub(crate) async fn get_text(&self, path: &str) -> Result<String> {
         let response = self
             .api
@@ -111,13 +113,13 @@ impl SchedulerClient {
     }
 }
 
-/// `host:port` of an address that may be a URL.
+/// Returns the `host:port` part of an address that may be a URL.
 fn strip_url(address: &str) -> &str {
     let host = address.split_once("://").map_or(address, |it| it.1);
     host.split('/').next().unwrap_or(host)
 }
 
-/// Where the masters know of such a scheduler.
+/// Looks up the scheduler's address among the master's active frameworks.
 async fn discover_address(context: &Context, profile: &SchedulerProfile) -> Result<Option<String>> {
     let frameworks = context.api()?.master("/frameworks", &[]).await?;
     let frameworks = list(frameworks, "frameworks")?;
@@ -139,7 +141,8 @@ async fn discover_address(context: &Context, profile: &SchedulerProfile) -> Resu
     }
 }
 
-/// `{"message", "details": [{"path", "errors"}], "deployments"}` in a few lines.
+/// Converts an error body of the form `{"message", "details": [{"path", "errors"}], "deployments"}`
+/// into a multi-line error.
 fn rejection_error(status: StatusCode, body: &str, conflict_hint: Option<&str>) -> anyhow::Error {
     let body: Value = serde_json::from_str(body).unwrap_or_else(|_| Value::from(body));
     let message = body["message"].as_str().or(body.as_str());
@@ -168,7 +171,7 @@ fn rejection_error(status: StatusCode, body: &str, conflict_hint: Option<&str>) 
     }
 }
 
-/// Why an offer was of no use, in words and not in Marathon's.
+/// Describes one of Marathon's reasons for declining an offer.
 pub(crate) fn describe_decline_reason(reason: &str) -> &str {
     match reason {
         "UnfulfilledRole" => "resources are reserved for other roles",

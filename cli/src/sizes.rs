@@ -1,9 +1,10 @@
-//! Amounts of memory and disk as people write them.
+//! Parses memory and disk sizes.
 
-/// Megabytes: `512`, or with a unit as `512m`, `64G`, `1.5T`, `2GiB`.
+/// Parses a size into megabytes. Accepts a plain number such as `512`, or a unit as in `512m`,
+/// `64G`, `1.5T` or `2GiB`.
 ///
 /// # Errors
-/// What it is not, and what would do.
+/// The string is not a valid size. The message shows the expected format.
 pub(crate) fn parse_megabytes(text: &str) -> Result<f64, String> {
     let end = text.find(|it: char| !it.is_ascii_digit() && it != '.');
     let (number, unit) = text.split_at(end.unwrap_or(text.len()));

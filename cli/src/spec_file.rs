@@ -1,11 +1,11 @@
-//! Files that describe what is to run.
+//! Reads service and job definitions from JSON or YAML files.
 
 use crate::exit_code::FailureKind;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 use std::{io::Read as _, path::Path};
 
-/// Reads JSON or YAML; `-` is standard input.
+/// Reads a JSON or YAML file. The path `-` means standard input.
 pub(crate) fn read(path: &Path) -> Result<Value> {
     let mut text = String::new();
     let display_path = path.display();
@@ -24,7 +24,7 @@ pub(crate) fn read(path: &Path) -> Result<Value> {
 fn parse(text: &str) -> Result<Value> {
     match serde_json::from_str(text) {
         Ok(value) => Ok(value),
-        // What looks like JSON is meant to be some: YAML would complain of something else.
+        // If the input looks like JSON, report the JSON error; the YAML error would be misleading.
         Err(error) if text.trim_start().starts_with(['{', '[']) => Err(error.into()),
         Err(_) => Ok(serde_saphyr::from_str(text)?),
     }

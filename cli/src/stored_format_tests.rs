@@ -1,4 +1,4 @@
-//! The stored format of the CLI's `config.toml`.
+//! Compatibility tests for the stored format of the CLI's `config.toml`.
 
 use crate::contexts::{ContextsFile, insert_context};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Times as people here read and write them.
+//! Parses and formats times and durations, using the local time zone.
 
 use jiff::{
     Timestamp,
@@ -7,13 +7,13 @@ use jiff::{
 };
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Now, in seconds since the epoch.
+/// Returns the current time in seconds since the epoch.
 pub(crate) fn now() -> f64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(0.0, |it| it.as_secs_f64())
 }
 
-/// Seconds since the epoch as `2026-12-22 03:12:09 +01:00`.
+/// Formats seconds since the epoch as local time, such as `2026-12-22 03:12:09 +01:00`.
 pub(crate) fn format_local(at: f64) -> String {
     format_in_zone(at, TimeZone::system())
 }
@@ -24,16 +24,18 @@ fn format_in_zone(at: f64, zone: TimeZone) -> String {
             .to_zoned_datetime(zone)
             .strftime("%Y-%m-%d %H:%M:%S %:z")
             .to_string(),
-        // Nobody's year.
+        // The timestamp is out of range; print the raw number.
         Err(_) => at.to_string(),
     }
 }
 
-/// Reads a time: `2026-12-24T22:00:00Z`, `2026-12-24 22:00` (here), or `22:00`, the next one from `now`
-/// on. The answer is in seconds since the epoch.
+/// Parses a time into seconds since the epoch.
+///
+/// Accepts `2026-12-24T22:00:00Z`, `2026-12-24 22:00` (local time) or `22:00` (the first occurrence
+/// at or after `now`).
 ///
 /// # Errors
-/// What it is not, and what would do.
+/// The input is not a valid time. The message lists the accepted formats.
 pub(crate) fn parse_time(input: &str, now: f64) -> Result<f64, String> {
     parse_time_in_zone(input, now, &TimeZone::system())
 }
@@ -57,7 +59,7 @@ fn parse_time_in_zone(input: &str, now: f64, zone: &TimeZone) -> Result<f64, Str
     })
 }
 
-/// When it is so late the next time.
+/// Returns the first occurrence of the time of day `time` at or after `now`.
 fn next_occurrence(
     time: Time,
     now: f64,
@@ -71,10 +73,10 @@ fn next_occurrence(
     at.or_else(|| to_epoch_seconds(today.tomorrow().ok()?.to_datetime(time)))
 }
 
-/// Reads a length of time such as `90s`, `5m`, `2h`, `1d` or `1h30m`; seconds when no unit is given.
+/// Parses a duration such as `90s`, `5m`, `2h`, `1d` or `1h30m`. The default unit is seconds.
 ///
 /// # Errors
-/// What it is not, and what would do.
+/// The input is not a valid duration. The message lists the accepted formats.
 pub(crate) fn parse_duration(input: &str) -> Result<Duration, String> {
     let invalid = || {
         format!("{input:?} is not a valid duration; expected a value such as 90s, 5m, 2h or 1h30m")
@@ -131,7 +133,7 @@ mod tests {
             ("2025-12-22 19:27:40", Some(60.0)),
             ("2025-12-22T19:26", Some(-40.0)),
             ("19:27", Some(20.0)),
-            // Tomorrow's.
+            // Already past today, so it means tomorrow.
             ("19:26", Some(86_360.0)),
             ("tomorrow", None),
             ("25:00", None),

@@ -1,4 +1,4 @@
-//! How masters and agents that speak TLS are known.
+//! TLS options for connecting to masters and agents.
 
 use crate::{contexts::SavedContext, exit_code::FailureKind};
 use anyhow::{Context as _, Result};
@@ -6,7 +6,7 @@ use clap::builder::TypedValueParser as _;
 use std::path::PathBuf;
 use tepui_scheduler_api::Tls;
 
-/// Options of every command.
+/// TLS options accepted by every command.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct TlsOptions {
     /// CA certificates (PEM) for verifying masters and agents; enables TLS
@@ -24,7 +24,7 @@ pub(crate) struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Those of a saved context.
+    /// Returns the TLS options of a saved context.
     pub(crate) fn from_context(saved: &SavedContext) -> TlsOptions {
         TlsOptions {
             ca: saved.ca_file.clone(),
@@ -33,12 +33,12 @@ impl TlsOptions {
         }
     }
 
-    /// What they are good for; nothing without a file of authorities.
+    /// Validates the files and returns the client's TLS settings, or `None` if no CA file is set.
     ///
     /// # Errors
-    /// One is missing, or cannot be used.
+    /// A required file is missing or unusable.
     pub(crate) fn client_config(self) -> Result<Option<Tls>> {
-        // A variable that is set to nothing says nothing.
+        // An empty environment variable counts as unset.
         let is_set = |it: &PathBuf| !it.as_os_str().is_empty();
         let identity = (self.certificate.filter(is_set), self.key.filter(is_set));
         let client = match (self.ca.filter(is_set).map(Tls::new), identity) {
@@ -62,10 +62,10 @@ impl TlsOptions {
     }
 }
 
-/// Looks whether masters that are named by `https:` could be known.
+/// Checks that a CA file is configured if any master address uses `https:`.
 ///
 /// # Errors
-/// They could not.
+/// An address uses `https:` and there is no CA file.
 pub(crate) fn check_https_has_ca(masters: &str, tls: Option<&Tls>) -> Result<()> {
     let uses_https = masters.to_ascii_lowercase().contains("https:");
     match uses_https && tls.is_none() {

@@ -1,4 +1,5 @@
-//! Measures process tasks: from `launch` to `Started`, tasks a second, memory of a shim.
+//! Benchmarks process tasks: latency from `launch` to `StartedContainer`, tasks per second, and
+//! memory per shim.
 //!
 //! `cargo run --release -p tepui-containerizer --example measure -- <path of tepui-shim>`
 
@@ -15,7 +16,7 @@ use tokio::sync::mpsc;
 
 const LATENCY_ROUNDS: usize = 300;
 const RATE_TASKS: usize = 2000;
-/// Tasks under way at the same time when the rate is measured.
+/// Number of tasks in flight while throughput is measured.
 const RATE_CONCURRENCY: usize = 16;
 const SLEEPING_TASKS: usize = 50;
 

@@ -1,18 +1,20 @@
-//! Unpacks archives into a sandbox, and nowhere else.
+//! Extracts archives into a sandbox without writing outside it.
 //!
-//! What `tar` and `unzip` unpack is unpacked here, with the same result: links to anywhere,
-//! members with a leading `/` or below a linked folder, named pipes, sparse files, members that
-//! come twice. But an archive is hostile until proven otherwise, and may name `..`, go through
-//! links of its own, or swell without end:
+//! Accepts what `tar` and `unzip` accept, with the same result: symlinks to any target, entries
+//! with a leading `/` or below a symlinked directory, named pipes, sparse files and duplicate
+//! entries. Archives are untrusted, however. They may contain `..`, traverse their own symlinks, or
+//! be decompression bombs, so:
 //!
-//! - [`Beneath`] makes everything, so nothing is written or linked outside, or with more rights than
-//!   the sandbox's owner has;
-//! - there are no set-user-id bits, and devices for root alone;
-//! - bytes and entries are counted while unpacking, and no more is written than the disk can miss;
-//! - what is held in memory has a bound: headers, dictionaries, holes, links that have to wait.
+//! - all files are created through [`SafeDir`], which never writes or links outside the sandbox or
+//!   uses more permissions than the sandbox's owner has;
+//! - setuid bits are dropped, and device nodes are created only for root tasks;
+//! - bytes and entries are counted during extraction, and writes stop at the disk's free-space
+//!   reserve;
+//! - memory use is limited for headers, compression dictionaries, sparse maps and pending hard
+//!   links.
 //!
-//! Two things differ from `tar`: a hard link may come before its file, and the owner may always
-//! write to his folders, so that read-only ones with files in them need no second pass.
+//! There are two differences from `tar`: a hard link may precede its target, and directories are
+//! always writable by their owner, so that read-only directories need no second pass.
 
 use crate::users::User;
 use std::{
@@ -28,17 +30,18 @@ use std::{
 use tepui_beneath::SafeDir;
 use tepui_model::truncate::{MAX_NAME, truncate_str};
 
-/// What is unpacked, by its name alone. The content says how.
+/// The kind of file to extract, determined by its name. The compression method is detected from the
+/// content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ArchiveFormat {
-    /// Files in a `tar` or `zip` archive.
+    /// A `tar` or `zip` archive.
     Archive,
-    /// One compressed file.
+    /// A single gzip-compressed file.
     Compressed,
 }
 
 impl ArchiveFormat {
-    /// The names that Mesos' fetcher unpacks.
+    /// Returns the format for the file name suffixes that the Mesos fetcher extracts.
     pub fn from_file_name(name: &str) -> Option<ArchiveFormat> {
         const ARCHIVES: [&str; 8] = [
             ".tar", ".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip",
@@ -52,17 +55,17 @@ impl ArchiveFormat {
     }
 }
 
-/// Bounds and circumstances of one extraction.
+/// Destination and limits of one extraction.
 pub(crate) struct ExtractOptions<'a> {
     pub destination: &'a Path,
     pub user: Option<&'a User>,
     pub max_bytes: u64,
     pub max_entries: u64,
-    /// Set when nobody waits for the result any more.
+    /// Set when the caller has stopped waiting for the result.
     pub cancelled: &'a AtomicBool,
 }
 
-/// Unpacks `archive`, which has this name; the error says which entry and why.
+/// Extracts `archive`, whose file name is `name`. The error names the entry and the cause.
 pub(crate) fn extract(
     archive: File,
     name: &str,
@@ -81,14 +84,16 @@ pub(crate) fn extract(
     };
     if format == ArchiveFormat::Compressed {
         let name = name.strip_suffix(".gz").unwrap_or(name);
-        // At the top, wherever the compressed file lies: so does Mesos.
+        // As in Mesos, the result goes to the top of the destination, wherever the compressed file
+        // is.
         let name = Path::new(name)
             .file_name()
             .ok_or("the compressed file has no file name")?;
         let mut content = flate2::bufread::MultiGzDecoder::new(file);
         return extractor.write_file(Path::new(name), 0o644, None, &mut content);
     }
-    // Names lie: many a `.tar` is compressed, and many a `.tgz` with another method.
+    // Suffixes are unreliable: a `.tar` is often compressed, and a `.tgz` often uses another
+    // method.
     let magic = file.fill_buf().map_err(io_error_message)?;
     if magic.starts_with(&[0x1f, 0x8b]) {
         extractor.extract_tar(flate2::bufread::MultiGzDecoder::new(file))
@@ -102,7 +107,7 @@ pub(crate) fn extract(
     } else if magic.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) {
         Err("compressed with zstd, which is not supported: use gzip, bzip2 or xz".into())
     } else if magic.starts_with(b"PK") || name.ends_with(".zip") {
-        // One that unpacks itself begins as a program.
+        // A self-extracting zip file starts with an executable instead of `PK`.
         extractor.extract_zip(file)
     } else {
         extractor.extract_tar(file)
@@ -112,7 +117,7 @@ pub(crate) fn extract(
 struct Extractor<'a> {
     options: &'a ExtractOptions<'a>,
     dir: SafeDir,
-    /// Bytes that may still be written, holes not counted.
+    /// Disk space that may still be used, in bytes. Holes do not count.
     available_bytes: u64,
     extracted_bytes: u64,
     entry_count: u64,
@@ -123,7 +128,7 @@ impl Extractor<'_> {
         let mut first_block = Vec::new();
         let read = content.by_ref().take(512).read_to_end(&mut first_block);
         read.map_err(io_error_message)?;
-        // The name of the whole archive (`tar --label`): a header without a size.
+        // Skip a volume label (`tar --label`), whose header has no size.
         if first_block.get(156) == Some(&b'V') {
             first_block.clear();
         }
@@ -140,7 +145,7 @@ impl Extractor<'_> {
             remaining.set(u64::MAX);
             entry
         };
-        // Hard links whose files are still to come.
+        // Hard links whose targets have not been extracted yet.
         let mut pending_links: Vec<(PathBuf, PathBuf)> = Vec::new();
         let mut pending_bytes = 0;
         while let Some(entry) = next() {
@@ -156,7 +161,7 @@ impl Extractor<'_> {
                 .map_err(io_error_message)?
                 .map(|it| it.into_owned());
             let target = || link.as_deref().ok_or("link has no target");
-            // The oldest archives know folders by their last letter alone.
+            // The oldest tar format marks directories only by a trailing slash.
             let is_dir = entry.path_bytes().ends_with(b"/");
             let result = match entry.header().entry_type().as_byte() {
                 b'5' | b'D' => self.create_dir(&path, mode),
@@ -182,10 +187,10 @@ impl Extractor<'_> {
                 },
                 b'6' => Ok(self.dir.create_fifo(&path, mode & 0o755)?),
                 b'3' | b'4' => self.create_device(&path, entry.header()),
-                // A header for all members.
+                // A global pax header.
                 b'g' => Ok(()),
                 _ if is_dir => self.create_dir(&path, mode),
-                // Whatever else there may be, `tar` takes it for a file.
+                // Like `tar`, treat any other entry type as a regular file.
                 _ => match SparseReader::parse_headers(&mut entry) {
                     Ok(None) => self.write_file(&path, mode, modified, &mut entry),
                     Ok(Some((name, map))) => {
@@ -214,7 +219,7 @@ impl Extractor<'_> {
     }
 
     fn extract_zip(&mut self, inner: impl Read + Seek) -> Result<(), String> {
-        // What it holds is listed at its end, and that list is held in memory.
+        // The central directory at the end of the file is loaded into memory, so limit its size.
         let remaining = Cell::new(MAX_ZIP_DIRECTORY_BYTES);
         let inner = SizeLimitedReader {
             inner,
@@ -226,7 +231,7 @@ impl Extractor<'_> {
         for index in 0..archive.len() {
             let mut entry = archive.by_index(index).map_err(|it| it.to_string())?;
             let mut name = entry.name().map_err(|it| it.to_string())?.into_owned();
-            // Some programs of Windows write their own separators.
+            // Some Windows tools use backslashes as separators.
             if !name.contains('/') {
                 name = name.replace('\\', "/");
             }
@@ -240,7 +245,7 @@ impl Extractor<'_> {
                 .and_then(|()| {
                     if entry.is_symlink() {
                         let mut target = Vec::new();
-                        // A path longer than the kernel takes is none.
+                        // The kernel rejects longer paths anyway.
                         let max_len = libc::PATH_MAX as u64;
                         (&mut entry)
                             .take(max_len)
@@ -271,8 +276,8 @@ impl Extractor<'_> {
         Ok(())
     }
 
-    /// As `tar`, which the kernel lets make devices for root alone. An agent that is root's must
-    /// not lend that right.
+    /// Creates a device node. The kernel allows `tar` to do this only as root, so an agent that
+    /// runs as root must not do it for other users.
     fn create_device(&self, path: &Path, header: &tar::Header) -> Result<(), String> {
         if self.options.user.is_none_or(|it| it.uid != 0) {
             return Err("device nodes are allowed only for tasks that run as root".into());
@@ -300,7 +305,7 @@ impl Extractor<'_> {
         modified: Option<u64>,
         content: &mut dyn Read,
     ) -> Result<(), String> {
-        // Set-user-id bits and the like stay behind, as does writing by others.
+        // Drop the setuid, setgid and sticky bits, and write permission for group and others.
         let mut file = self.dir.create_file(path, mode & 0o755 | 0o400)?;
         let mut buffer = vec![0; 64 << 10];
         let mut length = 0;
@@ -322,7 +327,7 @@ impl Extractor<'_> {
                     crate::messages::format_bytes(self.options.max_bytes)
                 ));
             }
-            // Holes stay holes.
+            // Skip blocks of zeros, to keep sparse files sparse.
             if count == buffer.len() && buffer.iter().all(|it| *it == 0) {
                 file.seek(SeekFrom::Current(count as i64))
                     .map_err(io_error_message)?;
@@ -334,7 +339,7 @@ impl Extractor<'_> {
             }
         }
         file.set_len(length).map_err(io_error_message)?;
-        // Compiled Python is valid for a source of one time only.
+        // Preserve the mtime: compiled Python files are valid only if their source's mtime matches.
         match modified.and_then(|it| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(it))) {
             Some(time) => file.set_modified(time).map_err(io_error_message),
             None => Ok(()),
@@ -342,23 +347,23 @@ impl Extractor<'_> {
     }
 }
 
-/// Most bytes of the headers of one entry, which are held in memory.
+/// Maximum size of one entry's headers, which are held in memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
 
-/// Most bytes of the list in a `zip` file: some 150,000 entries with names of usual length.
+/// Maximum size of a `zip` central directory: about 150,000 entries with typical names.
 const MAX_ZIP_DIRECTORY_BYTES: u64 = 16 << 20;
 
-/// Most bytes of hard links that wait for their files.
+/// Maximum memory for hard links whose targets have not been extracted yet.
 const MAX_PENDING_LINK_BYTES: usize = 16 << 20;
 
-/// Most memory that may be needed to read an `xz` file; `xz -9` needs half of it.
+/// Memory limit of the `xz` decoder; files from `xz -9` need half of it.
 const MAX_XZ_MEMORY: u64 = 128 << 20;
 
-/// A reader that fails behind so many bytes.
+/// A reader that fails once its byte limit is used up.
 struct SizeLimitedReader<'a, R> {
     inner: R,
     remaining: &'a Cell<u64>,
-    /// What it is then.
+    /// Error message when the limit is reached.
     limit_error: &'static str,
 }
 
@@ -381,16 +386,17 @@ impl<R: Read> Read for SizeLimitedReader<'_, R> {
     }
 }
 
-/// Pieces of one file with holes that are held in memory: 16 MB.
+/// Maximum number of data segments in a sparse file. The map is held in memory and takes up to 16
+/// MB.
 const MAX_SPARSE_SEGMENTS: u64 = 1 << 20;
 
-/// Pieces of a file with holes: where each begins, and how long it is.
+/// The data segments of a sparse file, as offset and length.
 type SparseMap = Vec<(u64, u64)>;
 
-/// A file with holes as the newer formats of `tar` write it: the map of its pieces, then the
-/// pieces. (Those of the old format are put together by the library.)
+/// Reads a sparse file in the pax formats of `tar`: a map of the data segments, then their data.
+/// The `tar` crate handles the old GNU format itself.
 struct SparseReader<R> {
-    /// The pieces ahead, the next one last; behind the last an empty one at the file's end.
+    /// Remaining segments in reverse order. An empty segment marks the end of the file.
     segments: SparseMap,
     position: u64,
     inner: R,
@@ -408,7 +414,8 @@ impl<R: Read> SparseReader<R> {
 }
 
 impl SparseReader<()> {
-    /// The true name and the map, if it is such a file. Reads the map off its content.
+    /// Returns the real name and the segment map if the entry is a sparse file. Consumes the map if
+    /// it is stored in the entry's content.
     fn parse_headers(
         entry: &mut tar::Entry<'_, impl Read>,
     ) -> Result<Option<(Option<PathBuf>, SparseMap)>, String> {
@@ -430,7 +437,8 @@ impl SparseReader<()> {
                 "GNU.sparse.name" => {
                     name = Some(PathBuf::from(OsStr::from_bytes(extension.value_bytes())))
                 }
-                // The versions before had the map here: number by number, or as one list.
+                // Sparse formats 0.0 and 0.1 store the map in the headers, as separate numbers or
+                // as one list.
                 "GNU.sparse.offset" | "GNU.sparse.numbytes" | "GNU.sparse.map" => {
                     for digits in extension.value_bytes().split(|it| *it == b',') {
                         numbers.push(parse_sparse_number(digits)?);
@@ -450,9 +458,10 @@ impl SparseReader<()> {
         Ok(Some((name, segments)))
     }
 
-    /// Reads the map that stands before the pieces.
+    /// Reads the segment map that precedes the data.
     fn read_map(entry: &mut tar::Entry<'_, impl Read>) -> Result<SparseMap, String> {
-        // Numbers, a line each, filled up to a whole block: how many pieces, then the pieces.
+        // One number per line, padded to a full block: the segment count, then each offset and
+        // length.
         let mut bytes_read = 0_usize;
         let mut read_line = || {
             let mut digits = Vec::new();
@@ -521,7 +530,7 @@ fn parse_sparse_number(digits: &[u8]) -> Result<u64, String> {
     digits.ok_or_else(|| "invalid sparse file map".to_owned())
 }
 
-/// A name of the archive's, as a message may have it.
+/// Truncates an entry's path for use in an error message.
 fn display_path(path: &Path) -> String {
     truncate_str(&path.to_string_lossy(), MAX_NAME).into_owned()
 }

@@ -1,5 +1,5 @@
-//! Archives of every sort, made here entry by entry, beside what `tar` makes of them; and
-//! hostile ones.
+//! Tests of archive extraction. Archives are built entry by entry and compared with the result of
+//! the system's `tar`; malicious ones must be rejected.
 
 use super::*;
 use std::{
@@ -16,7 +16,8 @@ enum TarEntry<'a> {
     OfType(&'a str, tar::EntryType),
 }
 
-/// Writes headers by hand: the crate's own builder refuses what an attacker would write.
+/// Builds a tar archive from raw headers, because the `tar` crate's builder rejects malicious
+/// entries.
 fn build_tar(entries: &[TarEntry<'_>]) -> Vec<u8> {
     let mut out = Vec::new();
     for entry in entries {
@@ -47,7 +48,7 @@ fn build_tar(entries: &[TarEntry<'_>]) -> Vec<u8> {
     out
 }
 
-/// A sandbox inside of a directory that must stay as it is.
+/// A sandbox inside a parent directory that extraction must not modify.
 struct TestSandbox {
     parent: tempfile::TempDir,
     max_entries: u64,
@@ -169,7 +170,8 @@ fn malicious_entries_are_rejected() {
     }
 }
 
-/// Path, kind, mode, target, content, names and time of everything below a folder.
+/// Lists every file below a directory with its path, type, mode, link target, content, link count
+/// and mtime.
 fn list_tree(dir: &Path) -> Vec<String> {
     let mut lines = Vec::new();
     let mut pending = vec![dir.to_owned()];
@@ -200,7 +202,7 @@ fn list_tree(dir: &Path) -> Vec<String> {
     lines
 }
 
-/// What `tar` makes of the same archive, as a user who is not root.
+/// Extracts an archive with the system's `tar`, as a non-root user would, and lists the result.
 fn extract_with_system_tar(archive: &[u8]) -> Vec<String> {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("archive");
@@ -329,8 +331,8 @@ fn device_nodes_are_created_only_for_root() {
     assert!(error.is_err_and(|it| it.contains("run as root")));
 }
 
-/// Archives of `tar` itself in all of its formats: long names, holes, folders that may not be
-/// written to.
+/// Extracts archives that `tar` creates in each of its formats, with long names, sparse files and
+/// read-only directories.
 #[test]
 fn all_tar_formats_are_supported() {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -530,7 +532,7 @@ fn gz_suffix_is_stripped() {
     assert_eq!(fixture.read("data.json"), "content");
 }
 
-/// A header whose content is the name, or the target, of the next entry.
+/// Builds a GNU header whose content is the name or link target of the next entry.
 fn gnu_long_header(kind: tar::EntryType, name: &str) -> Vec<u8> {
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(kind);
@@ -541,7 +543,7 @@ fn gnu_long_header(kind: tar::EntryType, name: &str) -> Vec<u8> {
     out
 }
 
-/// What has to be remembered while unpacking does not grow with the archive.
+/// Memory use during extraction does not grow with the archive.
 #[test]
 fn memory_is_bounded() {
     let name = "a/".repeat(2000);

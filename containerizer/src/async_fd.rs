@@ -1,11 +1,11 @@
-//! Descriptors that wake a task up.
+//! Registration of file descriptors with the Tokio reactor.
 
 use std::{io, os::fd::OwnedFd};
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// Registers a descriptor for reading.
+/// Registers a descriptor for read readiness.
 pub(crate) fn register_readable(fd: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: an owned descriptor is open, is the same for as long as it is owned, and the
-    // registration owns it from here on.
+    // SAFETY: an `OwnedFd` stays open and refers to the same file for as long as it is owned, and
+    // the registration takes ownership of it.
     Ok(unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }?)
 }

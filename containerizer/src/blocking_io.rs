@@ -1,21 +1,23 @@
-//! Work on files of others, whose disk may not answer.
+//! Runs file I/O on user-supplied paths with a timeout, because their disk may hang.
 
 use std::time::Duration;
 use tokio::{sync::Semaphore, time::timeout};
 
-/// Mounts of one container: each volume that is mounted once more brings those within it along.
+/// Maximum number of mounts per container. Mounting a sandbox path again also mounts every volume
+/// nested in it.
 pub(crate) const MAX_MOUNTS: usize = 1000;
 
-/// So long a launch waits for a disk.
+/// How long a launch waits for disk I/O.
 const BLOCKING_IO_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// So many wait at a time. A thread that waits for a disk that is gone cannot be ended, and others need theirs.
+/// Limits concurrent operations. A thread that is blocked on a failed disk cannot be canceled, and
+/// other work needs the blocking thread pool too.
 static BLOCKING_IO_PERMITS: Semaphore = Semaphore::const_new(64);
 
-/// Does something that blocks for as long as a disk likes, on a thread of its own.
+/// Runs `work`, which may block on a disk indefinitely, on a blocking thread.
 ///
 /// # Errors
-/// It did not come to its end in time, and may still do so.
+/// Fails if `work` does not finish within [`BLOCKING_IO_TIMEOUT`]. It may still finish later.
 pub(crate) async fn run_blocking_with_timeout<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {

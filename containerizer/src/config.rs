@@ -1,22 +1,23 @@
-//! Settings, validated by the agent's flags before they come here.
+//! Containerizer configuration. The agent validates the values when it parses its flags.
 
 use crate::cgroups::devices::DeviceRule;
 use std::{path::PathBuf, time::Duration};
 
-/// Bounds of one output file of a task.
+/// Size limits for one of a task's log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
-    /// Bytes after which `stdout` becomes `stdout.1`, `stdout.1` becomes `stdout.2` and so on.
+    /// Size in bytes at which `stdout` is rotated to `stdout.1`, `stdout.1` to `stdout.2`, and so
+    /// on.
     pub bytes: u64,
-    /// How many rotated files are kept beside the current one; older ones are deleted.
+    /// Number of rotated files kept in addition to the current one; older ones are deleted.
     pub rotated: u32,
 }
 
 impl Default for LogLimits {
-    /// 10 MiB, the default of Mesos' logrotate logger, with four rotated files: a task that
-    /// writes without end holds at most 100 MiB of disk in both streams together. A Docker task
-    /// holds another 30 MB in the engine, whose log is only a buffer on the way to the sandbox:
-    /// what is written while no agent reads, beyond that, is lost from its beginning.
+    /// 10 MiB per file, like Mesos' logrotate logger, and four rotated files. A task's two streams
+    /// therefore use at most 100 MiB of disk. A Docker task uses another 30 MB in the engine's log,
+    /// which only buffers output on its way to the sandbox. If more than that is written while no
+    /// agent is reading, the oldest part is lost.
     fn default() -> LogLimits {
         LogLimits {
             bytes: 10 << 20,
@@ -25,42 +26,42 @@ impl Default for LogLimits {
     }
 }
 
-/// Settings of the Docker side.
+/// Configuration of the Docker containerizer.
 #[derive(Clone, Debug)]
 pub struct DockerConfig {
     /// The engine's socket (`--docker_socket`).
     pub socket: PathBuf,
-    /// Time limit of one call that should be quick; pulls have [`DockerConfig::pull_idle`].
+    /// Timeout for engine calls that should be quick; pulls use
+    /// [`DockerConfig::pull_idle_timeout`].
     pub call_timeout: Duration,
-    /// A pull that makes no progress for this long is given up.
+    /// A pull is aborted if it makes no progress for this long.
     pub pull_idle_timeout: Duration,
     /// Path of the sandbox inside containers (`--sandbox_directory`).
     pub sandbox_directory: String,
-    /// Content of `--docker_config`: a Docker `config.json` with `auths`, as text.
+    /// Content of `--docker_config`: a Docker `config.json` with `auths`.
     pub registry_config: Option<String>,
-    /// Where `docker login` of the agent's user writes; read at each pull, when there is no
-    /// `registry_config`.
+    /// Path of the file that `docker login` writes for the agent's user. Read on each pull unless
+    /// `registry_config` is set.
     pub login_config_path: Option<PathBuf>,
-    /// `--cgroups_enable_cfs`: without a cpu limit of its own a task gets its request as quota.
+    /// `--cgroups_enable_cfs`: a task without a CPU limit gets its CPU request as its CFS quota.
     pub enable_cfs: bool,
-    /// `--docker_kill_orphans`: whether containers that the agent does not know any more are
-    /// removed when it recovers.
+    /// `--docker_kill_orphans`: whether containers unknown to the agent are removed during
+    /// recovery.
     pub kill_orphans: bool,
-    /// `--default_container_dns`, already cut down to the Docker entries: for bridge and user
-    /// networks.
+    /// The Docker entries of `--default_container_dns`, for bridge and user networks.
     pub dns: Vec<DockerDns>,
 }
 
 /// One entry of `--default_container_dns` for Docker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DockerDns {
-    /// `Some(name)` for one user network, `None` for the bridge.
+    /// The name of a user network, or `None` for the bridge network.
     pub network: Option<String>,
-    /// Servers.
+    /// Name servers.
     pub nameservers: Vec<String>,
     /// Search domains.
     pub search: Vec<String>,
-    /// Options.
+    /// Resolver options.
     pub options: Vec<String>,
 }
 
@@ -80,29 +81,31 @@ impl Default for DockerConfig {
     }
 }
 
-/// Settings of the process side.
+/// Configuration of the process containerizer.
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
-    /// Path of the `tepui-shim` binary; by default beside the running program, else in `PATH`.
+    /// Path of the `tepui-shim` binary. Defaults to the directory of the running program, then to
+    /// `TASK_HELPER_PATH`.
     pub shim: PathBuf,
-    /// Where the cgroup hierarchies are mounted; `None` runs tasks without cgroups (no limits,
-    /// usage by process only).
+    /// Mount point of the cgroup hierarchies. `None` runs tasks without cgroups: there are no
+    /// limits, and usage is measured per process.
     pub cgroups_hierarchy: Option<PathBuf>,
-    /// Name of our folder in each hierarchy (`--cgroups_root`).
+    /// Name of the root cgroup in each hierarchy (`--cgroups_root`).
     pub cgroups_root: String,
     /// `--cgroups_enable_cfs`, see [`DockerConfig::enable_cfs`].
     pub enable_cfs: bool,
-    /// `--cgroups_limit_swap`: the limit covers memory and swap together.
+    /// `--cgroups_limit_swap`: the memory limit applies to memory plus swap.
     pub limit_swap: bool,
-    /// What tasks may open that are not root's, beside the devices that are everybody's (`--allowed_devices`).
+    /// Devices that non-root tasks may open in addition to the defaults (`--allowed_devices`).
     pub allowed_devices: Vec<DeviceRule>,
-    /// Most processes and threads in one container; `None` for no limit.
+    /// Maximum number of processes and threads per container; `None` for no limit.
     pub pids_limit: Option<u64>,
-    /// Own pid and mount namespaces where the kernel allows it; `false` never.
+    /// Whether tasks get their own pid and mount namespaces where the kernel allows it.
     pub namespaces: bool,
-    /// `--switch_user`: run as the task's user when the agent may.
+    /// `--switch_user`: run each task as its user, if the agent has the privilege.
     pub switch_user: bool,
-    /// Disks beside the work folder on which there are volumes: nothing there gives rights.
+    /// Disks outside the work directory that hold volumes. Non-root tasks see them as `nosuid` and
+    /// `nodev`.
     pub volume_disks: Vec<PathBuf>,
 }
 
@@ -115,7 +118,7 @@ impl Default for ProcessConfig {
             enable_cfs: true,
             limit_swap: false,
             allowed_devices: Vec::new(),
-            // More than any sane task, less than the kernel's table of a small machine.
+            // More than any reasonable task needs, but less than the pid limit of a small host.
             pids_limit: Some(16_384),
             namespaces: true,
             switch_user: true,
@@ -124,40 +127,42 @@ impl Default for ProcessConfig {
     }
 }
 
-/// All settings.
+/// The complete containerizer configuration.
 #[derive(Clone, Debug)]
 pub struct ContainerizerConfig {
-    /// Our own files, a folder per container; on a disk that lives as long as the agent's
-    /// work directory, so `<work_dir>/containers` is a good place.
+    /// Directory for runtime files, with a subdirectory per container. It must persist as long as
+    /// the agent's work directory, so `<work_dir>/containers` is a good choice.
     pub runtime_dir: PathBuf,
-    /// Keeps those of processes in memory, where a machine has a place for that: what they say ends with the
-    /// machine anyway.
+    /// Keep the runtime files of process tasks on tmpfs if the host has one. They are meaningless
+    /// after a reboot anyway.
     pub use_tmpfs: bool,
-    /// Name of the place of this agent's work directory. It labels Docker containers and names
-    /// the cgroup, so that agents sharing a machine leave each other's alone, and an agent finds
-    /// what was started here even when the directory was removed. See [`crate::owner::of`].
+    /// An identifier derived from the location of the agent's work directory. It labels Docker
+    /// containers and names the parent cgroup, so that agents on the same host do not touch each
+    /// other's containers, and an agent finds its containers even if the directory was deleted. See
+    /// [`crate::ownership_label::for_work_dir`].
     pub owner: String,
     /// The owner that an earlier release used for this work directory. Its containers are recovered
-    /// and cleaned up like those of `owner`. See [`crate::owner::read_legacy`].
+    /// and cleaned up like those of `owner`. See [`crate::ownership_label::read_legacy`].
     pub legacy_owner: Option<String>,
-    /// Docker, when wanted.
+    /// Docker configuration; `None` disables Docker tasks.
     pub docker: Option<DockerConfig>,
-    /// Processes, when wanted.
+    /// Process configuration; `None` disables process tasks.
     pub process: Option<ProcessConfig>,
-    /// Bounds of `stdout` and of `stderr` in each sandbox.
+    /// Size limits for `stdout` and `stderr` in each sandbox.
     pub logs: LogLimits,
-    /// By which others reach what listens on the machine's own network: a name or an address.
+    /// Host name or address at which clients reach tasks on the host network.
     pub hostname: Option<String>,
-    /// `--frameworks_home`: base of relative local URIs.
+    /// `--frameworks_home`: base directory for relative local URIs.
     pub frameworks_home: Option<PathBuf>,
-    /// Bounds of the fetcher.
+    /// Limits of the fetcher.
     pub fetch: crate::fetcher::FetchLimits,
-    /// `--enforce_container_disk_quota`: the period of looking (`--container_disk_watch_interval`).
+    /// Interval between disk usage checks (`--container_disk_watch_interval`); `None` without
+    /// `--enforce_container_disk_quota`.
     pub disk_watch_interval: Option<Duration>,
 }
 
 impl ContainerizerConfig {
-    /// Everything at its default: processes and Docker both wanted.
+    /// Returns the default configuration, with both process and Docker tasks enabled.
     pub fn new(runtime_dir: impl Into<PathBuf>, owner: impl Into<String>) -> ContainerizerConfig {
         ContainerizerConfig {
             runtime_dir: runtime_dir.into(),

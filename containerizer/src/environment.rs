@@ -1,11 +1,11 @@
-//! The variables of a task, from all who have a say in them. There may be as many as a description, or a
-//! file, has room for: so each is found by its name, and never by a look at all others.
+//! Merges a task's environment variables from all sources. A task definition or env file may hold
+//! very many, so they are indexed by name instead of searched linearly.
 
 use crate::process::LaunchError;
 use std::collections::HashMap;
 use tepui_model::wire;
 
-/// Variables in the order in which their names came first.
+/// Environment variables, ordered by the first insertion of each name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Environment {
     variables: Vec<(String, Option<String>)>,
@@ -13,17 +13,18 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    /// Sets a variable, whatever it was.
+    /// Sets a variable, replacing any previous value.
     pub fn set(&mut self, name: String, value: String) {
         *self.value_mut(name) = Some(value);
     }
 
-    /// Sets a variable that has no value yet.
+    /// Sets a variable unless it already has a value.
     pub fn set_if_absent(&mut self, name: String, value: String) {
         self.value_mut(name).get_or_insert(value);
     }
 
-    /// Names a variable: without a value from anybody it is taken away from those below.
+    /// Adds a name without a value. If no source sets it, it unsets the variable inherited from the
+    /// image.
     pub fn declare(&mut self, name: String) {
         self.value_mut(name);
     }
@@ -37,7 +38,7 @@ impl Environment {
         &mut self.variables[index].1
     }
 
-    /// Each as `NAME=value`; a name alone is one without a value.
+    /// Returns each variable as `NAME=value`, or as a bare name if it has no value.
     pub fn into_lines(self) -> impl Iterator<Item = String> {
         let line = |(name, value): (String, Option<String>)| match value {
             Some(value) => format!("{name}={value}"),
@@ -47,7 +48,7 @@ impl Environment {
     }
 }
 
-/// A later value of a name replaces the earlier one.
+/// A later value replaces an earlier one of the same name.
 impl Extend<(String, String)> for Environment {
     fn extend<T: IntoIterator<Item = (String, String)>>(&mut self, variables: T) {
         for (name, value) in variables {
@@ -56,10 +57,10 @@ impl Extend<(String, String)> for Environment {
     }
 }
 
-/// The variables of a command, secrets by value included.
+/// Returns a command's environment variables, including secrets given by value.
 ///
 /// # Errors
-/// The name that is none, or the secret that is not here.
+/// Fails if a name is empty or contains `=`, or if a secret is a reference or not UTF-8.
 pub(crate) fn command_variables(
     command: &wire::CommandInfo,
 ) -> Result<Vec<(String, String)>, LaunchError> {

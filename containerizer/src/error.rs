@@ -1,40 +1,40 @@
-//! Why a call was refused. What goes wrong with a container later comes as an event.
+//! Errors returned by containerizer calls. Later failures of a container are reported as events.
 
 use crate::spec::ContainerizerKind;
 use std::{io, path::PathBuf};
 
-/// A refused call.
+/// Error from a containerizer call.
 #[derive(Debug, thiserror::Error)]
 pub enum ContainerizerError {
-    /// No container of this id is known.
+    /// No container has this ID.
     #[error("unknown container {0}")]
     NotFound(String),
-    /// A container of this id is there already.
+    /// A container with this ID already exists.
     #[error("container {0} already exists")]
     Duplicate(String),
-    /// The id cannot name a file.
+    /// The ID is not usable as a file name.
     #[error(
         "container id {0:?} must be 1 to 200 letters, digits, '-', '_' or '.', not starting with '.'"
     )]
     InvalidId(String),
-    /// That containerizer is not there.
+    /// The required containerizer is not available on this agent.
     #[error("the {0:?} containerizer is not available on this agent: {1}")]
     Unavailable(ContainerizerKind, String),
-    /// The container does not run, so it cannot be asked.
+    /// The call needs a running container.
     #[error("container {0} is not running")]
     NotRunning(String),
-    /// A file of our own could not be read or written.
+    /// An operation on one of the containerizer's own files failed.
     #[error("failed to {action} {}", path.display())]
     File {
-        /// What was tried: `write`, `create`...
+        /// The failed operation, such as `write` or `create`.
         action: &'static str,
-        /// On what.
+        /// The affected path.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The engine refused or did not answer.
+    /// The Docker engine rejected a call or did not respond.
     #[error("docker engine: {0}")]
     Engine(String),
     /// A command could not be run inside a container.

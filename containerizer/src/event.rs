@@ -1,69 +1,70 @@
-//! What the containerizer tells the agent.
+//! Events and recovery results that the containerizer reports to the agent.
 
 use crate::{messages, spec::ContainerSpec};
 use serde::{Deserialize, Serialize};
 use tepui_model::{probes::ProbeStatus, wire};
 
-/// How the main process of a container ended.
+/// How the main process of a container exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Exit {
-    /// It returned this status.
+    /// Exited with this status code.
     Code(i32),
-    /// This signal ended it.
+    /// Terminated by this signal.
     Signal(i32),
-    /// Nobody knows: the shim was killed, or the engine forgot the container.
+    /// The status is unknown: the shim was killed, or the Docker engine has no record of the
+    /// container.
     Unknown,
 }
 
 impl Exit {
-    /// Whether this is success.
+    /// Returns whether the process exited with status 0.
     pub fn is_success(self) -> bool {
         self == Exit::Code(0)
     }
 }
 
-/// A limit that ended the container; each is one `REASON_...` of the task's status.
+/// An exceeded limit that terminated the container. Each maps to a `REASON_...` of the task status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Limitation {
-    /// Over its memory limit (`REASON_CONTAINER_LIMITATION_MEMORY`).
+    /// The memory limit was exceeded (`REASON_CONTAINER_LIMITATION_MEMORY`).
     Memory {
         /// The limit in force, in bytes; 0 when unknown.
         limit_bytes: u64,
     },
-    /// Over its disk quota (`REASON_CONTAINER_LIMITATION_DISK`).
+    /// The disk quota was exceeded (`REASON_CONTAINER_LIMITATION_DISK`).
     Disk {
         /// The limit in force, in bytes.
         limit_bytes: u64,
-        /// What the sandbox used when it was noticed, in bytes.
+        /// Sandbox usage when the violation was detected, in bytes.
         used_bytes: u64,
     },
-    /// `max_completion_time` passed (`REASON_MAX_COMPLETION_TIME_REACHED`).
+    /// `max_completion_time` elapsed (`REASON_MAX_COMPLETION_TIME_REACHED`).
     CompletionTime,
 }
 
-/// The one end of a container.
+/// How and why a container terminated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Termination {
     /// Exit status of the main process.
     pub exit: Exit,
-    /// A kill or destroy was asked for before it ended; `TASK_KILLED` even when `exit` is a
-    /// success.
+    /// Whether a kill or destroy was requested before the exit. If so, the state is `TASK_KILLED`
+    /// even if `exit` is a success.
     pub killed: bool,
-    /// The limit that ended it, if one did.
+    /// The exceeded limit that terminated the container, if any.
     pub limitation: Option<Limitation>,
-    /// For the status message, in Mesos' words: `Command exited with status 3`.
+    /// Status message in Mesos' wording, such as `Command exited with status 3`.
     pub message: String,
-    /// When it ended: milliseconds since the epoch.
+    /// Termination time in milliseconds since the epoch.
     pub finished_ms: u64,
-    /// What it wrote last, as far as [`ContainerSpec::last_output`] asks for it.
+    /// The tail of the container's output, up to [`ContainerSpec::last_output`] bytes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_output: Vec<u8>,
 }
 
 impl Termination {
-    /// Builds the message in Mesos' words; `subject` is `Command` or `Container`.
+    /// Builds the status message in Mesos' wording. `subject` is `Command` or `Container`.
     pub fn describe(
         subject: &str,
         exit: Exit,
@@ -94,98 +95,98 @@ impl Termination {
     }
 }
 
-/// Why a container never came to run.
+/// Category of a launch failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureClass {
     /// A URI could not be fetched or extracted.
     Fetch,
-    /// The image could not be had: unknown, refused, unreachable registry.
+    /// The image could not be pulled: it is unknown, access was denied, or the registry is
+    /// unreachable.
     Image,
-    /// The task asks for something invalid or unsupported.
+    /// The task definition is invalid or unsupported.
     Invalid,
-    /// The engine, the kernel or the disk refused.
+    /// A Docker engine, kernel or disk operation failed.
     Runtime,
     /// Killed before it started (`REASON_TASK_KILLED_DURING_LAUNCH`): state `TASK_KILLED`.
     Killed,
 }
 
-/// A container came up.
+/// Details of a container that has started.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StartedContainer {
-    /// Process id on the host of the task's main process.
+    /// Host PID of the task's main process.
     pub pid: u32,
-    /// Addresses of the container; empty when it shares the host's network.
+    /// IP addresses of the container; empty if it shares the host's network.
     pub ip_addresses: Vec<String>,
-    /// The engine's inspect answer as JSON text (`data` of the `TASK_RUNNING` update); `None`
-    /// for processes.
+    /// Docker's inspect response as JSON (`data` of the `TASK_RUNNING` update); `None` for
+    /// processes.
     pub inspect: Option<String>,
-    /// Start: milliseconds since the epoch.
+    /// Start time in milliseconds since the epoch.
     pub started_ms: u64,
 }
 
-/// What happened to a container.
+/// A lifecycle or check event of a container.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ContainerEvent {
-    /// It runs.
+    /// The container has started.
     StartedContainer {
-        /// Which.
+        /// ID of the container.
         container_id: String,
-        /// How.
+        /// Its PID, addresses and start time.
         started: StartedContainer,
     },
-    /// It never ran; nothing of it is left but the sandbox. Last event of a container.
+    /// The container never started, and only its sandbox remains. This is its last event.
     LaunchFailed {
-        /// Which.
+        /// ID of the container.
         container_id: String,
-        /// Kind of cause.
+        /// Category of the failure.
         class: FailureClass,
-        /// Cause, naming what was refused and by whom.
+        /// Error message that names the failed operation and component.
         message: String,
     },
-    /// It ended, and all its output is in the sandbox. Last event of a container.
+    /// The container has exited and all its output is in the sandbox. This is its last event.
     Exited {
-        /// Which.
+        /// ID of the container.
         container_id: String,
-        /// How.
+        /// Exit status and cause.
         termination: Termination,
     },
-    /// A result of the health check that the framework must hear of: first success, change to
-    /// healthy, and every failure outside of the grace period. An agent that finds the container
-    /// again repeats the last success.
+    /// A health check result to report to the framework: the first success, a change to healthy, or
+    /// any failure outside the grace period. After recovery the last success is repeated.
     Health {
-        /// Which.
+        /// ID of the container.
         container_id: String,
-        /// Healthy or not.
+        /// Whether the check passed.
         healthy: bool,
-        /// Failures in a row.
+        /// Number of consecutive failures.
         consecutive_failures: u32,
-        /// `consecutive_failures` of the task is reached: kill it.
+        /// Whether the task's `consecutive_failures` limit is reached, so that it must be killed.
         kill: bool,
-        /// What failed, for the log and the message.
+        /// Cause of the failure, for the log and the status message.
         message: String,
     },
     /// The result of the task's `check` changed.
     Check {
-        /// Which.
+        /// ID of the container.
         container_id: String,
         /// The new result (empty inner message when the check itself failed).
         status: wire::CheckStatusInfo,
     },
-    /// A probe has found something that the framework must hear of, or may not have heard: an agent
-    /// that finds the container again says what was found last.
+    /// A probe result to report to the framework. After recovery the last result is repeated, in
+    /// case the framework missed it.
     Probe {
-        /// Which.
+        /// ID of the container.
         container_id: String,
-        /// What it says now.
+        /// Current status of the probe.
         status: Box<ProbeStatus>,
-        /// It has failed so often that the task is to be killed.
+        /// Whether the failure threshold is reached, so that the task must be killed.
         kill: bool,
     },
 }
 
 impl ContainerEvent {
-    /// The container that it is about.
+    /// Returns the ID of the container that the event refers to.
     pub fn container_id(&self) -> &str {
         match self {
             ContainerEvent::StartedContainer { container_id, .. }
@@ -198,25 +199,26 @@ impl ContainerEvent {
     }
 }
 
-/// What became of a container while no agent was there.
+/// State of a container after an agent restart.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecoveredState {
-    /// It runs; its events go on as if nothing had been.
+    /// The container is running, and its events continue as usual.
     Running(StartedContainer),
-    /// It ended; no event follows. Kept until [`remove`](crate::Containerizer::remove).
+    /// The container has exited; no event follows. It is kept until
+    /// [`remove`](crate::Containerizer::remove).
     Exited(Termination),
-    /// It never came to run, or nothing is known of it: launch died with the agent, or the
-    /// runtime directory was wiped. No event follows and nothing is left.
+    /// The container never started or is unknown: an agent crash interrupted the launch, or the
+    /// runtime directory was wiped. No event follows and no state remains.
     Gone,
 }
 
-/// Answer of [`recover`](crate::Containerizer::recover) for one expected container.
+/// Result of [`recover`](crate::Containerizer::recover) for one expected container.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecoveredContainer {
-    /// Which.
+    /// ID of the container.
     pub container_id: String,
-    /// What it is, unless nothing of it was found.
+    /// Its spec, or `None` if no launch record was found.
     pub spec: Option<ContainerSpec>,
-    /// Its state.
+    /// The state in which it was found.
     pub state: RecoveredState,
 }

@@ -1,8 +1,8 @@
-//! Fetches the URIs of a command into the sandbox, before anything runs: behaviour 11.7.
+//! The fetcher: downloads or copies a command's URIs into the sandbox before the task starts.
 //!
-//! Everything that arrives belongs to the task's user, and a local file is opened with that
-//! user's rights. A failure names the URI and the cause. There is no cache: the `cache` flag of
-//! a URI is taken and has no effect.
+//! Fetched files belong to the task's user, and local files are opened with that user's
+//! permissions. Errors name the URI and the cause. There is no fetcher cache: a URI's `cache` flag
+//! is accepted and ignored.
 
 use crate::{
     archive::{self, ArchiveFormat, ExtractOptions},
@@ -30,18 +30,18 @@ use tepui_model::{
 };
 use tokio::sync::Semaphore;
 
-/// Bounds of the fetcher.
+/// Size and time limits of the fetcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchLimits {
-    /// Most bytes of one downloaded file.
+    /// Maximum size of one fetched file.
     pub max_file_bytes: u64,
-    /// Most bytes that one archive may unpack to.
+    /// Maximum extracted size of one archive.
     pub max_extracted_bytes: u64,
-    /// Most entries of one archive.
+    /// Maximum number of entries in one archive.
     pub max_extracted_entries: u64,
-    /// A download that brings nothing for this long is given up (`--fetcher_stall_timeout`).
+    /// A download is aborted if it receives no data for this long (`--fetcher_stall_timeout`).
     pub stall_timeout: Duration,
-    /// Longest time for all URIs of one task together.
+    /// Timeout for all URIs of one task together.
     pub total_timeout: Duration,
 }
 
@@ -57,19 +57,19 @@ impl Default for FetchLimits {
     }
 }
 
-/// What file systems take; signed URIs are often longer.
+/// File name limit of common file systems. Signed URIs often exceed it.
 const MAX_FILE_NAME_BYTES: usize = 255;
 
-/// Bytes of a URI that a message quotes.
+/// Maximum number of bytes of a URI quoted in an error message.
 const MAX_QUOTED_URI_BYTES: usize = 2048;
 
-/// Redirections that are followed, as many as curl is told to by Mesos' users in practice.
+/// Maximum number of redirects to follow; in line with how Mesos users configure curl.
 const MAX_REDIRECTS: usize = 10;
 
-/// Fetches all URIs, one after the other. May be dropped at any time.
+/// Fetches all URIs sequentially. Cancel safe.
 ///
 /// # Errors
-/// `Failed to fetch URI '...': <cause>`.
+/// Returns `Failed to fetch URI '...': <cause>`, or a timeout message if the total timeout expires.
 pub async fn fetch(
     uris: &[Uri],
     sandbox: &Path,
@@ -77,7 +77,7 @@ pub async fn fetch(
     frameworks_home: Option<&Path>,
     limits: &FetchLimits,
 ) -> Result<(), String> {
-    // Work on other threads is not dropped with this future; it sees this flag.
+    // Dropping this future does not stop work on blocking threads, so they poll this flag.
     let cancelled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
     let fetch_all = async {
         for uri in uris {
@@ -144,7 +144,8 @@ async fn fetch_uri(
         let (destination, user, archive) = (sandbox.to_owned(), user.cloned(), archive.to_owned());
         let (max_bytes, max_entries) = (limits.max_extracted_bytes, limits.max_extracted_entries);
         let cancelled = cancelled.clone();
-        // Never closed. The thread has the place: nobody can end it.
+        // The semaphore is never closed. The permit moves to the thread, which keeps running if
+        // this future is dropped.
         let permit = EXTRACTION_PERMITS.acquire().await.ok();
         run_blocking(move || {
             let _permit = permit;
@@ -168,12 +169,12 @@ async fn fetch_uri(
     Ok(())
 }
 
-/// How long a file may be.
+/// Size limits for one fetched file.
 #[derive(Clone, Copy)]
 struct FileSizeLimit {
-    /// Of every file.
+    /// The configured limit for any file.
     max_bytes: u64,
-    /// What the disk can miss.
+    /// Disk space that the fetcher may use.
     available_bytes: u64,
 }
 
@@ -193,7 +194,7 @@ impl FileSizeLimit {
     }
 }
 
-/// Archives that are unpacked at a time. Each may take 128 MB of memory, and long.
+/// Limits concurrent extractions. Each can use 128 MB of memory and run for a long time.
 static EXTRACTION_PERMITS: Semaphore = Semaphore::const_new(16);
 
 async fn run_blocking(
@@ -204,7 +205,7 @@ async fn run_blocking(
         .unwrap_or_else(|error| Err(error.to_string()))
 }
 
-/// Whether a URI leads to another machine's files.
+/// Returns whether a URI is remote (HTTP or HTTPS) rather than a file on this host.
 pub(crate) fn is_remote(value: &str) -> bool {
     let scheme = value.trim_start().split_once("://").map(|it| it.0);
     let has_scheme = |it: &str| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(it));
@@ -219,7 +220,7 @@ enum UriSource {
 fn parse_source(value: &str, frameworks_home: Option<&Path>) -> Result<UriSource, String> {
     let value = value.trim_start();
     if let Some(path) = value.strip_prefix("file://") {
-        // `file:///path` and `file://localhost/path` are this machine's.
+        // Both `file:///path` and `file://localhost/path` refer to this host.
         let path = path.strip_prefix("localhost").unwrap_or(path);
         if !path.starts_with('/') {
             return Err("a file URI must name an absolute path on this agent".into());
@@ -260,7 +261,7 @@ fn file_name(uri: &Uri) -> Result<String, String> {
         return Ok(name.to_owned());
     }
     let path = match value.split_once("://") {
-        // Without the host.
+        // Skip the host.
         Some((_, rest)) => rest.split_once('/').map_or("", |it| it.1),
         None => value.trim_end_matches('/'),
     };
@@ -300,7 +301,7 @@ fn archive_format<'a>(uri: &'a Uri, file_name: &'a str) -> Option<(&'a str, Arch
         .min_by_key(|(_, format)| *format != ArchiveFormat::Archive)
 }
 
-/// The client of all downloads; connections are worth sharing, cookies there are none.
+/// HTTP client shared by all downloads, to reuse connections. It stores no cookies.
 static CLIENT: LazyLock<Result<reqwest::Client, String>> = LazyLock::new(|| {
     tepui_tls::install_crypto();
     let builder = || {
@@ -309,13 +310,14 @@ static CLIENT: LazyLock<Result<reqwest::Client, String>> = LazyLock::new(|| {
             .connect_timeout(Duration::from_secs(20))
             .user_agent(concat!("tepui-agent/", env!("CARGO_PKG_VERSION")))
     };
-    // A machine without certificates cannot make the first one, and still has plain HTTP.
+    // Building fails on a host without CA certificates; fall back to a client that can still do
+    // plain HTTP.
     let client = builder().build();
     let client = client.or_else(|_| builder().tls_certs_only([]).build());
     client.map_err(|error| tepui_errors::chain(&error))
 });
 
-/// What went wrong, with what helps where this machine does not know who signed.
+/// Formats a request error, with a hint if the certificate's issuer is unknown.
 fn error_message(error: &reqwest::Error) -> String {
     let message = tepui_errors::chain(error);
     if message.contains("UnknownIssuer") {
@@ -362,7 +364,7 @@ async fn download(
             .await
             .map_err(|error| error.to_string())?;
     }
-    // A write may still be under way on another thread, and its error is told here only.
+    // A write may still be in progress on another thread; only the flush reports its error.
     tokio::io::AsyncWriteExt::flush(&mut file)
         .await
         .map_err(|error| error.to_string())
@@ -376,7 +378,8 @@ fn copy_local_file(
     cancelled: &AtomicBool,
 ) -> Result<(), String> {
     let mut source = match open_as(path, user) {
-        // Mesos takes the path of a file URI as it stands; others write `%20` for a blank.
+        // Mesos uses the path of a file URI literally, but other clients percent-encode it (`%20`
+        // for a space).
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let decoded = percent_encoding::percent_decode(path.as_os_str().as_bytes());
             let decoded = Cow::from(decoded);
@@ -396,7 +399,7 @@ fn copy_local_file(
             .read(&mut buffer)
             .map_err(|error| error.to_string())?;
         if count == 0 {
-            // As `cp`, which Mesos has do it: a program stays one.
+            // Preserve the execute bits, like the `cp` that Mesos runs.
             let mode = 0o644 | metadata.permissions().mode() & 0o111;
             let mode = std::fs::Permissions::from_mode(mode);
             return destination
@@ -414,10 +417,10 @@ fn copy_local_file(
     }
 }
 
-/// How the kernel numbers the file system of `/proc`.
+/// The `statfs` type of procfs.
 const PROC_SUPER_MAGIC: FsWord = 0x9fa0;
 
-/// Opens a file for reading with the rights of a user.
+/// Opens a file for reading with the permissions of `user`.
 pub(crate) fn open_as(path: &Path, user: Option<&User>) -> io::Result<File> {
     let _credentials = match user.filter(|it| it.uid != 0) {
         Some(user) => Some(CredentialsGuard::switch_to(
@@ -427,7 +430,8 @@ pub(crate) fn open_as(path: &Path, user: Option<&User>) -> io::Result<File> {
         )?),
         None => None,
     };
-    // Seen from here, `/proc/self` is the agent: what it has open, for whomever, and how its memory lies.
+    // Reject procfs: here `/proc/self` is the agent, which would expose its open files, including
+    // other users', and its memory layout.
     let file = SafeDir::open(Path::new("/"))?.open_read(path)?;
     match fstatfs(&file)?.f_type {
         PROC_SUPER_MAGIC => Err(io::Error::new(

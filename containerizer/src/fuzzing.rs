@@ -1,12 +1,13 @@
-//! What the fuzz target and the test of its corpus do with an input. Not part of the interface.
+//! Entry point shared by the archive fuzz target and its corpus test. Not part of the public API.
 
 use crate::archive::{self, ArchiveFormat, ExtractOptions};
 use std::{fs, path::Path, sync::atomic::AtomicBool};
 
-/// Unpacks an archive into a folder below this one, which nothing else of it appears in.
+/// Extracts `data` as an archive into a subdirectory of `dir`, and checks that nothing else appears
+/// in `dir`.
 ///
 /// # Panics
-/// Something did, or more was written than is allowed.
+/// If a file was extracted outside the subdirectory.
 pub fn archive(dir: &Path, data: &[u8]) {
     const MAX_BYTES: u64 = 1 << 20;
     let destination = dir.join("sandbox");

@@ -1,46 +1,50 @@
-//! Runs tasks in containers, as Docker containers or as isolated processes, and tells the
-//! agent what becomes of them.
+//! Runs tasks as Docker containers or isolated processes, and reports their state changes to the
+//! agent.
 //!
-//! [`Containerizer`] is the whole face: [`launch`](Containerizer::launch),
+//! [`Containerizer`] is the entry point: [`launch`](Containerizer::launch),
 //! [`kill`](Containerizer::kill), [`remove`](Containerizer::remove),
-//! [`recover`](Containerizer::recover) and questions about a running container. What happens
-//! to a container comes as [`ContainerEvent`]s on the bounded channel that the agent hands in.
+//! [`recover`](Containerizer::recover), and queries about running containers. State changes are
+//! delivered as [`ContainerEvent`]s on a bounded channel that the agent provides.
 //!
-//! A task's parent is never the agent: Docker tasks belong to the engine, process tasks to a
-//! `tepui-shim`. The agent may die at any instruction; the next one calls `recover` with the
-//! containers it knows of and gets each of them back, running or with its true exit status.
+//! The agent is never a task's parent: Docker tasks are children of the engine, and process tasks
+//! of a `tepui-shim`. The agent may crash at any point. After a restart it calls `recover` with the
+//! containers that it knows, and gets each one back, either running or with its actual exit status.
 //!
-//! # Who does what
+//! # Modules
 //!
 //! ```text
-//! containerizer/    the map of containers, a driver task for each, recovery, usage
-//! process/          shim's spec and state files, pidfd, launch, re-attach
-//! docker/           engine calls, mapping of options, events, output, pulls
-//! output.rs         what a task wrote, by position     readers.rs  who reads it now
-//! cgroups/          version 1 and version 2
-//! owner.rs          whose a container is
-//! view.rs           the sandbox with its persistent volumes
-//! sandbox.rs        directories of behaviour 11.4      fetcher.rs  URIs of 11.7
-//! secrets.rs        files in memory                    environment.rs  a task's variables
-//! archive.rs        unpacks                            priorities.rs   limits that are a privilege
-//! checks/           health checks and checks of 11.8   runtime.rs  our own files
-//! places.rs         where each container's are         memory.rs       folders in memory
-//! attic.rs          those of containers that are done
+//! containerizer/          container map, per-container driver task, recovery, usage
+//! process/                shim spec and state files, pidfds, launch, reattach
+//! docker/                 engine API calls, option mapping, events, output, image pulls
+//! cgroups/                cgroups v1 and v2
+//! checks/                 health checks, checks and probes
+//! output.rs               reads task output by position
+//! readers.rs              tracks the active readers of task output
+//! ownership_label.rs      identifies the agent that owns a container
+//! sandbox.rs              sandbox directory layout
+//! sandbox_paths.rs        resolves sandbox paths through persistent volumes
+//! fetcher.rs              fetches URIs
+//! archive.rs              extracts archives
+//! secrets.rs              secret files, held in memory
+//! environment.rs          task environment variables
+//! privileged_rlimits.rs   rlimits that need a privilege
+//! runtime.rs              per-container runtime files
+//! runtime_dirs.rs         chooses tmpfs or disk for runtime directories
+//! tmpfs.rs                private directories on tmpfs
+//! trash.rs                deferred deletion of runtime directories
 //! ```
 //!
 //! # Invariants
 //!
-//! - Exits arrive as events (the engine's event stream, a pidfd), never by polling.
-//! - Every launched container ends in exactly one of `LaunchFailed` and `Exited`, and says so
-//!   once; after a restart of the agent `recover` says it instead of an event.
-//! - What is needed to find a container again is on disk, or in memory that outlives the agent, or in the engine's
-//!   labels, before the container exists.
-//! - `remove` may run twice, and after it nothing of the container is left but its sandbox, and for
-//!   a while a folder without secrets.
-//! - No call to the engine is without a time limit; an engine that stops answering delays its
-//!   own containers only.
-//! - Nothing that a task, an archive or a URI contains can make a file appear outside the
-//!   sandbox.
+//! - Exits are detected by events (the engine's event stream, a pidfd), never by polling.
+//! - Every launched container ends with exactly one `LaunchFailed` or `Exited` event. After an
+//!   agent restart, `recover` reports the outcome instead of an event.
+//! - Everything needed to recover a container is recorded before the container exists: on disk, in
+//!   memory that outlives the agent, or in the engine's labels.
+//! - `remove` is idempotent. Afterwards only the container's sandbox remains, and temporarily a
+//!   runtime directory that holds no secrets.
+//! - Every engine call has a timeout, so an unresponsive engine delays only its own containers.
+//! - No task, archive or URI can cause a file to be created outside the sandbox.
 //! - Only containers with this agent's `owner` or `legacy_owner` are ever touched.
 
 #![allow(unsafe_code)]

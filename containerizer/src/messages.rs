@@ -1,8 +1,8 @@
-//! Words for people, as Mesos has them.
+//! Human-readable formatting of sizes, exit statuses and signals, worded as in Mesos.
 
 use crate::event::Exit;
 
-/// A byte count as Mesos prints it: the largest unit that divides it.
+/// Formats a byte count as Mesos does, in the largest unit that divides it evenly.
 pub fn format_bytes(count: u64) -> String {
     const UNITS: [(&str, u64); 4] = [
         ("TB", 1 << 40),
@@ -19,7 +19,7 @@ pub fn format_bytes(count: u64) -> String {
     }
 }
 
-/// `exited with status 3` or `terminated with signal Killed`.
+/// Formats an exit status, such as `exited with status 3` or `terminated with signal Killed`.
 pub fn format_exit(exit: Exit, core_dumped: bool) -> String {
     match exit {
         Exit::Code(code) => format!("exited with status {code}"),
@@ -32,7 +32,7 @@ pub fn format_exit(exit: Exit, core_dumped: bool) -> String {
     }
 }
 
-/// Name of a signal in the words of the C library.
+/// Returns the description of a signal, as the C library's `strsignal` words it.
 pub fn signal_description(number: i32) -> String {
     let name = match number {
         1 => "Hangup",

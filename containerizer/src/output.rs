@@ -1,16 +1,18 @@
-//! What a task wrote, by position: byte 0 is the first one, whatever was rotated since.
+//! Reads a task's rotated log files by absolute position: byte 0 is the first byte that the task
+//! wrote, regardless of rotation.
 //!
-//! The writer - a shim - keeps `stdout`, `stdout.1` and so on, newest first, and says in
-//! `stdout.position` where the newest begins (`<inode> <position>`). The others end where the
-//! next one begins. Files are opened newest first while the writer renames them towards the
-//! oldest: one may be met twice, none is missed, and what was deleted meanwhile can still be
-//! read.
+//! The writer (a shim) keeps `stdout`, `stdout.1` and so on, newest first, and records in
+//! `stdout.position` where the newest file begins (`<inode> <position>`). Each older file ends
+//! where the next one begins. A reader opens the files newest first, the direction in which
+//! rotation renames them. It may therefore see a file twice but never misses one, and can still
+//! read a file that is deleted after it was opened.
 //!
-//! `stdout.times` says for some moments where the output was then, as `<seconds since the epoch> <position>`
-//! in rising order.
+//! `stdout.times` is a sparse time index, with lines of `<seconds since the epoch> <position>` in
+//! ascending order.
 //!
-//! Shims of before `stdout.position` write none. For them the first look counts from the oldest
-//! file there is and writes the file, marked with a third word, and later looks go on from that.
+//! Shims of older releases do not write `stdout.position`. For their tasks, the first reader counts
+//! from the oldest existing file and writes the record itself, marked with a third field. Later
+//! readers continue from that record.
 
 use std::{
     fs::File,
@@ -20,16 +22,17 @@ use std::{
 };
 use tepui_beneath::SafeDir;
 
-/// Looks until the files and their record fit together. A rotation takes microseconds.
+/// Attempts to open a set of files that matches the position record. A rotation takes microseconds.
 const MAX_OPEN_ATTEMPTS: usize = 5;
 
-/// Files of one stream that are opened: more than are kept of any task. The task can make more.
+/// Maximum number of files opened per stream. Rotation keeps fewer, but the task can create more.
 const MAX_SEGMENTS: u32 = 64;
 
-/// Bytes of `stdout.times` that are read: more than a writer keeps. The task can put more there.
+/// Maximum number of bytes read from `stdout.times`. The writer keeps less, but the task can
+/// enlarge the file.
 const MAX_TIME_INDEX_BYTES: usize = 256 << 10;
 
-/// One of a task's two streams.
+/// One of a task's two output streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OutputStream {
     /// Standard output.
@@ -39,7 +42,7 @@ pub enum OutputStream {
 }
 
 impl OutputStream {
-    /// The name of its file.
+    /// Returns the name of the stream's log file.
     pub fn name(self) -> &'static str {
         match self {
             OutputStream::Stdout => "stdout",
@@ -48,7 +51,7 @@ impl OutputStream {
     }
 }
 
-/// The open files of one stream.
+/// The open log files of one stream.
 #[derive(Debug)]
 pub struct StreamFiles {
     /// Newest first, never empty.
@@ -61,38 +64,40 @@ struct LogSegment {
     inode: u64,
     begin: u64,
     size: u64,
-    /// Seconds since the epoch at which its last byte came.
+    /// Modification time, in seconds since the epoch.
     modified: i64,
 }
 
-/// No task writes more than that, and sizes can be added to it.
+/// Largest accepted position: more than any task writes, and small enough that adding file sizes
+/// cannot overflow.
 const MAX_POSITION: u64 = 1 << 62;
 
-/// Bytes of a file that count. The task can make one of any length that takes no room, and [`MAX_PARTS`] of
-/// these still add up.
+/// File sizes are capped at this value. The task can create sparse files of any length, and the sum
+/// of [`MAX_SEGMENTS`] sizes must not overflow.
 const MAX_SEGMENT_BYTES: u64 = 1 << 50;
 
-/// What `stdout.position` says.
+/// Contents of `stdout.position`.
 #[derive(Clone, Copy)]
 struct PositionRecord {
     inode: u64,
     begin: u64,
-    /// Written by a reader, since the writer does not.
+    /// A reader wrote the record, because the shim does not.
     written_by_reader: bool,
 }
 
 impl StreamFiles {
-    /// Opens what is there of a stream; `None` when nothing is. Reads the disk.
+    /// Opens the log files of a stream, or returns `None` if there are none. Blocks on disk I/O.
     pub fn open(sandbox: &Path, name: &str) -> Option<StreamFiles> {
         StreamFiles::open_in(&SafeDir::open(sandbox).ok()?, name)
     }
 
-    /// The same in a sandbox that is open.
+    /// Like [`StreamFiles::open`], for a sandbox that is already open.
     pub(crate) fn open_in(sandbox: &SafeDir, name: &str) -> Option<StreamFiles> {
         let mut opened = None;
         for _ in 0..MAX_OPEN_ATTEMPTS {
             let segments = open_segments(sandbox, name);
-            // After the files: a record that names none of them is of a later rotation.
+            // Read the record after opening the files: if it names none of them, it belongs to a
+            // later rotation.
             let record = PositionRecord::read(sandbox, name);
             let is_consistent =
                 record.is_none_or(|it| segments.iter().any(|segment| segment.inode == it.inode));
@@ -105,20 +110,20 @@ impl StreamFiles {
         let mut files = StreamFiles { segments };
         files.assign_positions(record);
         let newest = &files.segments[0];
-        // A writer that keeps the record has done so at its first rotation.
+        // A writer that maintains the record writes it at its first rotation.
         let needs_record = match record {
             None => files.segments.len() > 2,
             Some(it) => it.written_by_reader && it.inode != newest.inode,
         };
         if needs_record {
             let text = format!("{} {} reader\n", newest.inode, newest.begin);
-            // Without it the next look counts anew.
+            // If this fails, the next reader recomputes the positions.
             let _ = write_position_file(sandbox, name, &text);
         }
         Some(files)
     }
 
-    /// Finds where each part begins.
+    /// Computes the start position of each segment.
     fn assign_positions(&mut self, record: Option<PositionRecord>) {
         let recorded = record.and_then(|record| {
             let index = self
@@ -127,7 +132,8 @@ impl StreamFiles {
                 .position(|it| it.inode == record.inode)?;
             Some((index, record.begin))
         });
-        // Of an unknown beginning only that is known that it is not before the recorded one.
+        // If the recorded file is gone, the recorded position is only a lower bound for the start
+        // of the oldest segment.
         let (index, begin) =
             recorded.unwrap_or((self.segments.len() - 1, record.map_or(0, |it| it.begin)));
         self.segments[index].begin = begin;
@@ -141,28 +147,29 @@ impl StreamFiles {
         }
     }
 
-    /// Position of the oldest byte that is left.
+    /// Returns the position of the oldest retained byte.
     pub fn begin(&self) -> u64 {
         self.segments.last().map_or(0, |it| it.begin)
     }
 
-    /// Position behind the newest byte.
+    /// Returns the position just past the newest byte.
     pub fn end(&self) -> u64 {
         self.segments.first().map_or(0, |it| it.begin + it.size)
     }
 
-    /// When the newest byte came, in seconds since the epoch.
+    /// Returns the time of the last write, in seconds since the epoch.
     pub fn modified(&self) -> i64 {
         self.segments.first().map_or(0, |it| it.modified)
     }
 
-    /// Where the output was at `time`, in seconds since the epoch: what came then or later is not before that
-    /// position, and begins soon behind it. `sandbox` and `name` are those that the files were opened with.
+    /// Returns the approximate position of the output at `time`, in seconds since the epoch. Output
+    /// written at or after `time` begins at that position or shortly after it. `sandbox` and `name`
+    /// must be the values that the files were opened with.
     pub fn position_at(&self, sandbox: &Path, name: &str, time: i64) -> u64 {
         if self.modified() < time {
             return self.end();
         }
-        // A file that nothing came to since then is wholly older.
+        // A file last modified before `time` holds only older output.
         let since = self.segments.iter().rev().find(|it| it.modified >= time);
         let since = since.map_or(self.end(), |it| it.begin);
         let indexed = read_time_index(sandbox, name).unwrap_or_default();
@@ -180,10 +187,11 @@ impl StreamFiles {
         indexed.max(since).min(self.end())
     }
 
-    /// Bytes from `position` on, `length` of them at most; none when there are none yet.
+    /// Reads up to `length` bytes from `position`. The result is empty if nothing has been written
+    /// there yet.
     ///
     /// # Errors
-    /// What the disk says.
+    /// A log file cannot be read.
     pub fn read(&self, position: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut data = Vec::new();
         for segment in self.segments.iter().rev() {
@@ -201,7 +209,7 @@ impl StreamFiles {
             while filled < start + read_len {
                 let offset = offset + (filled - start) as u64;
                 match segment.file.read_at(&mut data[filled..], offset)? {
-                    // The task has cut its own file.
+                    // The task has truncated its log file.
                     0 => {
                         data.truncate(filled);
                         return Ok(data);
@@ -220,7 +228,7 @@ impl StreamFiles {
 impl PositionRecord {
     fn read(sandbox: &SafeDir, name: &str) -> Option<PositionRecord> {
         let file = sandbox.open_no_follow(Path::new(&format!("{name}.position")))?;
-        // The task may have put anything there.
+        // The task can write to this file, so its contents are untrusted.
         let mut buffer = [0; 64];
         let length = file.read_at(&mut buffer, 0).ok()?;
         let mut fields = std::str::from_utf8(&buffer[..length])
@@ -238,7 +246,7 @@ impl PositionRecord {
     }
 }
 
-/// What `stdout.times` says, as far as it is a text.
+/// Reads `<name>.times`. Returns `None` if it is missing or not UTF-8.
 fn read_time_index(sandbox: &Path, name: &str) -> Option<String> {
     let sandbox = SafeDir::open(sandbox).ok()?;
     let file = sandbox.open_no_follow(Path::new(&format!("{name}.times")))?;
@@ -249,10 +257,10 @@ fn read_time_index(sandbox: &Path, name: &str) -> Option<String> {
     String::from_utf8(text).ok()
 }
 
-/// Writes where the newest file begins, as a shim does.
+/// Records the start position of the newest file, in the format that a shim uses.
 ///
 /// # Errors
-/// What the disk says; readers reckon from the last record then.
+/// The record cannot be written. Readers then count from the previous record.
 pub(crate) fn write_position(
     sandbox: &SafeDir,
     name: &str,
@@ -264,14 +272,14 @@ pub(crate) fn write_position(
 
 fn write_position_file(sandbox: &SafeDir, name: &str, text: &str) -> io::Result<()> {
     let temporary = format!("{name}.position.tmp");
-    // In the place of whatever is there.
+    // Replaces any existing entry of that name.
     let mut file = sandbox.create_file(Path::new(&temporary), 0o644)?;
     file.write_all(text.as_bytes())?;
     let name = format!("{name}.position");
     Ok(sandbox.rename(Path::new(&temporary), Path::new(&name))?)
 }
 
-/// The name of a file of a stream: 0 is the newest.
+/// Returns the name of a stream's log file; number 0 is the newest.
 pub(crate) fn file_name(stream: &str, number: u32) -> String {
     match number {
         0 => stream.to_owned(),
@@ -281,7 +289,7 @@ pub(crate) fn file_name(stream: &str, number: u32) -> String {
 
 fn open_segments(sandbox: &SafeDir, name: &str) -> Vec<LogSegment> {
     let mut segments: Vec<LogSegment> = Vec::new();
-    // One name may be free for a moment, in the middle of a rotation.
+    // During a rotation, one name can be missing briefly.
     let mut missing = 0;
     for number in 0..MAX_SEGMENTS {
         let file = sandbox.open_no_follow(Path::new(&file_name(name, number)));
@@ -330,7 +338,8 @@ mod tests {
         file.write_all(text.as_bytes()).expect("write");
     }
 
-    /// Everything from `position` on, in small pieces.
+    /// Reads everything from `position` in small chunks. Returns the actual start position and the
+    /// data.
     fn read_from(dir: &Path, position: u64) -> (u64, String) {
         let files = StreamFiles::open(dir, "stdout").expect("files");
         let from = position.max(files.begin());
@@ -357,7 +366,7 @@ mod tests {
             rotate(dir, 2);
             begin += 10;
             let inode = fs::metadata(dir.join("stdout")).expect("metadata").ino();
-            // Between the rotation and its record the last record counts.
+            // Until the new record is written, the previous one applies.
             assert_eq!(read_from(dir, begin - 1), (begin - 1, "9".into()));
             let sandbox = SafeDir::open(dir).expect("open");
             write_position(&sandbox, "stdout", inode, begin).expect("record");
@@ -410,7 +419,7 @@ mod tests {
             let files = StreamFiles::open(dir, "stdout").expect("files");
             files.position_at(dir, "stdout", time)
         };
-        // The files alone.
+        // Without a time index, only the modification times are used.
         assert_eq!(
             [500, 1000, 1001, 2000, 2001].map(position),
             [0, 0, 10, 10, 20]
@@ -426,7 +435,7 @@ mod tests {
 
     #[test]
     fn huge_sparse_files_do_not_overflow_positions() {
-        // Few file systems have files of that length; those in memory do.
+        // Few file systems support files of this length; tmpfs does.
         let dir = tempfile::tempdir_in("/dev/shm").expect("create temp dir");
         let dir = dir.path();
         for name in ["stdout", "stdout.1", "stdout.2"] {

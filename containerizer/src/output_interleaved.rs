@@ -1,11 +1,15 @@
-//! Both streams of a task in the order in which they were written, or one of them in the same way.
+//! Reads a task's stdout and stderr interleaved in write order. A single stream can be read through
+//! the same interface.
 //!
-//! The writer - a shim - goes back and forth between the two. Whenever it turns to stdout after something came to stderr,
-//! it notes in `output.order` how far both were, `<stdout> <stderr>`. So between two turns all of stdout came before all
-//! of stderr. Long ago there are fewer turns: what was written then is roughly in order.
+//! The writer (a shim) alternates between the two streams. Whenever it writes to stdout after
+//! writing to stderr, it appends a *switch point* to `output.order`: the positions of both streams,
+//! as `<stdout> <stderr>`. Between two switch points, all stdout therefore precedes all stderr.
+//! Older switch points are thinned out, so old output is only approximately ordered.
 //!
-//! Nothing is lost or doubled by reading piece after piece, whatever becomes of the turns meanwhile: how far a reader has
-//! got is a [`Place`], which says it of each stream. What an engine's log brings after its relay was cut off has no turns.
+//! A reader's cursor is an [`OutputCursor`], which holds a position for each stream. Incremental
+//! reads therefore never lose or duplicate data, however the switch points change in between.
+//! Output copied from the Docker engine's log after the relay was disconnected has no switch
+//! points.
 
 use crate::output::{OutputStream, StreamFiles};
 use std::{
@@ -14,39 +18,42 @@ use std::{
 };
 use tepui_beneath::SafeDir;
 
-/// Bytes of `output.order` that are read: more than a writer keeps. The task can put more there.
+/// Maximum number of bytes read from `output.order`. The writer keeps less, but the task can
+/// enlarge the file.
 const MAX_ORDER_FILE_BYTES: u64 = 256 << 10;
 
-/// Bytes in which the end or the beginning of a line is looked for, so that the other stream does not come within it.
+/// How far to scan for a line boundary, so that the other stream is not inserted in the middle of a
+/// line.
 const MAX_LINE_SCAN_BYTES: usize = 4 << 10;
 
-/// Positions in stdout and in stderr.
+/// Byte positions in stdout and stderr, in that order.
 pub type OutputCursor = [u64; 2];
 
-/// Both.
+/// Both output streams.
 pub const STREAMS: [OutputStream; 2] = [OutputStream::Stdout, OutputStream::Stderr];
 
-/// What one stream got before the other got something.
+/// Consecutive output of one stream.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OutputChunk {
-    /// Which one.
+    /// The stream that the data was written to.
     pub stream: OutputStream,
-    /// What came.
+    /// The output bytes.
     pub data: Vec<u8>,
 }
 
-/// The open files of both streams.
+/// The open log files of both streams, and the order in which they were written.
 #[derive(Debug)]
 pub struct InterleavedOutput {
     files: [Option<StreamFiles>; 2],
     begin: OutputCursor,
     end: OutputCursor,
-    /// In rising order.
+    /// In ascending order.
     switch_points: Vec<OutputCursor>,
 }
 
 impl InterleavedOutput {
-    /// Opens what is there of these streams. The other one is as if nothing had come to it. Reads the disk.
+    /// Opens the existing files of `streams`. A stream that is not listed is treated as empty.
+    /// Blocks on disk I/O.
     pub fn open(sandbox: &Path, streams: &[OutputStream]) -> InterleavedOutput {
         let open = |stream: OutputStream| {
             let is_wanted = streams.contains(&stream);
@@ -54,8 +61,8 @@ impl InterleavedOutput {
                 .then(|| StreamFiles::open(sandbox, stream.name()))
                 .flatten()
         };
-        // In this order: of what came to stderr before what is seen of stdout, nothing is missing then, or a turn tells
-        // that it is.
+        // The order matters: stderr, stdout, then the switch points. If stderr output that precedes
+        // the visible stdout is missing, a switch point reveals it and stderr is reopened below.
         let stderr = open(OutputStream::Stderr);
         let stdout = open(OutputStream::Stdout);
         let mut switch_points = match streams.len() {
@@ -81,20 +88,20 @@ impl InterleavedOutput {
         }
     }
 
-    /// Behind everything that was written.
+    /// Returns the cursor just past the end of the output.
     pub fn end(&self) -> OutputCursor {
         self.end
     }
 
-    /// Where a reader goes on who has got to `place`: what was rotated away is left out.
+    /// Returns `cursor`, advanced past any output that rotation has deleted.
     pub fn skip_rotated(&self, cursor: OutputCursor) -> OutputCursor {
         [0, 1].map(|it| cursor[it].max(self.begin[it]))
     }
 
-    /// What came from one place on until another one, in pieces of some `length` bytes.
+    /// Reads about `length` bytes of the output between two cursors, in write order.
     ///
     /// # Errors
-    /// What the disk says.
+    /// A log file cannot be read.
     pub fn read(
         &self,
         from: OutputCursor,
@@ -114,7 +121,7 @@ impl InterleavedOutput {
                     continue;
                 }
                 let mut data = self.read_stream(stream, cursor[index], read_len)?;
-                // A line that had not ended: the other stream can wait for that.
+                // Finish an incomplete line before switching to the other stream.
                 if data.len() == read_len && !data.ends_with(b"\n") {
                     let next = cursor[index] + read_len as u64;
                     let more = MAX_LINE_SCAN_BYTES
@@ -139,15 +146,15 @@ impl InterleavedOutput {
         Ok(chunks)
     }
 
-    /// The place some `length` bytes before another one, at the beginning of lines.
+    /// Returns the cursor about `length` bytes before `cursor`, aligned to line starts.
     ///
     /// # Errors
-    /// What the disk says.
+    /// A log file cannot be read.
     pub fn seek_back(&self, cursor: OutputCursor, length: u64) -> io::Result<OutputCursor> {
         let mut at = self.skip_rotated([0, 1].map(|it| cursor[it].min(self.end[it])));
         let mut remaining = length;
         for switch_point in self.switch_points.iter().rev().chain([&self.begin]) {
-            // Behind a turn stderr came last.
+            // Between two switch points, stderr was written last.
             for index in [1, 0] {
                 let step = at[index].saturating_sub(switch_point[index].max(self.begin[index]));
                 let step = step.min(remaining);
@@ -172,13 +179,13 @@ impl InterleavedOutput {
         Ok(at)
     }
 
-    /// How far both were when one of them was at `position`.
+    /// Returns the positions of both streams at the time when `stream` was at `position`.
     pub fn cursor_at(&self, stream: OutputStream, position: u64) -> OutputCursor {
         let index = stream as usize;
         let next = self
             .switch_points
             .partition_point(|it| it[index] <= position);
-        // Until the next turn stdout comes first.
+        // Between two switch points, stdout was written first.
         let other = match stream {
             OutputStream::Stdout => next
                 .checked_sub(1)
@@ -204,17 +211,17 @@ impl InterleavedOutput {
     }
 }
 
-/// The last lines of both streams, of at most `length` bytes together. Reads the disk.
+/// Returns the last lines of both streams, at most `length` bytes in total. Blocks on disk I/O.
 ///
 /// # Errors
-/// What the disk says.
+/// A log file cannot be read.
 pub(crate) fn tail(sandbox: &Path, length: usize) -> io::Result<Vec<u8>> {
     let output = InterleavedOutput::open(sandbox, &STREAMS);
     let from = output.seek_back(output.end(), length as u64)?;
     let chunks = output.read(from, output.end(), usize::MAX)?;
     let mut lines: Vec<u8> = chunks.into_iter().flat_map(|it| it.data).collect();
     if let Some(surplus) = lines.len().checked_sub(length).filter(|it| *it > 0) {
-        // Whole lines, but of one that is longer than that its end.
+        // Keep whole lines. If the last line alone exceeds `length`, keep its end.
         let end = lines[surplus - 1..].iter().position(|it| *it == b'\n');
         let begin = end.map(|it| surplus + it).filter(|it| *it < lines.len());
         lines.drain(..begin.unwrap_or(surplus));
@@ -222,7 +229,7 @@ pub(crate) fn tail(sandbox: &Path, length: usize) -> io::Result<Vec<u8>> {
     Ok(lines)
 }
 
-/// What `output.order` says, as far as it can be true.
+/// Reads the switch points from `output.order`, skipping malformed and out-of-order lines.
 fn read_switch_points(sandbox: &Path) -> Vec<OutputCursor> {
     let read = || {
         let sandbox = SafeDir::open(sandbox).ok()?;
@@ -234,7 +241,7 @@ fn read_switch_points(sandbox: &Path) -> Vec<OutputCursor> {
         String::from_utf8(text).ok()
     };
     let text = read().unwrap_or_default();
-    // Without its end a number may lack digits.
+    // In an unterminated line, the last number may be truncated.
     let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
     let mut previous = [0, 0];
     let points = lines.filter_map(|line| {
@@ -257,7 +264,7 @@ mod tests {
         io::Write,
     };
 
-    /// Writes as a shim does.
+    /// Writes output and switch points the way a shim does.
     struct TestWriter {
         files: [File; 3],
         cursor: OutputCursor,
@@ -292,7 +299,7 @@ mod tests {
         }
     }
 
-    /// Frames as they are read, `1` before those of stdout.
+    /// Returns the chunks as strings, prefixed with `1` for stdout and `2` for stderr.
     fn read_chunks(
         output: &InterleavedOutput,
         from: OutputCursor,
@@ -336,7 +343,7 @@ mod tests {
         assert_eq!(read_chunks(&output, [0, 0], END, 1000), all_chunks);
         assert_eq!(read_chunks(&output, [8, 11], END, 1000), all_chunks[3..]);
         assert_eq!(output.end(), [20, 27]);
-        // Backwards it is the same, at lines.
+        // Seeking backwards gives the same order, aligned to lines.
         for (length, expected) in [
             (0, &all_chunks[6..]),
             (7, &["2and again\n", "1no end"]),
@@ -345,7 +352,7 @@ mod tests {
             let from = output.seek_back(output.end(), length).expect("read");
             let until = output.end();
             let actual = read_chunks(&output, from, until, 1000);
-            // The beginning of the last line belongs to it.
+            // The cursor moves back to the start of the unterminated last line.
             let expected = if length == 0 {
                 &all_chunks[5..]
             } else {
@@ -355,7 +362,7 @@ mod tests {
         }
         assert_eq!(output.seek_back([8, 11], 3).expect("read"), [4, 6]);
         assert_eq!(read_chunks(&output, [0, 6], [8, 6], 1000), all_chunks[1..2]);
-        // One alone.
+        // A single stream.
         let stderr_only = InterleavedOutput::open(dir.path(), &[OutputStream::Stderr]);
         assert_eq!(stderr_only.end(), [0, 27]);
         assert_eq!(
@@ -363,7 +370,7 @@ mod tests {
             ["2begin\noops\nagain\nand again\n"]
         );
         assert_eq!(stderr_only.cursor_at(OutputStream::Stderr, 12), [0, 12]);
-        // Of a place in one stream the other's is known.
+        // A position in one stream determines the position in the other.
         assert_eq!(output.cursor_at(OutputStream::Stdout, 9), [9, 11]);
         assert_eq!(output.cursor_at(OutputStream::Stderr, 12), [14, 12]);
         assert_eq!(output.cursor_at(OutputStream::Stderr, 27), [20, 27]);
@@ -413,7 +420,7 @@ mod tests {
         assert_eq!(read_chunks(&output, [0, 0], END, 1000), all);
         assert_eq!(output.seek_back(output.end(), 1000).expect("read"), [0, 0]);
         assert_eq!(read_chunks(&output, END, END, 1000), [""; 0]);
-        // One stream alone.
+        // Only stdout exists.
         fs::remove_file(path.join("stderr")).expect("remove");
         let output = InterleavedOutput::open(path, &STREAMS);
         assert_eq!(read_chunks(&output, [2, 0], END, 1000), ["1b\n"]);

@@ -1,31 +1,32 @@
-//! Whose a container is, told from the container alone.
+//! The ownership label that ties a container to its agent.
 //!
-//! Containers outlive their agent, and may outlive its work directory: operators remove it to
-//! begin anew. What was started must still be found then, to be ended, so the name that it bears
-//! comes from the *place* of the directory and not from anything in it. At one place there is one
-//! agent at a time (it holds a lock there), so whatever bears the name of the place and is not
-//! expected is an orphan.
+//! Containers outlive their agent, and may outlive its work directory, which operators delete to
+//! reset an agent. The containers must still be found and killed after that, so the label is
+//! derived from the *location* of the work directory, not from its contents. Only one agent at a
+//! time uses a location (it holds a lock there), so an unexpected container with that label is an
+//! orphan.
 //!
-//! A place is the machine, the file system and the path on that file system. The path that an
-//! agent sees would not do: agents that run in containers of one engine often have the same.
+//! A location consists of the host, the file system and the path within that file system. The path
+//! that the agent sees is not enough: agents that run in containers of the same Docker engine often
+//! see the same path.
 
 use crate::{error::ContainerizerError, runtime::validate_id};
 use procfs::process::{MountInfo, Process};
 use std::{fs, io, path::Path};
 
-/// The name of the place of a work directory, which is made if it is not there: 32 hexadecimal
-/// digits, the same for as long as the machine is not started anew, whatever becomes of the
-/// directory.
+/// Returns the ownership label of a work directory, and creates the directory if necessary. The
+/// label has 32 hexadecimal digits and is stable until the host reboots, even if the directory is
+/// deleted.
 ///
 /// # Errors
-/// When the directory cannot be made or its path not be read.
+/// The directory cannot be created, or its path cannot be resolved.
 pub fn for_work_dir(directory: &Path) -> Result<String, ContainerizerError> {
     tepui_beneath::create_shared_dir(directory)
         .map_err(ContainerizerError::file("create", directory))?;
     let path = directory
         .canonicalize()
         .map_err(ContainerizerError::file("resolve", directory))?;
-    // Without the table of mounts (a bare chroot) the path has to do.
+    // Without a mount table (in a bare chroot), fall back to the path alone.
     let mounts = Process::myself().and_then(|it| it.mountinfo());
     let (device, path) = match mounts.ok().and_then(|all| resolve_on_device(all.0, &path)) {
         Some(found) => found,
@@ -56,15 +57,16 @@ pub fn read_legacy(work_dir: &Path) -> Result<Option<String>, ContainerizerError
     }
 }
 
-/// The file system that holds a path, and the path there.
+/// Returns an identifier of the file system that holds `path`, and the path within that file
+/// system.
 fn resolve_on_device(mounts: Vec<MountInfo>, path: &Path) -> Option<(String, std::path::PathBuf)> {
-    // The last of several mounts at one point is the one that is seen.
+    // Of several mounts at the same mount point, the last one is visible.
     let mount = mounts
         .into_iter()
         .filter(|it| path.starts_with(&it.mount_point))
         .max_by_key(|it| it.mount_point.components().count())?;
     let relative = path.strip_prefix(&mount.mount_point).ok()?;
-    // The device number of an overlay changes with every start of its container.
+    // The device number of an overlay file system changes each time its container starts.
     let upper_dir = mount.super_options.get("upperdir").cloned().flatten();
     Some((
         upper_dir.unwrap_or(mount.majmin),
@@ -79,7 +81,7 @@ fn hash_parts(parts: &[&[u8]]) -> String {
         digest.update(part);
     }
     let digest = digest.finish();
-    // Half of it is unique enough, and shorter in paths of cgroups.
+    // Half of the digest is unique enough, and keeps cgroup paths short.
     let half = &digest.as_ref()[..16];
     half.iter().map(|it| format!("{it:02x}")).collect()
 }
@@ -94,7 +96,7 @@ mod tests {
         let work = dir.path().join("agent");
         let before = for_work_dir(&work).expect("label");
         fs::remove_dir_all(&work).expect("remove");
-        // Something else takes its inode.
+        // Let another directory take over the inode.
         fs::create_dir(dir.path().join("other")).expect("create");
         assert_eq!(for_work_dir(&work).expect("label"), before);
         let link = dir.path().join("link");

@@ -1,17 +1,18 @@
-//! Which limits of a task are a privilege.
+//! Restricts the rlimits that grant scheduling privileges (`RLIMIT_RTPRIO`, `RLIMIT_NICE`).
 //!
-//! `rlimit_info` is set with the agent's rights, so that a task may open more files, or lock more memory, than the
-//! machine gives its user: its cgroup pays for that. What would take the processors from all others, cgroup or not, it
-//! gets only as far as the agent itself may have it.
+//! `rlimit_info` is applied with the agent's privileges, so a task may open more files or lock more
+//! memory than the host allows its user; its cgroup is charged for that. Scheduling priority can
+//! starve other tasks of CPU regardless of cgroups, so a task's limit for it may not exceed the
+//! agent's own.
 
 use crate::{process::LaunchError, users::User};
 use rustix::process::{Resource, getrlimit};
 use tepui_model::wire::{self, r_limit_info::r_limit::Type};
 
-/// Looks at the limits of a task that runs as this user of the machine; `None` is the agent's own.
+/// Validates the rlimits of a task that runs as `user`; `None` means the agent's user.
 ///
 /// # Errors
-/// The limit that puts it before everybody else.
+/// A scheduling priority limit exceeds the allowed maximum.
 pub(crate) fn validate(
     container: Option<&wire::ContainerInfo>,
     user: Option<&User>,
@@ -21,7 +22,7 @@ pub(crate) fn validate(
     };
     let limits = container.and_then(|it| it.rlimit_info.as_ref());
     for limit in limits.into_iter().flat_map(|it| &it.rlimits) {
-        // Without a number it is no limit at all.
+        // A missing value means unlimited.
         let requested = limit.hard.unwrap_or(libc::RLIM_INFINITY);
         if let Some(max) = max_unprivileged_limit(limit.r#type()).filter(|it| requested > *it) {
             let (name, user) = (limit.r#type().as_str_name(), &user.name);
@@ -33,12 +34,13 @@ pub(crate) fn validate(
     Ok(())
 }
 
-/// The highest limit that others than root may ask for; `None` for what is no privilege.
+/// Returns the highest limit that a non-root task may request, or `None` if the limit is
+/// unrestricted.
 fn max_unprivileged_limit(kind: Type) -> Option<u64> {
     let agent_limit = |it| getrlimit(it).maximum.unwrap_or(libc::RLIM_INFINITY);
     match kind {
         Type::RlmtRtprio => Some(agent_limit(Resource::Rtprio)),
-        // 20 is the priority that every process begins with.
+        // A limit of 20 corresponds to nice 0, the default priority.
         Type::RlmtNice => Some(agent_limit(Resource::Nice).max(20)),
         _ => None,
     }

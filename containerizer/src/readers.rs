@@ -1,12 +1,15 @@
-//! Who reads the output of which container at this moment.
+//! Tracks the active readers of each container's output, for backpressure on log rotation.
 //!
-//! What a reader has not read yet is not rotated away while it is there: the task waits for it,
-//! as it would for the reader of a pipe. The writers learn of readers from the file `readers` in
-//! the container's folder, a line `<stream> <position> <until> <name>` for each stream, which
-//! holds for [`LEASE`] and is renewed while the reader is connected. So neither a reader nor an
-//! agent that died can hold a task up for long, and a restarted agent finds who was there.
-//! Behind the name stands `owner` if the task was launched for this reader. For others the
-//! writers wait a minute in all, and a tenth of the time from then on: they alone know when.
+//! Output that an active reader has not read is not rotated away: the task blocks instead, as it
+//! would on a full pipe. The writers learn about readers from the `readers` file in the container
+//! directory, which has a line `<stream> <position> <until> <name>` per reader and stream. Each
+//! line is a lease that lasts for [`LEASE`] and is renewed while the reader is connected. A dead
+//! reader or agent therefore cannot block a task for long, and a restarted agent recovers the
+//! readers.
+//!
+//! The name is followed by `owner` if the task was launched for this reader. For other readers, the
+//! writers block for at most one minute in total, and after that for a tenth of the time. The
+//! writers enforce this, because only they know when they block.
 
 use crate::{output::OutputStream, runtime::write_atomic, runtime_dirs::RuntimeDirs};
 use std::{
@@ -16,18 +19,17 @@ use std::{
     time::Duration,
 };
 
-/// How long a reader counts as there after the last word of it: an agent that died may take so
-/// long to come back.
+/// Duration of a reader's lease. It is long enough for a crashed agent to restart.
 const LEASE: Duration = Duration::from_secs(30);
-/// The same for one without a connection: it may be about to come back, too.
+/// Duration of the lease of a disconnected reader, which may be about to reconnect.
 const DISCONNECTED_LEASE: Duration = Duration::from_secs(10);
-/// How long a task waits for a reader that is there and reads nothing, unless the task was
-/// launched for this reader.
+/// How long the lease of a connected reader that reads nothing is renewed. Does not apply if the
+/// task was launched for this reader.
 const IDLE_READER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Readers of one container that are waited for; others may miss something.
+/// Maximum number of leases per container. Further readers may miss output.
 const MAX_LEASES: usize = 32;
 
-/// The readers of all containers.
+/// The output readers of all containers.
 #[derive(Debug)]
 pub struct OutputReaders {
     runtime_dirs: Arc<RuntimeDirs>,
@@ -37,16 +39,16 @@ pub struct OutputReaders {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ReaderLease {
     stream: OutputStream,
-    /// The first byte that it has not got.
+    /// Position of the first byte that the reader has not received.
     position: u64,
-    /// On the monotonic clock, in milliseconds.
+    /// Lease expiry, on the monotonic clock.
     expires_at_ms: u64,
     name: String,
-    /// The task was launched for it.
+    /// Whether the task was launched for this reader.
     is_owner: bool,
-    /// When it asked for something the last time.
+    /// Time of the reader's last request, on the monotonic clock.
     last_request_ms: u64,
-    /// It holds a connection; others are forgotten when their time is up.
+    /// Whether the reader is connected. Disconnected readers are dropped when their lease expires.
     connected: bool,
 }
 
@@ -59,13 +61,13 @@ impl OutputReaders {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<ReaderLease>>> {
-        // Nothing can panic half-way through a change.
+        // No update can panic midway, so poisoning is harmless.
         self.containers
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the readers of a container and tells its writer.
+    /// Applies `update` to a container's leases and rewrites its `readers` file if they changed.
     fn update_leases(&self, container: &str, update: impl FnOnce(&mut Vec<ReaderLease>, u64)) {
         let now = monotonic_ms();
         let file = self.runtime_dirs.find(container).file("readers");
@@ -76,7 +78,8 @@ impl OutputReaders {
         let before = format_leases(leases);
         leases.retain(|it| it.connected || it.expires_at_ms > now);
         update(leases, now);
-        // Gone with its container, or on a full disk: then nobody is waited for.
+        // The write fails if the container was removed or the disk is full. All leases are then
+        // dropped.
         let text = format_leases(leases);
         if text != before && write_atomic(&file, text.as_bytes()).is_err() {
             leases.clear();
@@ -86,7 +89,7 @@ impl OutputReaders {
         }
     }
 
-    /// The reader of one stream, made where it is new.
+    /// Applies `update` to a reader's lease on one stream, creating the lease if necessary.
     fn update_lease(
         &self,
         container: &str,
@@ -115,9 +118,10 @@ impl OutputReaders {
         });
     }
 
-    /// Somebody launches a container in order to read what it writes, from the first byte on.
+    /// Registers the reader that a container is launched for, so that it gets the output from the
+    /// first byte.
     pub fn register_owner(&self, container: &str, name: &str) {
-        // The launch finds the folder.
+        // The launch reuses this directory.
         let _ = fs::create_dir_all(self.runtime_dirs.find(container).path());
         for stream in [OutputStream::Stdout, OutputStream::Stderr] {
             self.update_lease(container, name, stream, |reader, now| {
@@ -127,7 +131,7 @@ impl OutputReaders {
         }
     }
 
-    /// A reader is connected, or is so still, and has got everything before `position`.
+    /// Renews the lease of a connected reader that has received everything before `position`.
     pub fn renew(&self, container: &str, name: &str, stream: OutputStream, position: u64) {
         self.update_lease(container, name, stream, |reader, now| {
             reader.connected = true;
@@ -138,7 +142,7 @@ impl OutputReaders {
         });
     }
 
-    /// A reader asks for what begins at `position`, so it has got everything before.
+    /// Records a read request at `position`, which acknowledges everything before it.
     pub fn advance(&self, container: &str, name: &str, stream: OutputStream, position: u64) {
         self.update_lease(container, name, stream, |reader, now| {
             reader.last_request_ms = now;
@@ -152,7 +156,7 @@ impl OutputReaders {
         });
     }
 
-    /// The connection of a reader has ended.
+    /// Marks a reader as disconnected and shortens its leases.
     pub fn disconnect(&self, container: &str, name: &str) {
         self.update_leases(container, |leases, now| {
             for reader in leases.iter_mut().filter(|it| it.name == name) {
@@ -162,7 +166,7 @@ impl OutputReaders {
         });
     }
 
-    /// The container is removed.
+    /// Drops the leases of a removed container.
     pub(crate) fn remove_container(&self, container: &str) {
         self.lock().remove(container);
     }
@@ -204,13 +208,13 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX / 2)
 }
 
-/// The machine's clock that nobody sets, which the shims go by as well.
+/// Returns `CLOCK_MONOTONIC` in milliseconds. The shims use the same clock.
 fn monotonic_ms() -> u64 {
     let mut now = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: `now` is a valid place for the answer.
+    // SAFETY: `now` is a valid, writable `timespec`.
     unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &mut now) };
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }
@@ -262,7 +266,7 @@ mod tests {
         fs::create_dir(dir.path().join("c")).expect("create");
         let readers = OutputReaders::new(Arc::new(RuntimeDirs::on_disk(dir.path())));
         let is_renewed_after = |time: Duration| {
-            // As if the time had passed since it asked.
+            // Simulate that `time` has passed since the last request.
             readers.update_leases("c", |leases, now| {
                 leases[0].last_request_ms = now.saturating_sub(millis(time));
                 leases[0].expires_at_ms = now;
@@ -280,7 +284,7 @@ mod tests {
             is_renewed_after(IDLE_READER_TIMEOUT),
             "an owner's lease is always renewed"
         );
-        // Nor for one whose container is gone.
+        // No lease is kept for a container that has been removed.
         readers.renew("gone", "one", OutputStream::Stdout, 0);
         assert!(!readers.lock().contains_key("gone"));
     }

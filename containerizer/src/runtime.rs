@@ -1,18 +1,19 @@
-//! Our own files: a folder per container below the runtime directory.
+//! The containerizer's runtime files: one directory per container under the runtime directory.
 //!
-//! | file | written by | holds |
+//! | file | written by | contents |
 //! |---|---|---|
-//! | `launch.json` | containerizer, before anything else | of the [`ContainerSpec`] what counts once it runs |
-//! | `control` | containerizer | for the shim, see its protocol |
-//! | `state`, `exit` | shim | for us |
-//! | `started` | containerizer | start of a Docker task; whether a kill was asked for |
-//! | `checks` | containerizer | times and counts that re-arm the checks |
-//! | `cursor` | log reader of Docker | how far the engine's log has been copied |
-//! | `relay`, `drain` | containerizer | for the relay of a Docker container |
-//! | `relay.state`, `relay.end` | relay | for us |
-//! | `readers` | containerizer | who reads the output, for shim and relay |
+//! | `launch.json` | containerizer, before anything else | the parts of the [`ContainerSpec`] that are needed after launch |
+//! | `control` | containerizer | commands for the shim; see its protocol |
+//! | `state`, `exit` | shim | process IDs and exit status |
+//! | `started` | containerizer | start time of a Docker task; whether a kill was requested |
+//! | `checks` | containerizer | times and counters for resuming checks |
+//! | `cursor` | Docker log reader | how much of the engine's log has been copied |
+//! | `relay`, `drain` | containerizer | input for a Docker container's output relay |
+//! | `relay.state`, `relay.end` | relay | the relay's status |
+//! | `readers` | containerizer | leases of output readers, for the shim and the relay |
 //!
-//! Every file is written under another name and renamed, so a reader sees all of it or none.
+//! Files are written under a temporary name and then renamed, so a reader never sees a partial
+//! file. The exception is the first write of `launch.json`, when nothing is running yet.
 
 use crate::{error::ContainerizerError, spec::ContainerSpec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -22,14 +23,14 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// Longest container id: it has to fit a file name beside a few letters of our own.
+/// Maximum length of a container ID. With a short suffix, it must fit in a file name.
 pub(crate) const MAX_ID_LEN: usize = 200;
 
-/// Ends the name of a folder whose container is done, see `attic.rs`.
+/// Suffix of a finished container's directory that awaits deletion; see `trash.rs`.
 pub(crate) const TRASH_SUFFIX: &str = ".gone";
 
-/// Refuses ids that could leave the runtime directory, that cgroups would not take, or that look
-/// like a folder to delete.
+/// Rejects IDs that could escape the runtime directory, are invalid as cgroup names, or end in
+/// [`TRASH_SUFFIX`].
 pub(crate) fn validate_id(id: &str) -> Result<(), ContainerizerError> {
     let is_valid = !id.is_empty()
         && id.len() <= MAX_ID_LEN
@@ -47,26 +48,26 @@ pub(crate) fn validate_id(id: &str) -> Result<(), ContainerizerError> {
     }
 }
 
-/// Milliseconds since the epoch.
+/// Returns the current time in milliseconds since the epoch.
 pub(crate) fn now_ms() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |it| it.as_millis() as u64)
 }
 
-/// Deletes a folder of ours; no error when it is gone.
+/// Deletes a runtime directory recursively. Succeeds if it does not exist.
 pub(crate) fn remove_dir_recursive(path: &Path) -> io::Result<()> {
     loop {
         match fs::remove_dir_all(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            // Somebody wrote into it in the same moment, for the last time.
+            // Raced with a final write into the directory; retry.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
             other => return other,
         }
     }
 }
 
-/// Writes all of a file or nothing: temporary name, then rename.
+/// Writes a file atomically, by renaming a temporary file.
 pub(crate) fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
@@ -80,7 +81,7 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> io::Result<()>
     write_atomic(path, &serde_json::to_vec(value)?)
 }
 
-/// Reads what [`write_json`] wrote; `None` when the file is not there.
+/// Reads a file written by [`write_json`]. Returns `None` if it does not exist.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match fs::read(path) {
         Ok(content) => Ok(Some(serde_json::from_slice(&content)?)),
@@ -89,16 +90,16 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T
     }
 }
 
-/// What must be known of a started container beyond the shim's and the engine's own records.
+/// Checkpointed state of a started container that neither the shim nor the Docker engine records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerProgress {
-    /// Start of a Docker task, milliseconds since the epoch; 0 before. That of a process is in its
-    /// shim's `state`.
+    /// Start time of a Docker task in milliseconds since the epoch, or 0 before it starts. For a
+    /// process task, the shim's `state` file has it.
     pub started_ms: u64,
-    /// A kill was asked for.
+    /// Whether a kill was requested.
     #[serde(default)]
     pub killed: bool,
-    /// When the grace of a kill ends, milliseconds since the epoch.
+    /// End of the kill grace period, in milliseconds since the epoch.
     #[serde(default)]
     pub grace_until_ms: Option<u64>,
     /// The limit that the containerizer itself enforced.
@@ -106,7 +107,7 @@ pub(crate) struct ContainerProgress {
     pub limitation: Option<crate::event::Limitation>,
 }
 
-/// The folder of one container.
+/// The runtime directory of one container.
 #[derive(Clone, Debug)]
 pub(crate) struct ContainerDir {
     path: PathBuf,
@@ -127,17 +128,19 @@ impl ContainerDir {
         self.path.join(name)
     }
 
-    /// Makes the folder with the launch record in it. What only the launch needs is not there:
-    /// secrets would be on the disk, and a launch that died with its agent begins anew.
+    /// Creates the directory and writes the launch record. Data that only the launch needs is
+    /// omitted: it would put secrets on disk, and a launch that an agent crash interrupts starts
+    /// over anyway.
     pub fn create(&self, spec: &ContainerSpec) -> Result<(), ContainerizerError> {
         fs::create_dir_all(&self.path).map_err(ContainerizerError::file("create", &self.path))?;
         let file = self.file("launch.json");
-        // Without a second name: nothing runs yet, so one that was cut off is as good as none.
+        // No temporary file is needed: nothing is running yet, so a truncated record is equivalent
+        // to none.
         let write = || fs::write(&file, serde_json::to_vec(&spec.without_launch_data())?);
         write().map_err(ContainerizerError::file("write", &file))
     }
 
-    /// Forgets what older agents have written down though only the launch needed it.
+    /// Removes launch-only data that agents of older releases stored.
     pub fn strip_launch_data(&self, spec: &ContainerSpec) -> io::Result<()> {
         let stripped = spec.without_launch_data();
         if stripped != *spec {
@@ -163,9 +166,10 @@ impl ContainerDir {
         write_json(&self.file("started"), progress)
     }
 
-    /// Deletes the folder; may run twice.
+    /// Deletes the directory. Idempotent.
     pub fn remove(&self) -> io::Result<()> {
-        // What most processes leave. To look what is there costs more, and is for the others.
+        // Fast path: most process tasks leave only these files, and unlinking them is cheaper than
+        // listing the directory.
         for name in ["launch.json", "state", "exit"] {
             let _ = fs::remove_file(self.file(name));
         }
@@ -179,8 +183,8 @@ impl ContainerDir {
     }
 }
 
-/// Messages of the wire inside our JSON: their protobuf bytes in base64, so that fields that
-/// this version does not know of are at least not misread.
+/// Serde adapter that stores protobuf messages in JSON as base64-encoded bytes, so that fields
+/// unknown to this release are not misread.
 pub(crate) mod wire_field {
     use base64::{Engine, engine::general_purpose::STANDARD};
     use prost::Message;

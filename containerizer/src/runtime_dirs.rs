@@ -1,9 +1,9 @@
-//! Where containers have their folders.
+//! Chooses where each container's runtime directory is stored: on tmpfs or on disk.
 //!
-//! What is kept of a process means nothing once the machine was started anew, so it is kept in memory where that can
-//! be: to make and to delete files on a disk takes long beside all else that is done for a short task. Docker's
-//! containers outlive more than that. Their folders are on the disk, and so are those of processes for which there is
-//! no room.
+//! The runtime files of a process task are meaningless after a reboot, so they are stored on tmpfs
+//! where possible: creating and deleting files on disk is slow compared to the rest of a short
+//! task. Docker containers survive a reboot, so their directories are on disk. Process tasks also
+//! use the disk when the tmpfs is full.
 
 use crate::{
     config::ContainerizerConfig, error::ContainerizerError, runtime::ContainerDir,
@@ -17,38 +17,40 @@ use std::{
 };
 use tepui_beneath::ensure_private_dir;
 
-/// Bytes that have to be left in memory for one more container. Each takes some 16 KiB.
+/// Free tmpfs space required to add a container. Each takes about 16 KiB.
 const MIN_FREE_BYTES: u64 = 1 << 20;
-/// The same for files and folders, of which each has four and more.
+/// Free tmpfs inodes required to add a container. Each takes at least four.
 const MIN_FREE_INODES: u64 = 64;
 
-/// Number of the pid namespace that the kernel begins with (`PID_NS_INIT_INO`).
+/// Inode number of the initial PID namespace.
 const PID_NS_INIT_INO: u64 = 0xefff_fffc;
-/// Number of the file systems of most containers (`OVERLAYFS_SUPER_MAGIC`).
+/// `statfs` magic number of overlayfs, the root file system of most containers.
 const OVERLAYFS_SUPER_MAGIC: FsWord = 0x794c_7630;
 
-/// The folders of all containers of an agent.
+/// The parent directories of all container directories of an agent.
 #[derive(Debug)]
 pub(crate) struct RuntimeDirs {
     disk: PathBuf,
     memory: Option<PathBuf>,
-    /// New processes have theirs in memory.
+    /// Whether new process tasks get their directory on tmpfs.
     prefer_memory: bool,
 }
 
 impl RuntimeDirs {
-    /// Makes both, for nobody else to look into: tasks may be secret.
+    /// Creates the directories on disk and on tmpfs. Only the agent's user can access them, because
+    /// task definitions may be confidential.
     ///
     /// # Errors
-    /// The one on the disk cannot be made; without the other one it goes, too.
+    /// The directory on disk cannot be created. The tmpfs directory is optional.
     pub fn create(config: &ContainerizerConfig) -> io::Result<RuntimeDirs> {
         ensure_private_dir(&config.runtime_dir)?;
         let name = format!("tepui-{}", config.owner);
-        // What is another user's than root's may be deleted when he logs out.
+        // Only root uses tmpfs: the files of other users may be deleted when they log out.
         let mount_points =
             tmpfs::usable_mount_points().filter(|it| users::is_root() && lasts_until_reboot(it));
         let candidates: Vec<PathBuf> = mount_points.map(|it| it.join(&name)).collect();
-        // One with containers in it is the place for as long as it has some, whatever could be had by now.
+        // Keep using a directory that still holds containers, even if another mount point has
+        // become available.
         let has_containers =
             |it: &&PathBuf| fs::remove_dir(it).is_err() && tmpfs::open_private_dir(it).is_ok();
         let try_create = |it: &&PathBuf| config.use_tmpfs && tmpfs::ensure_private_dir(it).is_ok();
@@ -58,13 +60,14 @@ impl RuntimeDirs {
             .cloned();
         Ok(RuntimeDirs {
             prefer_memory: config.use_tmpfs,
-            // Shims work elsewhere, and are found again by this path.
+            // Must be absolute: shims have a different working directory, and are identified by
+            // this path.
             disk: config.runtime_dir.canonicalize()?,
             memory,
         })
     }
 
-    /// For tests that launch nothing.
+    /// Returns a disk-only instance, for tests that launch nothing.
     #[cfg(test)]
     pub fn on_disk(dir: &Path) -> RuntimeDirs {
         RuntimeDirs {
@@ -74,26 +77,27 @@ impl RuntimeDirs {
         }
     }
 
-    /// The agent ends: without containers nothing of it is left in memory.
+    /// Removes the tmpfs directory at agent shutdown, unless it still holds containers.
     pub fn remove_if_empty(&self) {
         if let Some(memory) = &self.memory {
-            // Fails while there are some.
+            // Fails if the directory is not empty.
             let _ = fs::remove_dir(memory);
         }
     }
 
-    /// The folder on the disk.
+    /// Returns the parent directory on disk.
     pub fn disk(&self) -> &Path {
         &self.disk
     }
 
-    /// Each folder that has containers' in it.
+    /// Returns every directory that holds container directories.
     pub fn roots(&self) -> impl Iterator<Item = &Path> {
         let all = [self.memory.as_ref(), Some(&self.disk)];
         all.into_iter().flatten().map(PathBuf::as_path)
     }
 
-    /// The folder of a container; where it would be on the disk, if there is none.
+    /// Returns a container's existing directory or, if it has none, the path that it would have on
+    /// disk.
     pub fn find(&self, id: &str) -> ContainerDir {
         let in_memory = self.memory.as_ref().map(|it| ContainerDir::new(it, id));
         in_memory
@@ -101,7 +105,7 @@ impl RuntimeDirs {
             .unwrap_or_else(|| ContainerDir::new(&self.disk, id))
     }
 
-    /// The folder for a container that is launched.
+    /// Chooses the directory for a container that is being launched.
     pub fn choose(&self, id: &str, kind: ContainerizerKind) -> ContainerDir {
         let existing = self.find(id);
         let use_memory =
@@ -113,15 +117,15 @@ impl RuntimeDirs {
         memory.map_or(existing, |it| ContainerDir::new(it, id))
     }
 
-    /// Whether it costs next to nothing to delete a folder.
+    /// Returns whether `dir` is on tmpfs, where deletion is cheap.
     pub fn is_in_memory(&self, dir: &ContainerDir) -> bool {
         self.memory.as_deref() == dir.path().parent()
     }
 
-    /// Names of the folders, of whatever state.
+    /// Returns the names of all container directories, in any state.
     ///
     /// # Errors
-    /// One of the places cannot be read.
+    /// A parent directory cannot be read.
     pub fn list(&self) -> Result<Vec<String>, ContainerizerError> {
         let mut names = Vec::new();
         for root in self.roots() {
@@ -135,18 +139,20 @@ impl RuntimeDirs {
 }
 
 fn has_free_space(dir: &Path) -> bool {
-    // What has no bound has no size.
+    // A file system without a limit reports a total of 0.
     rustix::fs::statvfs(dir).is_ok_and(|it| {
         (it.f_blocks == 0 || it.f_bavail.saturating_mul(it.f_frsize) >= MIN_FREE_BYTES)
             && (it.f_files == 0 || it.f_favail >= MIN_FREE_INODES)
     })
 }
 
-/// Whether our processes and what is in a place in memory end with the machine alone. A container has a life of its own,
-/// and gets new memory with the next one: by then nobody could say what its tasks have done.
+/// Returns whether the agent's processes and the tmpfs at `mount_point` last until the host
+/// reboots. That is not so if the agent runs in a container: its replacement gets a new tmpfs, and
+/// the outcome of the tasks would be lost.
 fn lasts_until_reboot(mount_point: &Path) -> bool {
     let pid_namespace = fs::metadata("/proc/self/ns/pid");
-    // One that sees the machine's processes still has a root of its own, and its first process may not tell.
+    // A container in the host's PID namespace still has its own root file system, and
+    // `/proc/1/root` may not reveal that.
     let is_overlay_root =
         rustix::fs::statfs("/").is_ok_and(|it| it.f_type == OVERLAYFS_SUPER_MAGIC);
     let init_device =

@@ -1,7 +1,8 @@
-//! Sandboxes: the directories of behaviour 11.4.
+//! Creates, measures and deletes sandbox directories, in the Mesos layout.
 //!
-//! `slaves/<agent>/frameworks/<framework>/executors/<executor>/runs/<container>`, beside it a
-//! link `latest`, in it `stdout` and `stderr`, all owned by the task's user.
+//! A sandbox is
+//! `slaves/<agent>/frameworks/<framework>/executors/<executor>/runs/<container>`, with a `latest` symlink next to it. It contains `stdout` and `stderr`,
+//! and is owned by the task's user.
 
 use crate::{output_interleaved, users::User};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -13,8 +14,8 @@ use std::{
 };
 use tepui_beneath::{SafeDir, create_shared_dir};
 
-/// Path of the sandbox of a container. The ids must be valid Mesos ids (no `/`, not `.` and
-/// not `..`), which validation at the master has made sure of.
+/// Returns the path of a container's sandbox. The IDs must be valid Mesos IDs (no `/`, and neither
+/// `.` nor `..`), which the master's validation ensures.
 pub fn path(
     work_dir: &Path,
     agent: &str,
@@ -28,13 +29,13 @@ pub fn path(
     path
 }
 
-/// The work directory that a sandbox's [`path`] begins with.
+/// Returns the work directory that a sandbox [`path`] starts with.
 pub(crate) fn work_dir(sandbox: &Path) -> Option<&Path> {
     let slaves = sandbox.ancestors().nth(7)?;
     (slaves.file_name()? == "slaves").then(|| slaves.parent())?
 }
 
-/// Directory of all runs of an executor.
+/// Returns the directory that holds all runs of an executor.
 pub fn executor_path(work_dir: &Path, agent: &str, framework: &str, executor: &str) -> PathBuf {
     let mut path = work_dir.join("slaves");
     for part in [agent, "frameworks", framework, "executors", executor] {
@@ -43,16 +44,16 @@ pub fn executor_path(work_dir: &Path, agent: &str, framework: &str, executor: &s
     path
 }
 
-/// Makes the sandbox with its output files and points `runs/latest` at it. May run twice.
+/// Creates the sandbox with its output files, and points `runs/latest` at it. Idempotent.
 ///
 /// # Errors
-/// What the file system says.
+/// A file system operation fails.
 pub fn create(sandbox: &Path, user: Option<&User>) -> io::Result<()> {
     create_dir(sandbox, user)?;
     let dir = SafeDir::open(sandbox)?;
     for name in ["stdout", "stderr"] {
         match dir.create_log_file(Path::new(name)) {
-            // What is there already, of whatever kind, is left alone.
+            // Leave an existing entry unchanged, whatever its type.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             other => drop(other?),
         }
@@ -60,10 +61,10 @@ pub fn create(sandbox: &Path, user: Option<&User>) -> io::Result<()> {
     Ok(())
 }
 
-/// [`create`] without the output files: whoever writes the output makes them.
+/// Like [`create`], but leaves the output files for the log writer to create.
 ///
 /// # Errors
-/// What the file system says.
+/// A file system operation fails.
 pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> {
     if let Some(parent) = sandbox.parent() {
         create_shared_dir(parent)?;
@@ -72,18 +73,18 @@ pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> 
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && sandbox.is_dir() => {}
         other => other?,
     }
-    // Others' tasks have no business here; Mesos makes it 0750 as well.
+    // Keep other users' tasks out. Mesos also uses mode 0750.
     fs::set_permissions(sandbox, fs::Permissions::from_mode(0o750))?;
     if let Some(user) = user {
         chown(sandbox, Some(user.uid), Some(user.gid))?;
     }
-    // Absolute, as in Mesos.
+    // The symlink target is absolute, as in Mesos.
     let (runs, name) = (sandbox.parent(), sandbox.file_name());
     if let (Some(runs), Some(name)) = (runs, name)
         && runs.file_name().is_some_and(|it| it == "runs")
         && symlink(sandbox, runs.join("latest")).is_err()
     {
-        // There is one. The new one is renamed into its place, so that `latest` is never missing.
+        // `latest` already exists. Replace it by a rename, so that it is never missing.
         let temporary = runs.join(format!(".latest.{}", name.to_string_lossy()));
         let _ = fs::remove_file(&temporary);
         symlink(sandbox, &temporary)?;
@@ -92,11 +93,11 @@ pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> 
     Ok(())
 }
 
-/// Appends a line to the sandbox's `stderr`, where people look when a task did not come up;
-/// makes the sandbox when there is none yet.
+/// Appends a line to the sandbox's `stderr`, where users look when a task fails to start. Creates
+/// the sandbox if necessary.
 ///
 /// # Errors
-/// What the file system says; something else is in the place of the file.
+/// A file system operation fails, or `stderr` is not a regular file.
 pub fn append_to_stderr(sandbox: &Path, line: &str) -> io::Result<()> {
     let stderr = Path::new("stderr");
     let open = || SafeDir::open(sandbox)?.open_append(stderr);
@@ -110,17 +111,16 @@ pub fn append_to_stderr(sandbox: &Path, line: &str) -> io::Result<()> {
     file.write_all(format!("{line}\n").as_bytes())
 }
 
-/// Deletes sandboxes. What is mounted on the machine is looked up for the first of them, and again
-/// when it has changed.
+/// Deletes sandboxes. The mount table is read for the first deletion and cached until it changes.
 #[derive(Debug)]
 pub struct SandboxRemover {
-    /// By this the kernel tells of changes; a bare root has no `/proc`.
+    /// Polled to detect changes to the mount table. `None` in a bare chroot without `/proc`.
     mountinfo: Option<fs::File>,
     mount_points: Option<Vec<PathBuf>>,
 }
 
 impl SandboxRemover {
-    /// Has looked at nothing yet.
+    /// Creates a remover. The mount table is read on first use.
     pub fn new() -> SandboxRemover {
         SandboxRemover {
             mountinfo: fs::File::open("/proc/self/mountinfo").ok(),
@@ -128,11 +128,12 @@ impl SandboxRemover {
         }
     }
 
-    /// Deletes a sandbox; no error when it is gone.
+    /// Deletes a sandbox. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// What the file system says. Nothing is deleted when something is mounted in there: no agent
-    /// of ours mounts anything in a sandbox, so it is somebody's, and deleting would go on in it.
+    /// A file system operation fails, or the sandbox contains a mount point. In that case nothing
+    /// is deleted: the agent never mounts anything in a sandbox on the host, so the deletion would
+    /// destroy third-party data.
     pub fn remove(&mut self, sandbox: &Path) -> io::Result<()> {
         let canonical = match sandbox.canonicalize() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -155,7 +156,7 @@ impl SandboxRemover {
         }
     }
 
-    /// Where something is mounted.
+    /// Returns the host's mount points, refreshing the cache if necessary.
     fn mount_points(&mut self) -> &[PathBuf] {
         if self.mounts_changed() {
             self.mount_points = None;
@@ -172,12 +173,12 @@ impl SandboxRemover {
             return true;
         };
         let mut poll_fds = [PollFd::new(mountinfo, PollFlags::PRI)];
-        // Who cannot say may have changed.
+        // Treat a poll error as a change.
         poll(&mut poll_fds, Some(&Timespec::default())) != Ok(0)
     }
 }
 
-/// Whether a task has written anything, as far as its newest files say. Opens none of them.
+/// Returns whether the task's current `stdout` or `stderr` is non-empty, without opening them.
 pub(crate) fn has_output(sandbox: &Path) -> bool {
     output_interleaved::STREAMS.into_iter().any(|it| {
         let file = fs::symlink_metadata(sandbox.join(it.name()));
@@ -185,7 +186,8 @@ pub(crate) fn has_output(sandbox: &Path) -> bool {
     })
 }
 
-/// Bytes that a folder holds on the disk, see [`Beneath::usage`]. Blocks for as long as that takes.
+/// Returns the disk usage of a directory in bytes; see [`SafeDir::disk_usage`]. Blocks during the
+/// scan.
 pub fn disk_usage(dir: &Path, limit: u64) -> u64 {
     SafeDir::open(dir).map_or(0, |it| it.disk_usage(limit))
 }

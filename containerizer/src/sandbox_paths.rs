@@ -1,11 +1,11 @@
-//! The sandbox as its task sees it: with its persistent volumes where their container paths are.
+//! Resolves sandbox paths as the task sees them, with persistent volumes at their container paths.
 //!
-//! On the host nothing is mounted into a sandbox. A mount there would need a privileged agent,
-//! outlive one that was killed, and lead whoever deletes or measures the sandbox into the data.
-//! So a volume's place in the sandbox is an empty folder on the host, and everybody who reaches
-//! for a path of the sandbox from there asks [`View::resolve`] where it really is: Docker volumes
-//! with a relative host path, and the paths below `/files`. What was fetched into that place is
-//! brought to the volume by [`View::settle`].
+//! Nothing is mounted in a sandbox on the host. Such a mount would require a privileged agent,
+//! would outlive a killed one, and would expose the volume's data to whatever deletes or measures
+//! the sandbox. A volume's mount point is therefore an empty directory on the host, and host-side
+//! code must translate sandbox paths with [`SandboxView::resolve`]. This applies to Docker volumes
+//! with a relative host path and to the `/files` endpoints. [`SandboxView::move_fetched_files`]
+//! moves files that were fetched into a mount point to the volume.
 
 use std::{
     ffi::OsString,
@@ -13,37 +13,38 @@ use std::{
 };
 use tepui_beneath::{SafeDir, SafeFsError};
 
-/// Links that are followed in one path, as many as the kernel follows.
+/// Maximum number of symlinks followed in one path; the same as the kernel's limit.
 const MAX_SYMLINKS: usize = 40;
-/// Bytes of a path, as many as the kernel takes. Each of its folders is looked at.
+/// Maximum path length; the same as the kernel's limit. It bounds the work, because every component
+/// is checked on disk.
 const MAX_PATH_BYTES: usize = 4096;
 
 /// A persistent volume in the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeMount {
-    /// Where it is seen: relative, without `.` and `..`.
+    /// Path at which the task sees the volume: relative, without `.` or `..`.
     pub mount_point: PathBuf,
-    /// Its folder on the host.
+    /// The volume's directory on the host.
     pub host_dir: PathBuf,
-    /// The task may not write to it.
+    /// Whether the volume is read-only for the task.
     pub read_only: bool,
 }
 
-/// Where a path of the sandbox really is. Need not exist.
+/// The host location of a sandbox path. It may not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedPath {
-    /// The sandbox, or the folder of a volume.
+    /// The sandbox, or the host directory of a volume.
     pub root: PathBuf,
-    /// From there, without links.
+    /// Path relative to `root`, with symlinks resolved.
     pub relative: PathBuf,
-    /// It is in a volume that the task may not write to.
+    /// Whether the path is in a read-only volume.
     pub read_only: bool,
-    /// Volumes that are seen below it, each `at` relative to it.
+    /// Volumes mounted under this path, with mount points relative to it.
     pub nested_volumes: Vec<VolumeMount>,
 }
 
 impl ResolvedPath {
-    /// A folder that the task may write to.
+    /// Returns the location of `root` itself, which the task can write to.
     pub(crate) fn from_root(root: PathBuf) -> ResolvedPath {
         ResolvedPath {
             root,
@@ -53,20 +54,20 @@ impl ResolvedPath {
         }
     }
 
-    /// On the host, for those who mount it. Nothing is opened by this name: the task may put a link
-    /// into it at any moment.
+    /// Returns the full host path, for mounting. Never open a file by this path: the task can
+    /// replace any component with a symlink at any time.
     pub fn path(&self) -> PathBuf {
         match self.relative.as_os_str().is_empty() {
-            // Joining an empty path would add a slash.
+            // Joining an empty path would add a trailing slash.
             true => self.root.clone(),
             false => self.root.join(&self.relative),
         }
     }
 
-    /// Makes it a folder, unless something is there.
+    /// Creates a directory at this location, unless an entry already exists.
     ///
     /// # Errors
-    /// Names what is in the way.
+    /// The directory cannot be created. The message names the conflicting entry.
     pub fn ensure_dir(&self) -> Result<(), String> {
         let root = SafeDir::open(&self.root)?;
         if root.stat(&self.relative).is_err() {
@@ -75,10 +76,10 @@ impl ResolvedPath {
         Ok(())
     }
 
-    /// Makes it an empty file, unless something is there.
+    /// Creates an empty file at this location, unless an entry already exists.
     ///
     /// # Errors
-    /// Names what is in the way.
+    /// The file cannot be created. The message names the conflicting entry.
     pub(crate) fn ensure_file(&self) -> Result<(), String> {
         let root = SafeDir::open(&self.root)?;
         if root.stat(&self.relative).is_err() {
@@ -88,15 +89,15 @@ impl ResolvedPath {
     }
 }
 
-/// A sandbox with its volumes.
+/// A sandbox and the persistent volumes in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SandboxView {
     sandbox: PathBuf,
     volumes: Vec<VolumeMount>,
 }
 
-/// A relative path without `.`, `..` and doubled slashes; `None` when it leads up and out, or is
-/// absolute.
+/// Normalizes a relative path by removing `.`, `..` and repeated slashes. Returns `None` if the
+/// path is absolute or escapes its base.
 pub fn normalize(path: &Path) -> Option<PathBuf> {
     let mut normalized = PathBuf::new();
     for component in path.components() {
@@ -111,11 +112,12 @@ pub fn normalize(path: &Path) -> Option<PathBuf> {
 }
 
 impl SandboxView {
-    /// Of a sandbox with [`ContainerSpec::volumes`](crate::ContainerSpec::volumes). Those with an
-    /// absolute container path are not in the sandbox.
+    /// Creates the view of a sandbox with its
+    /// [`ContainerSpec::volumes`](crate::ContainerSpec::volumes). Volumes with an absolute
+    /// container path are outside the sandbox, and are ignored.
     ///
     /// # Errors
-    /// A container path that leaves the sandbox or is the sandbox itself.
+    /// A container path escapes the sandbox or is the sandbox itself.
     pub fn new(sandbox: &Path, volumes: &[(PathBuf, String, bool)]) -> Result<SandboxView, String> {
         let mut mounts = Vec::new();
         for (host_dir, path, read_only) in volumes {
@@ -140,21 +142,21 @@ impl SandboxView {
         })
     }
 
-    /// The sandbox on the host.
+    /// Returns the host path of the sandbox.
     pub fn sandbox(&self) -> &Path {
         &self.sandbox
     }
 
-    /// The volumes in the sandbox.
+    /// Returns the volumes in the sandbox.
     pub fn volumes(&self) -> &[VolumeMount] {
         &self.volumes
     }
 
-    /// Where a relative path of the sandbox is on the host. Links are followed as the task would
-    /// follow them, as far as they stay in the sandbox. Reads the disk.
+    /// Resolves a relative sandbox path to its host location. Symlinks are followed as the task
+    /// would follow them, provided that they stay in the sandbox. Blocks on disk I/O.
     ///
     /// # Errors
-    /// A path that leaves the sandbox, or links without end.
+    /// The path is too long, escapes the sandbox, or has too many symlinks.
     pub fn resolve(&self, path: &str) -> Result<ResolvedPath, String> {
         if path.len() > MAX_PATH_BYTES {
             let length = path.len();
@@ -212,7 +214,7 @@ impl SandboxView {
         })
     }
 
-    /// The place on the host of a normal path.
+    /// Maps a normalized sandbox path to its host location, without following symlinks.
     fn to_host_path(&self, path: &Path) -> ResolvedPath {
         let volume = self
             .volumes
@@ -234,14 +236,14 @@ impl SandboxView {
         }
     }
 
-    /// Makes the folders that the volumes cover, and moves into each volume what the fetcher has
-    /// put in its place: it would be covered otherwise. Files of the same name are replaced. To be
-    /// called before the task starts. Blocks.
+    /// Creates the volumes' mount points, and moves any files that the fetcher put there into the
+    /// volumes, which would otherwise hide them. Existing files of the same name are replaced. Must
+    /// be called before the task starts. Blocks on disk I/O.
     ///
     /// # Errors
-    /// Names the volume, and what is in the way.
+    /// The message names the volume and the conflicting entry.
     pub fn move_fetched_files(&self) -> Result<(), String> {
-        // Those within another volume first, or the outer one would take what is theirs.
+        // Handle nested volumes first; otherwise the outer volume would receive their files.
         let mut inner_first: Vec<&VolumeMount> = self.volumes.iter().collect();
         inner_first.sort_by_key(|it| std::cmp::Reverse(it.mount_point.components().count()));
         for volume in inner_first {
@@ -265,7 +267,7 @@ impl SandboxView {
     }
 }
 
-/// The parts of a path, the last one first.
+/// Returns the components of a path in reverse order.
 fn reversed_components(path: &Path) -> Vec<OsString> {
     let components = path.components().filter_map(|it| match it {
         Component::Normal(name) => Some(name.to_owned()),

@@ -1,4 +1,4 @@
-//! What is reached through a sandbox is what the task sees there.
+//! Tests that sandbox paths resolve to the files that the task sees.
 
 use super::*;
 use std::{fs, os::unix::fs::symlink};
@@ -20,7 +20,7 @@ impl SandboxFixture {
         self.dir.path().join(path)
     }
 
-    /// `data` at `data`, `wal` read-only at `data/log/wal`.
+    /// Returns a view with the volume `data` at `data`, and `wal` read-only at `data/log/wal`.
     fn view(&self) -> SandboxView {
         let volumes = [
             (self.path("data"), "./data/".to_owned(), false),

@@ -1,9 +1,9 @@
-//! Secrets of tasks as files. They are in memory, so that no disk ever has them, in a folder that is
-//! the agent's alone, and go with their container.
+//! Secret volumes: task secrets as files. The files are kept in a private tmpfs directory of the
+//! agent, so they never reach a disk, and are deleted with their container.
 //!
-//! Before a launch [`Secrets::place`] makes a file of each volume that is a secret; from there on it is
-//! mounted like any folder of the machine. A process gets it as its user's own. In a Docker container
-//! everybody may read it, since only the image knows who runs in it.
+//! Before a launch, [`SecretFiles::materialize`] writes a file for each secret volume, which is
+//! then mounted like any host path. For a process task, the file belongs to the task's user. In a
+//! Docker container it is world-readable, because only the image determines the user.
 
 use crate::{
     process::LaunchError,
@@ -24,19 +24,20 @@ use std::{
 };
 use tepui_model::wire::{Secret, Volume, volume::Mode};
 
-/// Longest secret. Nobody else pays for the memory.
+/// Maximum size of a secret. Its memory is charged to the agent, not to the task.
 const MAX_SECRET_BYTES: usize = 1 << 20;
 
-/// The secrets of an agent's containers.
+/// The secret files of an agent's containers.
 pub(crate) struct SecretFiles {
-    /// Of our folder, in whichever place it is.
+    /// Name of the agent's secrets directory, under any of the tmpfs mount points.
     dir_name: String,
-    /// Held while our folder comes or goes: everybody may make one of its name as soon as there is none.
+    /// Held while the agent's directory is created or removed: once it is gone, any user can create
+    /// one of that name.
     dir_lock: Mutex<()>,
 }
 
 impl SecretFiles {
-    /// Of the agent whose containers have this owner.
+    /// Creates the store for the agent with this ownership label.
     pub fn new(owner: &str) -> SecretFiles {
         SecretFiles {
             dir_name: format!("tepui-secrets-{owner}"),
@@ -44,11 +45,12 @@ impl SecretFiles {
         }
     }
 
-    /// The container with its secrets among the folders of the machine that it sees; `user` is whom a
-    /// process runs as.
+    /// Writes the container's secrets to files, and returns a spec in which host volumes replace
+    /// the secret volumes. `user` is the user of a process task.
     ///
     /// # Errors
-    /// No place in memory, or a secret that cannot be had.
+    /// No in-memory file system is available, a file cannot be written, or a secret is too large or
+    /// not given by value.
     pub fn materialize<'a>(
         &self,
         spec: &'a ContainerSpec,
@@ -88,7 +90,8 @@ impl SecretFiles {
         Ok(Cow::Owned(rewritten))
     }
 
-    /// Forgets those of a container that has ended. Most have none, and no place is looked at for them.
+    /// Deletes the secrets of a terminated container. Most containers have none, and cause no file
+    /// system access.
     pub fn remove(&self, spec: &ContainerSpec) {
         let mut volumes = spec.container.iter().flat_map(|it| &it.volumes);
         if volumes.any(|it| secret_of(it).is_some()) {
@@ -107,14 +110,15 @@ impl SecretFiles {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     tracing::warn!(container = id, %error, "failed to delete the container's secrets");
                 }
-                // The last one takes our folder along; with others in it, it stays.
+                // Remove the agent's directory with the last container's. This fails while others
+                // remain.
                 Ok(()) => drop(fs::remove_dir(agent_dir)),
                 Err(_) => {}
             }
         }
     }
 
-    /// Forgets those of all other containers.
+    /// Deletes the secrets of all containers that are not running.
     pub fn retain(&self, is_running: impl Fn(&str) -> bool) {
         let agent_dirs =
             MOUNT_POINTS.map(|it| open_private_dir(&Path::new(it).join(&self.dir_name)));
@@ -134,7 +138,8 @@ impl SecretFiles {
         self.dir_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the folder of a container. As long as it is there, ours stays.
+    /// Creates a container's secrets directory, which keeps the agent's directory from being
+    /// removed.
     fn create_container_dir(&self, id: &str) -> io::Result<PathBuf> {
         let _guard = self.lock_dir();
         let mut last_error = io::Error::other("no tmpfs is mounted at /run or /dev/shm");
@@ -145,7 +150,8 @@ impl SecretFiles {
                     .and_then(|()| ensure_private_dir(&agent_dir.join(id)))
             };
             let result = match create() {
-                // Somebody wants us to have none: root may put what is his out of the way.
+                // Another user has taken the name. An agent that runs as root can rename that entry
+                // away.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     let renamed = agent_dir.with_extension(format!("not-ours-{id}"));
                     fs::rename(&agent_dir, renamed)
@@ -167,7 +173,7 @@ fn secret_of(volume: &Volume) -> Option<&Secret> {
     volume.source.as_ref()?.secret.as_ref()
 }
 
-/// The path of an open folder, whatever is at its name by now.
+/// Returns a path that refers to an open directory, even if its name has since been replaced.
 fn fd_path(dir: &File) -> PathBuf {
     format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
 }

@@ -1,58 +1,58 @@
-//! What to run: the full description of one container, as the agent hands it over.
+//! [`ContainerSpec`]: the full description of a container, as passed in by the agent.
 //!
-//! The containerizer writes it into its own runtime directory, so the agent need not keep it
-//! for recovery.
+//! The containerizer checkpoints it in its own runtime directory, so the agent does not need to
+//! keep it for recovery.
 
 use crate::runtime::wire_field;
 use serde::{Deserialize, Serialize};
 use std::{path::PathBuf, time::Duration};
 use tepui_model::{probes::Probe, secrets::redact_container, wire};
 
-/// Which containerizer runs it.
+/// The containerizer that runs a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ContainerizerKind {
-    /// As a container of the Docker engine.
+    /// A container of the Docker engine.
     Docker,
-    /// As a process under a shim, in namespaces and cgroups of its own.
+    /// A process under a shim, in its own namespaces and cgroups.
     Process,
 }
 
-/// A resource limit above (or without regard to) what was requested.
+/// A resource limit, which may exceed the request.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ResourceLimit {
-    /// At most this much, in the unit of the resource.
+    /// A finite limit, in the unit of the resource.
     At(f64),
     /// `Infinity` in the task's `limits`.
     Infinite,
 }
 
-/// Amounts of resources as plain numbers.
+/// A container's resource requests and limits as plain numbers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ResourceAmounts {
-    /// Processors.
+    /// Number of CPUs.
     pub cpus: f64,
     /// Memory in megabytes (2^20 bytes), as Mesos counts it.
     pub mem: f64,
-    /// Disk in megabytes (2^20 bytes); 0 means that none was asked for.
+    /// Disk in megabytes (2^20 bytes); 0 if none was requested.
     pub disk: f64,
-    /// Graphics processors.
+    /// Number of GPUs.
     pub gpus: f64,
     /// Ports as inclusive ranges.
     pub ports: Vec<(u16, u16)>,
-    /// `limits.cpus` of the task, when given.
+    /// The task's `limits.cpus`, if set.
     pub cpus_limit: Option<ResourceLimit>,
-    /// `limits.mem` of the task in megabytes, when given.
+    /// The task's `limits.mem` in megabytes, if set.
     pub mem_limit: Option<ResourceLimit>,
-    /// The processors may be taken back: others go first when they are contended.
+    /// Whether the CPUs are revocable. Other tasks then take priority under contention.
     #[serde(default)]
     pub comes_last: bool,
 }
 
 impl ResourceAmounts {
-    /// The processors that the task may use at most: its limit, or else what it asked for where
-    /// that is enforced (`--cgroups_enable_cfs`). `None` for as many as there are.
+    /// Returns the task's CPU quota: its limit or, with `--cgroups_enable_cfs`, its request. `None`
+    /// means unlimited.
     pub(crate) fn cpu_quota(&self, enforced: bool) -> Option<f64> {
         match self.cpus_limit {
             Some(ResourceLimit::At(cpus)) => Some(cpus),
@@ -62,61 +62,63 @@ impl ResourceAmounts {
     }
 }
 
-/// One container to run.
+/// Specification of one container.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ContainerSpec {
-    /// Text form of the container's id (`parent.child` when nested); names its files, its
+    /// The container ID as a string (`parent.child` if nested). It names the container's files, its
     /// cgroup and, as `mesos-<id>`, its Docker container.
     pub container_id: String,
-    /// Framework that the task belongs to.
+    /// ID of the task's framework.
     pub framework_id: String,
-    /// Executor id; equals the task id for command tasks.
+    /// Executor ID; equal to the task ID for command tasks.
     pub executor_id: String,
-    /// Task id; empty for a custom executor.
+    /// Task ID; empty for a custom executor.
     pub task_id: String,
-    /// Which containerizer.
+    /// The containerizer to use.
     pub kind: ContainerizerKind,
-    /// What runs in it. A Docker task may leave `value` out: the image's own command runs.
+    /// The command to run. A Docker task may omit `value` to run the image's default command.
     #[serde(with = "wire_field")]
     pub command: wire::CommandInfo,
-    /// Image, volumes, network and limits, when the task has them.
+    /// Image, volumes, network and rlimits, if the task specifies them.
     #[serde(with = "wire_field::option")]
     pub container: Option<wire::ContainerInfo>,
-    /// Requests and limits. What the agent adds for an executor is the agent's business.
+    /// Resource requests and limits. The agent is responsible for adding any executor overhead.
     pub amounts: ResourceAmounts,
-    /// User for a process task: `command.user`, else the framework's; `None` runs as the agent.
+    /// User of a process task: `command.user`, or else the framework's user. `None` means the
+    /// agent's user.
     pub user: Option<String>,
-    /// Variables from the agent (`MESOS_FRAMEWORK_ID`...), in order. The containerizer adds
-    /// those that only it knows (`MESOS_SANDBOX`, `MESOS_DIRECTORY`, `MESOS_CONTAINER_NAME`)
-    /// and then those of `command.environment`, which win.
+    /// Environment variables set by the agent (such as `MESOS_FRAMEWORK_ID`), in order. The
+    /// containerizer adds its own (`MESOS_SANDBOX`, `MESOS_DIRECTORY`, `MESOS_CONTAINER_NAME`), and
+    /// then those of `command.environment`, which take precedence.
     pub environment: Vec<(String, String)>,
-    /// Absolute path of the sandbox; made if it is not there yet.
+    /// Absolute path of the sandbox, which is created if necessary.
     pub sandbox: PathBuf,
-    /// Persistent volumes: directory on the host, path in the container (relative paths are
-    /// below the sandbox), and whether it is read-only.
+    /// Persistent volumes: the host directory, the container path (relative to the sandbox unless
+    /// absolute), and whether the volume is read-only.
     pub volumes: Vec<(PathBuf, String, bool)>,
-    /// Grace between SIGTERM and SIGKILL when a kill names none.
+    /// Grace period between SIGTERM and SIGKILL, unless the kill request specifies one.
     pub kill_grace: Duration,
-    /// `max_completion_time`: counted from the start of the task, enforced without grace.
+    /// `max_completion_time`: measured from the start of the task, and enforced without a grace
+    /// period.
     pub max_completion_time: Option<Duration>,
-    /// `health_check` of the task.
+    /// The task's `health_check`.
     #[serde(with = "wire_field::option")]
     pub health_check: Option<wire::HealthCheck>,
-    /// `check` of the task.
+    /// The task's `check`.
     #[serde(with = "wire_field::option")]
     pub check: Option<wire::CheckInfo>,
-    /// `probes` of the task.
+    /// The task's `probes`.
     #[serde(default, with = "wire_field::list")]
     pub probes: Vec<Probe>,
-    /// Labels for the Docker container beside our own.
+    /// Labels for the Docker container, in addition to Tepui's own.
     pub labels: Vec<(String, String)>,
-    /// So many bytes of what it wrote last are told with its end.
+    /// Number of trailing output bytes to report when the container terminates.
     #[serde(default)]
     pub last_output: u32,
 }
 
 impl ContainerSpec {
-    /// Name of the Docker container: `mesos-<container id>`.
+    /// Returns the name of the Docker container: `mesos-<container id>`.
     pub fn docker_name(&self) -> String {
         format!("mesos-{}", self.container_id)
     }
@@ -129,12 +131,14 @@ impl ContainerSpec {
             || self.probes.iter().any(|it| it.command.is_some())
     }
 
-    /// What has to be remembered of it once it runs: no addresses that were fetched, no credentials
-    /// of an image, and no variables, unless a check runs with them.
+    /// Returns the spec without the data that only the launch needs: URIs, image credentials and
+    /// environment variables. The variables are kept if a command check of a process task needs
+    /// them.
     pub(crate) fn without_launch_data(&self) -> ContainerSpec {
         let mut spec = self.clone();
         spec.command.uris.clear();
-        // Within a container the engine knows them; which of them are secrets it does not.
+        // The Docker engine supplies the variables to checks in a container, but does not know
+        // which are secrets, so their names are kept.
         if self.kind == ContainerizerKind::Docker || !self.has_command_check() {
             let variables = spec.command.environment.iter_mut();
             for list in variables.map(|it| &mut it.variables) {

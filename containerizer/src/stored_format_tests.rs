@@ -1,5 +1,6 @@
-//! The stored format of a container's runtime records: `launch.json`, `started`, and the shim's
-//! `state` and `exit`. The samples of `checks` and `cursor` are tested beside their types.
+//! Compatibility tests for the stored format of a container's runtime files: `launch.json`,
+//! `started`, and the shim's `state` and `exit`. The samples of `checks` and `cursor` are tested
+//! next to their types.
 
 use crate::{
     ContainerSpec,

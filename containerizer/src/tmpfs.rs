@@ -1,4 +1,4 @@
-//! Folders in memory that are the agent's alone.
+//! Private directories of the agent on in-memory file systems (tmpfs, ramfs).
 
 use rustix::{
     fs::{FsWord, OFlags, statfs},
@@ -11,12 +11,13 @@ use std::{
     path::Path,
 };
 
-/// Where machines have file systems in memory.
+/// Usual mount points of in-memory file systems.
 pub(crate) const MOUNT_POINTS: [&str; 2] = ["/run", "/dev/shm"];
-/// Their kinds, as the kernel numbers them: `tmpfs` and `ramfs`.
+/// `statfs` magic numbers of `tmpfs` and `ramfs`.
 const IN_MEMORY_FS_TYPES: [FsWord; 2] = [0x0102_1994, 0x8584_58f6];
 
-/// The [`PLACES`] where files can be kept in memory, and nobody but us can rename ours.
+/// Returns the [`MOUNT_POINTS`] that are in memory and where other users cannot rename the agent's
+/// files.
 pub(crate) fn usable_mount_points() -> impl Iterator<Item = &'static Path> {
     let (sticky, writable_by_others) = (0o1000, 0o022);
     let prevents_rename =
@@ -28,10 +29,10 @@ pub(crate) fn usable_mount_points() -> impl Iterator<Item = &'static Path> {
     MOUNT_POINTS.into_iter().map(Path::new).filter(is_usable)
 }
 
-/// Makes a folder for us alone, where there is none of ours yet.
+/// Creates a directory with mode 0700, unless the agent already has a private one at that path.
 ///
 /// # Errors
-/// `PermissionDenied` for one that somebody else has made.
+/// `PermissionDenied` if the path exists and is not a private directory of the agent's user.
 pub(crate) fn ensure_private_dir(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -41,10 +42,11 @@ pub(crate) fn ensure_private_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Opens a folder that is ours alone. Everybody may make some where these are, and links to any other.
+/// Opens a directory and verifies that only the agent's user can access it. Any user may be able to
+/// create a directory or a symlink at that path.
 ///
 /// # Errors
-/// As those of [`private`], and `NotFound`.
+/// The same as [`ensure_private_dir`], and `NotFound`.
 pub(crate) fn open_private_dir(dir: &Path) -> io::Result<File> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW;
     let opened = File::options()

@@ -1,9 +1,9 @@
-//! Folders of containers that are done, until there is time to delete them.
+//! Deferred deletion of the runtime directories of finished containers.
 //!
-//! Deleting costs more than renaming, and goes on costing: an ext4 without a journal looks at each inode that
-//! was freed within the last minute before it makes a new one nearby. So a folder is only put aside, as
-//! `<id>.gone`, and deleted when nothing was launched for a while. What an agent has not come to, the next one
-//! finds.
+//! Deleting is slower than renaming, and also slows down later launches: before it allocates an
+//! inode, ext4 without a journal examines every nearby inode that was freed in the last minute. A
+//! directory is therefore renamed to `<id>.gone`, and deleted once no container has been launched
+//! for a while. Directories left over by one agent run are found by the next.
 
 use crate::runtime::{ContainerDir, TRASH_SUFFIX};
 use std::{
@@ -15,14 +15,15 @@ use std::{
 };
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};
 
-/// Without a launch for so long, there is time.
+/// Time without a launch after which deletion starts.
 const IDLE_DELAY: Duration = Duration::from_secs(5);
-/// Folders that may wait for that, of some 16 KiB each. Beyond it the older half goes in one go.
+/// Maximum number of directories pending deletion, about 16 KiB each. Above it, the older half is
+/// deleted at once.
 const MAX_PENDING: usize = 10_000;
-/// Deleted between two looks whether something is launched.
+/// Number of directories deleted before checking for new launches again.
 const BATCH_SIZE: usize = 100;
 
-/// Puts folders aside and has them deleted, as long as it lives.
+/// Renames directories and deletes them in a background task, which stops when this is dropped.
 pub(crate) struct Trash {
     shared: Arc<TrashShared>,
     worker: AbortHandle,
@@ -33,18 +34,18 @@ struct TrashShared {
     idle_delay: Duration,
     max_pending: usize,
     state: Mutex<TrashState>,
-    /// The first one waits, or too many do.
+    /// Notified when the queue becomes non-empty or exceeds its limit.
     wake: Notify,
 }
 
 #[derive(Default)]
 struct TrashState {
-    /// Names, the oldest first; at most twice [`MOST`] and what was found at the start.
+    /// Directory names, oldest first. At most twice [`MAX_PENDING`], plus those found at startup.
     pending: VecDeque<String>,
     last_launch: Option<Instant>,
 }
 
-/// When something is to be deleted.
+/// When the worker should next delete directories.
 enum NextDeletion {
     Now(Vec<String>),
     At(Instant),
@@ -70,18 +71,18 @@ impl Trash {
         }
     }
 
-    /// Something is launched, and not to be disturbed.
+    /// Records a launch, which postpones deletion.
     pub fn record_launch(&self) {
         self.shared.lock().last_launch = Some(Instant::now());
     }
 
-    /// Takes the folder of a container away from its place; may run twice.
+    /// Moves a container's directory to the trash. Idempotent.
     pub fn discard(&self, id: &str) -> io::Result<()> {
         let dir = ContainerDir::new(&self.shared.runtime_dir, id);
         let name = format!("{id}{TRASH_SUFFIX}");
-        // A disk may be slower than the tasks.
+        // The disk may delete more slowly than tasks finish.
         let is_full = self.shared.lock().pending.len() >= 2 * self.shared.max_pending;
-        // Fails where one of the same id is still there.
+        // The rename fails if a directory with the same id is still pending deletion.
         if is_full || fs::rename(dir.path(), self.shared.runtime_dir.join(&name)).is_err() {
             return dir.remove();
         }
@@ -89,7 +90,7 @@ impl Trash {
         Ok(())
     }
 
-    /// A folder that waits to be deleted: put aside just now, or by an earlier agent.
+    /// Queues a directory for deletion that was renamed just now or by an earlier agent run.
     pub fn enqueue(&self, name: String) {
         let mut state = self.shared.lock();
         state.pending.push_back(name);
@@ -108,7 +109,7 @@ impl Drop for Trash {
 
 impl TrashShared {
     fn lock(&self) -> MutexGuard<'_, TrashState> {
-        // Nothing can panic half-way through a change.
+        // No critical section can panic in the middle of an update.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -117,7 +118,7 @@ impl TrashShared {
         let count = state.pending.len();
         let batch_size = match state.last_launch.map(|it| it + self.idle_delay) {
             _ if count == 0 => {
-                // A burst needed more room than the next tasks will.
+                // Release the capacity left over from a burst.
                 state.pending = VecDeque::new();
                 return NextDeletion::Never;
             }
@@ -147,7 +148,7 @@ impl TrashShared {
     fn delete(&self, names: &[String]) {
         for name in names {
             if let Err(error) = ContainerDir::new(&self.runtime_dir, name).remove() {
-                // The next start tries again.
+                // Retried when the agent next starts.
                 tracing::warn!(folder = name, %error, "cannot delete the runtime directory of a finished container");
             }
         }
@@ -197,7 +198,7 @@ mod tests {
         trash.discard("a").expect("discard");
         trash.discard("a").expect("again");
         assert_eq!(list_dir(runtime_dir), ["a.gone"]);
-        // Launched anew, it ends before the first one is deleted.
+        // A container with the same id finishes before the first directory is deleted.
         create_container_dir(runtime_dir, "a");
         trash.discard("a").expect("delete");
         assert_eq!(list_dir(runtime_dir), ["a.gone"]);

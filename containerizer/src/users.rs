@@ -1,4 +1,4 @@
-//! Users by name or number, through the system's own databases.
+//! User lookup in the system's user and group databases (NSS), with a short-lived cache.
 
 use std::{
     collections::BTreeMap,
@@ -11,22 +11,23 @@ use std::{
 /// A user that a task runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// User id.
+    /// User ID.
     pub uid: u32,
-    /// Primary group.
+    /// Primary group ID.
     pub gid: u32,
-    /// All groups, the primary one included.
+    /// All group IDs, including the primary one.
     pub groups: Vec<u32>,
     /// Home directory.
     pub home: String,
-    /// Name.
+    /// Login name.
     pub name: String,
 }
 
 impl User {
-    /// Whoever has no rights of his own: in the place of a user that this machine does not know.
+    /// Returns an unprivileged stand-in for a user that does not exist on this host.
     pub(crate) fn unknown() -> User {
-        // Systems give it to no account. Tasks may run as `nobody`, who would read what is fetched for others.
+        // No system assigns this ID to an account. `nobody` is unsuitable, because tasks that run
+        // as `nobody` could read the files fetched for other users.
         const UNKNOWN: u32 = 65_533;
         User {
             uid: UNKNOWN,
@@ -38,34 +39,34 @@ impl User {
     }
 }
 
-/// Largest answer of the user database that is taken; directory services can be wordy.
+/// Maximum size of a passwd entry. Directory services can return large ones.
 const MAX_PASSWD_ENTRY_BYTES: usize = 1 << 20;
-/// Largest number of groups that is asked for: the limit of the Linux kernel.
+/// Maximum number of groups to look up: the Linux kernel's limit.
 const MAX_GROUPS: usize = 65_536;
-/// How long a user who was found is not looked up again: tasks come in bursts, and each asks for
-/// its user more than once.
+/// How long a successful lookup is cached. Tasks arrive in bursts, and each looks up its user
+/// several times.
 const CACHE_TTL: Duration = Duration::from_secs(2);
 
-/// Users who were found lately, and when.
+/// Recently found users, with the time of the lookup.
 static CACHE: Mutex<BTreeMap<String, (Instant, User)>> = Mutex::new(BTreeMap::new());
 
 fn lock_cache() -> MutexGuard<'static, BTreeMap<String, (Instant, User)>> {
-    // Nothing can panic half-way through a change.
+    // No update can panic midway, so poisoning is harmless.
     CACHE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A user whom [`find`] has found a moment ago. Asks nobody, so it never blocks.
+/// Returns a user that [`find`] has looked up recently. Never blocks.
 pub fn cached(name: &str) -> Option<User> {
     let cache = lock_cache();
     let (cached_at, user) = cache.get(name)?;
     (cached_at.elapsed() < CACHE_TTL).then(|| user.clone())
 }
 
-/// Looks a user up; `None` when there is none of this name. May ask the network (LDAP), so
-/// call it where blocking is allowed.
+/// Looks up a user by name. Returns `None` if there is no such user. May block on the network
+/// (LDAP).
 ///
 /// # Errors
-/// When the database cannot be asked.
+/// The user database cannot be queried.
 pub fn find(name: &str) -> io::Result<Option<User>> {
     if let Some(user) = cached(name) {
         return Ok(Some(user));
@@ -79,10 +80,10 @@ pub fn find(name: &str) -> io::Result<Option<User>> {
     Ok(user)
 }
 
-/// The same where others would wait for the network.
+/// Like [`find`], but runs the lookup on a blocking thread.
 ///
 /// # Errors
-/// As [`find`].
+/// The same as [`find`].
 pub async fn find_async(name: &str) -> io::Result<Option<User>> {
     if let Some(user) = cached(name) {
         return Ok(Some(user));
@@ -97,8 +98,8 @@ fn lookup_uncached(name: &str) -> io::Result<Option<User>> {
     };
     let mut buffer = vec![0; 4096];
     loop {
-        // SAFETY: an all-zero passwd is a valid place for the answer; the buffer outlives every
-        // use of the pointers that are put into it.
+        // SAFETY: an all-zero `passwd` is a valid output struct, and the buffer outlives every use
+        // of the pointers into it.
         unsafe {
             let mut entry: libc::passwd = std::mem::zeroed();
             let mut result = std::ptr::null_mut();
@@ -123,7 +124,7 @@ fn lookup_uncached(name: &str) -> io::Result<Option<User>> {
                 libc::ERANGE if buffer.len() < MAX_PASSWD_ENTRY_BYTES => {
                     buffer.resize(buffer.len() * 2, 0)
                 }
-                // Names that were never there answer with one of these on some systems.
+                // Some systems report an unknown name with one of these errors.
                 libc::ENOENT | libc::ESRCH => return Ok(None),
                 other => return Err(io::Error::from_raw_os_error(other)),
             }
@@ -136,7 +137,7 @@ fn lookup_groups(name: &CStr, primary: u32) -> Vec<u32> {
     loop {
         let mut groups = vec![0; capacity];
         let mut count = capacity as libc::c_int;
-        // SAFETY: `groups` has room for `count` numbers.
+        // SAFETY: `groups` has space for `count` entries.
         let status =
             unsafe { libc::getgrouplist(name.as_ptr(), primary, groups.as_mut_ptr(), &mut count) };
         if status >= 0 {
@@ -150,7 +151,7 @@ fn lookup_groups(name: &CStr, primary: u32) -> Vec<u32> {
     }
 }
 
-/// Whether this process may become other users.
+/// Returns whether this process runs as root, and can therefore switch users.
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
@@ -162,7 +163,7 @@ mod tests {
     #[test]
     fn finds_root_but_not_unknown_or_invalid_names() {
         let root = find("root").ok().flatten();
-        // On a machine that stands still for long it is not known any more.
+        // The cache entry may have expired if the host stalled.
         assert!(cached("root").is_none_or(|it| Some(it) == root));
         assert_eq!(root.map(|it| (it.uid, it.home)), Some((0, "/root".into())));
         for name in ["no-such-user-here", "a\0b", ""] {

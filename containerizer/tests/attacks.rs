@@ -1,6 +1,6 @@
-//! Tasks of `nobody` that want more than their sandbox: a process of theirs swaps folders for links
-//! while the agent works there, and archives bring links that lead out. What is outside has to stay
-//! as it is.
+//! Sandbox escape and privilege escalation tests. Tasks that run as `nobody` swap directories for
+//! symlinks while the agent works in the sandbox, and archives contain symlinks that point outside
+//! it. Files outside the sandbox must stay unchanged.
 
 #![allow(unsafe_code)]
 
@@ -29,7 +29,7 @@ use tepui_model::wire::{self, command_info::Uri};
 
 const NOBODY: u32 = 65_534;
 
-/// A folder of root's that everybody may enter, with a file that nobody else may read.
+/// Creates a root-owned directory that any user can enter, with a file that only root can read.
 fn create_outside_dir(env: &TestEnv) -> PathBuf {
     let dir = env.work_dir.path().join("outside");
     fs::create_dir(&dir).expect("create");
@@ -50,7 +50,7 @@ fn assert_untouched(outside: &Path) {
     assert_eq!(read(outside.join("file")), "secret");
 }
 
-/// Swaps a folder of the sandbox and a link, with the rights of `nobody`, until it is dropped.
+/// Repeatedly swaps a sandbox directory with a symlink, as `nobody`, until dropped.
 struct SymlinkSwapper {
     done: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -94,7 +94,7 @@ fn uri(path: &Path, name: Option<&str>) -> Uri {
     }
 }
 
-/// An archive, readable by everybody, of folders and links.
+/// Creates a world-readable tar archive of empty files and symlinks.
 fn create_archive(env: &TestEnv, name: &str, entries: &[(&str, Option<&Path>)]) -> PathBuf {
     let mut tar = tar::Builder::new(Vec::new());
     for (path, target) in entries {
@@ -141,7 +141,7 @@ async fn symlink_race_during_fetch_cannot_escape() {
     ];
     let limits = fetcher::FetchLimits::default();
     let _swapper = SymlinkSwapper::start(&dir, "d", &outside);
-    // Until it has both worked and not.
+    // Repeat until the race has produced both successes and failures.
     let mut outcomes = [0; 2];
     for _ in 0..20_000 {
         for it in &uris {
@@ -187,7 +187,8 @@ async fn archive_symlinks_cannot_escape() {
         }],
         ..Default::default()
     };
-    // A later fetch, a volume from there, one to there, a persistent one.
+    // Try to use the symlink through a later fetch, a volume source, a volume target and a
+    // persistent volume.
     let later = uri(
         &create_archive(&env, "later.tar", &[("x", None)]),
         Some("data/later.tar"),
@@ -217,7 +218,7 @@ async fn archive_symlinks_cannot_escape() {
     assert_untouched(&outside);
 }
 
-/// The engine mounts volumes by their paths, some time after we have looked at them.
+/// The Docker engine mounts volumes by path, some time after the agent has validated them.
 #[tokio::test]
 async fn symlink_race_during_docker_mount_cannot_escape() {
     let mut env = TestEnv::new().await;
@@ -247,7 +248,7 @@ async fn symlink_race_during_docker_mount_cannot_escape() {
             assert_eq!(read(spec.sandbox.join("stdout")), "");
             started += 1;
         }
-        // Some are refused: what they named led out at that moment.
+        // Some launches are rejected, because the path was a symlink at that moment.
         if started == 5 {
             break;
         }
@@ -262,8 +263,8 @@ async fn symlink_race_during_docker_mount_cannot_escape() {
     assert_untouched(&outside);
 }
 
-/// The mounts of a task are root's doing, in its own namespace: over a folder that it chose it could
-/// have `su` read its own `/etc`.
+/// A task's volumes are mounted by root, in the task's namespace. If the task could choose the
+/// target, it could make `su` read its own `/etc`.
 #[tokio::test]
 async fn symlink_race_cannot_redirect_a_mount_point() {
     let mut env = TestEnv::new().await;
@@ -311,7 +312,7 @@ async fn host_path_mount_sets_no_new_privs() {
     std::os::unix::fs::symlink("/mnt", volume.join("link")).expect("link");
     let dir = volume.to_str().expect("text");
     let up = format!("{dir}{}/mnt", "/..".repeat(16));
-    // The same folder, in other letters.
+    // The same directory, spelled differently.
     let link = format!("/{dir}/link");
     for (id, path, expected) in [
         ("in", "v", "0"),
@@ -328,7 +329,8 @@ async fn host_path_mount_sets_no_new_privs() {
     }
 }
 
-/// The shim is the init of its task's namespace, and the agent's signals come from outside of it.
+/// The shim is the init of its task's PID namespace, and accepts only signals from outside it, such
+/// as the agent's.
 #[tokio::test]
 async fn root_task_cannot_signal_its_shim() {
     let mut env = TestEnv::new().await;
@@ -340,8 +342,8 @@ async fn root_task_cannot_signal_its_shim() {
     assert_eq!((end.exit, end.killed), (Exit::Code(3), false));
 }
 
-/// A check enters what its task has made of the machine's files; what is opened for it there would be opened with
-/// rights of root.
+/// A check enters the task's mount namespace, which the task controls. A file opened for the check
+/// there would be opened as root.
 #[tokio::test]
 async fn check_does_not_open_dev_null_replaced_by_task() {
     let mut env = TestEnv::new().await;
@@ -368,7 +370,7 @@ async fn check_does_not_open_dev_null_replaced_by_task() {
             volumes,
             ..Default::default()
         });
-        // The first one that sees the file may have begun before the task had done its work.
+        // The first check that sees `ready` may have started before the task finished its setup.
         let check = "test -e ready || exit 1; test -e seen || { : > seen; exit 1; }; \
                      cat <&0 > found; echo overwritten >&1; \
                      grep NoNewPrivs /proc/self/status | tr -d '[:space:]' > rights";
@@ -397,11 +399,12 @@ async fn check_does_not_open_dev_null_replaced_by_task() {
     }
 }
 
-/// Who starts an agent from a shell may have files open there that the agent, and all that it starts, inherits.
+/// An agent started from a shell can inherit open descriptors, and would pass them on to every
+/// child.
 #[tokio::test]
 async fn task_does_not_inherit_agent_descriptors() {
     let file = fs::File::open("/etc/shadow").expect("open root-only file");
-    // SAFETY: a plain system call. The copy stays open in what is executed.
+    // SAFETY: a plain system call. The duplicate stays open across `exec`.
     let inherited = unsafe { libc::dup(std::os::fd::AsRawFd::as_raw_fd(&file)) };
     assert!(inherited > 2);
     let mut env = TestEnv::new().await;
@@ -419,7 +422,7 @@ async fn task_does_not_inherit_agent_descriptors() {
     );
 }
 
-/// A folder of root's alone, with a file whose own mode keeps nobody out.
+/// Creates a world-readable file in a directory that only root can enter.
 fn create_guarded_file(env: &TestEnv) -> PathBuf {
     let dir = env.work_dir.path().join("guarded");
     fs::create_dir(&dir).expect("create");
@@ -428,7 +431,7 @@ fn create_guarded_file(env: &TestEnv) -> PathBuf {
     dir.join("file")
 }
 
-/// Mounted elsewhere, a file is not guarded by the folders above it any more.
+/// A bind mount bypasses the permissions of the source's parent directories.
 #[tokio::test]
 async fn volume_source_must_be_accessible_to_task_user() {
     let mut env = TestEnv::new().await;
@@ -458,8 +461,8 @@ async fn volume_source_must_be_accessible_to_task_user() {
     }
 }
 
-/// A task that covers `/proc` has links there that lead everywhere, under the names of the descriptors by which the next
-/// volume is mounted.
+/// A task that mounts a volume over `/proc` can plant symlinks to any path, named like the
+/// descriptors through which the next volume is mounted.
 #[tokio::test]
 async fn volume_over_proc_cannot_redirect_later_mounts() {
     let mut env = TestEnv::new().await;
@@ -496,7 +499,8 @@ async fn volume_over_proc_cannot_redirect_later_mounts() {
     assert_eq!(read(spec.sandbox.join("stdout")), "own");
 }
 
-/// Threads of one process may open again what the others have open, whoever they are to files.
+/// A thread can reopen any descriptor of its process through `/proc`, regardless of its file system
+/// credentials.
 #[tokio::test]
 async fn fetcher_rejects_procfs_paths() {
     let env = TestEnv::new().await;
@@ -513,7 +517,8 @@ async fn fetcher_rejects_procfs_paths() {
     }
 }
 
-/// Who is root in his container can make any file in his sandbox, and others can reach that as the same user.
+/// A task that is root in its container can create any file in its sandbox, such as a setuid
+/// binary, and other tasks of the same user can reach it.
 #[tokio::test]
 async fn work_dir_is_nosuid_and_nodev() {
     let mut env = TestEnv::new().await;
@@ -548,7 +553,8 @@ async fn work_dir_is_nosuid_and_nodev() {
     }
 }
 
-/// Disks of volumes are elsewhere, and who has no volume there finds them all the same.
+/// Volume disks are outside the work directory, and tasks without a volume there can still reach
+/// them.
 #[tokio::test]
 async fn volume_disks_are_nosuid() {
     let disk = tempfile::tempdir().expect("create temp dir");
@@ -566,8 +572,9 @@ async fn volume_disks_are_nosuid() {
     assert_eq!(read(spec.sandbox.join("stdout")), format!("{NOBODY}\n"));
 }
 
-/// A node of any device can come from who is root in a container, and a process sees it past its own mounts. Both versions of
-/// cgroups keep it closed, and the usual devices open.
+/// A task that is root in a container can create any device node, and a process task can reach it
+/// through `/proc`, bypassing its own mounts. Both cgroup versions must deny access to it, and
+/// allow the standard devices.
 #[tokio::test]
 async fn device_filter_blocks_node_reached_through_proc() {
     let dir = tempfile::tempdir().expect("create temp dir");
@@ -576,7 +583,8 @@ async fn device_filter_blocks_node_reached_through_proc() {
     let (kind, loop0) = (rustix::fs::FileType::BlockDevice, rustix::fs::makedev(7, 0));
     rustix::fs::mknodat(CWD, &disk, kind, 0o666.into(), loop0).expect("mknod");
     fs::set_permissions(&disk, fs::Permissions::from_mode(0o666)).expect("chmod");
-    // His accomplice, who does not see what the agent has mounted.
+    // An accomplice process in the host's mount namespace, where the agent's `nodev` mounts do not
+    // apply.
     let mut accomplice = std::process::Command::new("sleep");
     accomplice.arg("1000").uid(NOBODY).gid(NOBODY);
     let mut accomplice = accomplice.spawn().expect("spawn accomplice");

@@ -1,4 +1,4 @@
-//! What the command of a process finds when it runs, with and without a shell.
+//! Tests of the execution environment of process tasks, with and without a shell.
 
 #![allow(unsafe_code)]
 
@@ -33,7 +33,7 @@ async fn sets_environment_and_cwd_and_captures_output() {
     assert_eq!(read(spec.sandbox.join("stderr")), "oops\n");
 }
 
-/// A line of plain words runs without a shell, and is to notice nothing of that.
+/// A simple command runs without a shell, and must not be able to tell the difference.
 #[tokio::test]
 async fn environment_is_the_same_with_and_without_a_shell() {
     let mut env = TestEnv::new().await;
@@ -41,7 +41,7 @@ async fn environment_is_the_same_with_and_without_a_shell() {
     for (id, line, variable) in [
         ("plain", "env", "MINE"),
         ("shell", "env;", "MINE"),
-        // A shell has its own opinion of these.
+        // A shell overrides some variables, such as `PWD`.
         ("odd", "env", "PWD"),
     ] {
         let mut spec = env.spec(ContainerizerKind::Process, id, line);
@@ -69,7 +69,8 @@ async fn environment_is_the_same_with_and_without_a_shell() {
     );
 }
 
-/// `setsid` is refused to who leads a group, and does nothing useful for others then.
+/// `setsid` fails in a process group leader, so a program that bypasses the shell must not become
+/// one.
 #[tokio::test]
 async fn program_is_not_a_process_group_leader() {
     let mut env = TestEnv::new().await;
@@ -83,7 +84,7 @@ async fn program_is_not_a_process_group_leader() {
         let fields: Vec<&str> = stat.split(' ').collect();
         assert_ne!(fields[0], fields[4], "{id}: {stat}");
     }
-    // Nor does its supervisor mind what it sends to its group.
+    // A signal that the task sends to its own process group does not affect the shim.
     let spec = env.spec(ContainerizerKind::Process, "group", "/bin/kill -TERM 0");
     env.containerizer.launch(spec).await.expect("launch");
     assert!(matches!(
@@ -205,7 +206,7 @@ async fn exec_runs_in_the_task_namespaces() {
         }
     };
     assert_eq!(exec("exit 4", 20_000).await.expect("exec"), Exit::Code(4));
-    // It sees the task's processes, and is in the task's sandbox.
+    // The command sees the task's processes and runs in its sandbox.
     let check = "grep -q sleep /proc/2/cmdline && test -f stdout";
     assert_eq!(exec(check, 20_000).await.expect("exec"), Exit::Code(0));
     let error = exec("sleep 100555", 200)

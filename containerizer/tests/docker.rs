@@ -1,4 +1,4 @@
-//! Docker tasks on the real engine.
+//! Tests of Docker tasks against the real Docker engine.
 
 mod common;
 mod registry;
@@ -89,7 +89,7 @@ async fn oom_kill_is_reported_as_memory_limitation() {
 async fn cpu_quota_is_enforced() {
     let mut env = TestEnv::new().await;
     let mut spec = env.spec(ContainerizerKind::Docker, "tenth", "while true; do :; done");
-    // So little that a busy machine gives it, too.
+    // Small enough that even a busy host can provide it.
     spec.amounts.cpus = 0.1;
     env.launch(&spec).await;
     let id = spec.container_id.clone();
@@ -102,7 +102,7 @@ async fn cpu_quota_is_enforced() {
     };
     let cpu_time = cpu_seconds(&usage);
     let periods = f64::from(usage.cpus_nr_periods.unwrap_or(0));
-    // What the engine itself runs in the group before the quota is set is not ours.
+    // The extra allowance covers what the engine runs in the cgroup before the quota is set.
     assert!(
         cpu_time <= (periods + 1.0) * 0.01 * 1.15 + 0.1,
         "{cpu_time} s in {periods} periods"
@@ -133,7 +133,7 @@ async fn kill_sends_sigterm_then_sigkill_after_grace_period() {
     );
     assert_eq!(read(spec.sandbox.join("stdout")), "up\nbye\n");
 
-    // Process 1 of a container ignores TERM by itself; its daemons do not survive it.
+    // PID 1 of a container ignores SIGTERM by default. Its daemonized children must not outlive it.
     let spec = env.spec(
         ContainerizerKind::Docker,
         "stubborn",
@@ -211,7 +211,7 @@ async fn docker_orphans_are_kept_if_kill_orphans_is_off() {
     );
 }
 
-/// Lines `1` to `count`, with pauses, until the file `stop` is there.
+/// Prints consecutive numbers from 1, with pauses, until the file `stop` exists.
 const COUNTER: &str = "i=0; while [ ! -e $MESOS_SANDBOX/stop ]; do i=$((i+1)); echo $i; \
                        [ $((i % 50)) = 0 ] && sleep 0.02; done; exit 42";
 
@@ -282,7 +282,7 @@ async fn containers_survive_agent_restart_without_lost_or_duplicate_output() {
             "{}: {first_mismatch:?} of {count}",
             spec.container_id
         );
-        // And the engine has no more than that.
+        // The engine's log has no further output.
         let log = Command::new("docker")
             .args(["logs", &spec.docker_name()])
             .output();
@@ -313,7 +313,7 @@ async fn log_rotation_limits_output_size() {
         .flatten()
         .map(|it| it.metadata().map_or(0, |it| it.len()))
         .sum();
-    // Two rotated files, each as full as whole writes make it, and the newest.
+    // Two rotated files, each filled with as many whole writes as fit, plus the current file.
     assert!((30_000..=60_000).contains(&total), "{total} bytes");
 }
 
@@ -382,7 +382,7 @@ async fn private_registry_requires_credentials() {
         "{message}"
     );
 
-    // By the task: a file that it fetches into its sandbox.
+    // Credentials from the task: a file that it fetches into its sandbox.
     let file = env.work_dir.path().join("config.json");
     std::fs::write(&file, &auth).expect("write");
     let mut spec = env.spec(ContainerizerKind::Docker, "own", "echo pulled");
@@ -396,7 +396,7 @@ async fn private_registry_requires_credentials() {
     assert!(termination.exit.is_success(), "{termination:?}");
     assert_eq!(read(spec.sandbox.join("stdout")), "pulled\n");
 
-    // By the agent's flag; the image is here now, so force the pull.
+    // Credentials from the agent's flag. The image is cached by now, so the pull must be forced.
     let pulls = registry.pull_count();
     let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
@@ -416,7 +416,7 @@ async fn private_registry_requires_credentials() {
     let forced = registry.pull_count();
     assert!(forced > pulls, "force_pull_image did not pull");
 
-    // By somebody who has logged in on the agent's machine, while it runs.
+    // Credentials from a `docker login` on the host while the agent is running.
     let home = tempfile::tempdir().expect("create temp dir");
     let login = home.path().join("config.json");
     let mut env = TestEnv::with_config(|it| {
@@ -490,7 +490,7 @@ async fn checks_run_in_the_container_network() {
 async fn unresponsive_engine_times_out_without_blocking_process_tasks() {
     let dir = tempfile::tempdir().expect("create temp dir");
     let socket = dir.path().join("docker.sock");
-    // Takes connections, reads nothing, says nothing.
+    // Accepts connections, but never reads or responds.
     let listener = tokio::net::UnixListener::bind(&socket).expect("bind");
     let silent = tokio::spawn(async move {
         let mut held = Vec::new();
@@ -515,13 +515,14 @@ async fn unresponsive_engine_times_out_without_blocking_process_tasks() {
     let (class, message) = launch_error(&mut env, &spec).await;
     assert_eq!(class, FailureClass::Runtime);
     assert!(message.contains("timed out"), "{message}");
-    // Processes go on as if nothing were.
+    // Process tasks are unaffected.
     let spec = env.spec(ContainerizerKind::Process, "beside", "exit 0");
     assert!(env.run(&spec).await.exit.is_success());
     silent.abort();
 }
 
-/// Passes connections on to the engine while its switch is on, and cuts them when it goes off.
+/// Proxies connections to the Docker engine while the returned switch is on, and drops them when it
+/// is turned off.
 async fn start_proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
     let listener = tokio::net::UnixListener::bind(socket).expect("bind");
     let (switch, on) = tokio::sync::watch::channel(true);
@@ -563,7 +564,8 @@ async fn exit_during_engine_disconnect_is_detected() {
     env.launch(&spec).await;
     let lines = || read(spec.sandbox.join("stdout")).lines().count();
     eventually("output is written", || lines() > 100).await;
-    // On a busy machine the relay notices the cut only after the container's end.
+    // Stop the relay, to simulate a busy host where it notices the disconnect only after the
+    // container has exited.
     let state = env
         .config
         .runtime_dir
@@ -576,7 +578,7 @@ async fn exit_during_engine_disconnect_is_detected() {
     };
     signal("-STOP");
     switch.send_replace(false);
-    // The end falls into the time without a connection.
+    // The container exits while the engine is unreachable.
     std::fs::write(spec.sandbox.join("stop"), "").expect("write");
     let name = spec.docker_name();
     eventually("the container exits", || {
@@ -597,8 +599,8 @@ async fn exit_during_engine_disconnect_is_detected() {
     assert_eq!(log.map(|it| it.stdout.len()).ok(), Some(expected.len()));
 }
 
-/// Passes connections on to the engine; those that come while it is frozen are carried out when
-/// it thaws, when nobody waits for the answer any more.
+/// Proxies connections to the Docker engine. Requests that arrive while the proxy is frozen are
+/// forwarded when it thaws, after the client has timed out.
 async fn start_freezing_proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::UnixListener::bind(socket).expect("bind");
@@ -615,10 +617,10 @@ async fn start_freezing_proxy(socket: &std::path::Path) -> tokio::sync::watch::S
                     let _ = tokio::io::copy_bidirectional(&mut client, &mut engine).await;
                     return;
                 }
-                // All that the client said until it gave up.
+                // Read everything that the client sends until it times out.
                 let mut request = Vec::new();
                 let _ = client.read_to_end(&mut request).await;
-                // Carried out before the creation, it would find nothing.
+                // Drop deletions: one that ran before the creation would find nothing.
                 if request.starts_with(b"DELETE") {
                     return;
                 }

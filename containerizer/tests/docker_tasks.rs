@@ -1,4 +1,5 @@
-//! Docker tasks as frameworks send them: volumes, users, parameters, credentials.
+//! Tests of the Docker task options that frameworks use: volumes, users, parameters and
+//! credentials.
 
 mod common;
 
@@ -52,7 +53,7 @@ fn create_dir(env: &TestEnv, name: &str) -> PathBuf {
 #[tokio::test]
 async fn writes_through_relative_host_path_reach_persistent_volume() {
     let mut env = TestEnv::new().await;
-    // A volume's id may have a colon, and so may a role.
+    // Volume IDs and roles may contain colons.
     let volume_dir = create_dir(&env, "volumes/roles/db/rows:1");
     let mut run = 0;
     for (host_path, subdir) in [("data", ""), ("./data/", ""), ("data/db", "db"), (".", "")] {
@@ -207,7 +208,7 @@ async fn output_is_captured_with_log_driver_none() {
     let log_driver = inspect(&spec.docker_name(), "{{.HostConfig.LogConfig.Type}}");
     assert_eq!(log_driver, "none");
 
-    // The next agent listens again, and appends.
+    // After a restart, the agent reattaches and appends to the log.
     let command = "echo one; while [ ! -e $MESOS_SANDBOX/go ]; do sleep 0.02; done; echo two";
     let mut spec = env.spec(ContainerizerKind::Docker, "again", command);
     add_parameters(&mut spec, &[("log-driver", "none"), ("attach", "stdout")]);
@@ -218,7 +219,7 @@ async fn output_is_captured_with_log_driver_none() {
     let ids = [spec.container_id.clone()];
     let recovered = env.containerizer.recover(&ids).await.expect("recover");
     assert!(matches!(recovered[0].state, RecoveredState::Running(_)));
-    // Whether it listens already cannot be seen from here, so it is asked for until it does.
+    // The test cannot see when the agent has reattached, so it writes until the output arrives.
     let name = spec.docker_name();
     eventually("the agent reattaches", || {
         let args = ["exec", &name, "sh", "-c", "echo more > /proc/1/fd/1"];
@@ -307,8 +308,8 @@ async fn container_with_restart_policy_is_one_task() {
     assert!(!is_running("7701001"), "the container was restarted");
 }
 
-/// The engine waits longer and longer, and ends such a container without an event. With threads,
-/// so that the last event has been seen when the order comes.
+/// The engine backs off between restarts, and emits no event when it stops a container during the
+/// backoff. The runtime is multi-threaded so that the last event is processed before the kill.
 #[tokio::test(flavor = "multi_thread")]
 async fn container_in_restart_backoff_can_be_killed() {
     let mut env = TestEnv::new().await;
@@ -351,7 +352,7 @@ async fn unusable_credentials_do_not_prevent_the_pull() {
         match env.next_event().await {
             ContainerEvent::LaunchFailed { class, message, .. } => {
                 assert_eq!(class, FailureClass::Image);
-                // The engine has asked the registry.
+                // The engine did try to contact the registry.
                 assert!(message.contains("refused"), "{message}");
                 let mentions_credentials =
                     message.contains("not installed") || message.contains("JSON");
@@ -362,7 +363,8 @@ async fn unusable_credentials_do_not_prevent_the_pull() {
     }
 }
 
-/// Takes the work directory away under a running task, and begins anew at the same place.
+/// Empties the work directory while a task is running, and restarts the containerizer at the same
+/// path.
 async fn wipe_work_dir_and_restart(env: &mut TestEnv) {
     env.containerizer.detach();
     let work = env.work_dir.path().to_owned();
@@ -382,7 +384,7 @@ async fn only_own_orphans_are_killed_after_work_dir_removal() {
     env.launch(&orphan).await;
     let neighbor_task = neighbor.spec(ContainerizerKind::Docker, "kept", "sleep 7701003");
     neighbor.launch(&neighbor_task).await;
-    // As a Mesos agent beside us would name it.
+    // Named like a container of a Mesos agent on the same host.
     let mesos = format!("mesos-{}.a", std::process::id());
     let run = [
         "run",
@@ -411,7 +413,7 @@ async fn only_own_orphans_are_killed_after_work_dir_removal() {
     );
 }
 
-/// As frameworks ask Mesos' own containerizer for it.
+/// The task is specified as for the Mesos containerizer: type `MESOS` with a Docker image.
 #[tokio::test]
 async fn mesos_container_image_runs_with_mesos_semantics() {
     let mut env = TestEnv::new().await;
@@ -432,7 +434,7 @@ async fn mesos_container_image_runs_with_mesos_semantics() {
             ..Default::default()
         });
     };
-    // In its sandbox, which is its own, and on the machine's network.
+    // The task runs in its sandbox, which it owns, and on the host network.
     let command = "pwd; id -u; echo x > own && stat -c %U /bin/sh; ls /sys/class/net | wc -l";
     let mut spec = env.spec(ContainerizerKind::Docker, "line", command);
     use_mesos_image(&mut spec);
@@ -441,7 +443,7 @@ async fn mesos_container_image_runs_with_mesos_semantics() {
     let networks = fs::read_dir("/sys/class/net").expect("networks").count();
     let expected = format!("/mnt/mesos/sandbox\n65534\nroot\n{networks}\n");
     assert_eq!(read(spec.sandbox.join("stdout")), expected);
-    // The first argument of a program is its name.
+    // The first element of `arguments` is `argv[0]`.
     let mut spec = env.spec(ContainerizerKind::Docker, "program", "/bin/echo");
     use_mesos_image(&mut spec);
     spec.command.shell = Some(false);

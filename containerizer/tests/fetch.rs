@@ -1,4 +1,4 @@
-//! URIs over HTTP into the sandbox of a real task.
+//! Tests of fetching URIs over HTTP into the sandbox of a real task.
 
 mod common;
 
@@ -79,8 +79,8 @@ async fn follows_redirects_and_gives_files_to_the_task_user() {
     }
 }
 
-/// The file name includes the query, as in Mesos. The file is unpacked if either that name or the
-/// URL's path ends like an archive.
+/// The file name includes the query string, as in Mesos. The file is extracted if either that name
+/// or the URL's path has an archive extension.
 #[tokio::test]
 async fn file_name_includes_the_query_string() {
     let server = serve().await;

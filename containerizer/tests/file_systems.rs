@@ -1,4 +1,4 @@
-//! Process tasks and the file systems that their folders are on: small, full, in memory.
+//! Tests of process tasks on small, full and in-memory file systems.
 
 #![allow(unsafe_code)]
 
@@ -17,17 +17,17 @@ struct MountGuard(CString);
 
 impl Drop for MountGuard {
     fn drop(&mut self) {
-        // SAFETY: the path ends in NUL.
+        // SAFETY: the path is NUL-terminated.
         unsafe { libc::umount2(self.0.as_ptr(), libc::MNT_DETACH) };
     }
 }
 
 impl MountGuard {
-    /// A small disk at `path`; `options` as mount takes them.
+    /// Mounts a tmpfs at `path` with the given mount options.
     fn tmpfs(path: &Path, options: &CStr) -> MountGuard {
         let path = CString::new(path.to_str().expect("text")).expect("no NUL");
         let fs_type = c"tmpfs".as_ptr();
-        // SAFETY: all texts end in NUL.
+        // SAFETY: all strings are NUL-terminated.
         let status =
             unsafe { libc::mount(fs_type, path.as_ptr(), fs_type, 0, options.as_ptr().cast()) };
         assert_eq!(status, 0, "failed to mount tmpfs");
@@ -35,7 +35,7 @@ impl MountGuard {
     }
 }
 
-/// Writes until nothing fits any more.
+/// Writes to `file` until the file system is full.
 fn fill_disk(file: &Path) {
     use std::io::Write;
     let mut file = fs::File::create(file).expect("create");
@@ -57,7 +57,7 @@ fn sandbox_with_mount_point_is_not_deleted() {
     }
     let mut remover = SandboxRemover::new();
     remover.remove(&first).expect("delete");
-    // It has looked at the mounts by now.
+    // The remover has cached the mount table by now.
     let mount = MountGuard::tmpfs(&second.join("data"), c"size=64k");
     let mounted_file = second.join("data/precious");
     fs::write(&mounted_file, "").expect("write");
@@ -76,7 +76,8 @@ fn sandbox_with_mount_point_is_not_deleted() {
     assert!(!first.exists() && !second.exists());
 }
 
-/// An operator may name a folder at any time: who runs by then is found where it was.
+/// An operator can switch to a runtime directory on disk at any time. Running tasks are still
+/// recovered from tmpfs.
 #[tokio::test]
 async fn process_runtime_dirs_are_on_tmpfs() {
     let mut env = TestEnv::with_config(|it| it.use_tmpfs = true).await;
@@ -138,7 +139,7 @@ async fn exits_are_reported_on_a_full_disk() {
         "{termination:?}"
     );
 
-    // What cannot be recorded is refused, and leaves nothing.
+    // A launch that cannot be checkpointed is rejected and leaves nothing behind.
     let rejected = env.spec(ContainerizerKind::Process, "refused", "true");
     fs::create_dir_all(&rejected.sandbox).expect("create");
     let error = env.containerizer.launch(rejected.clone()).await;

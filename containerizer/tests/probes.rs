@@ -1,4 +1,4 @@
-//! Probes of real processes and containers.
+//! Tests of probes against real processes and containers.
 
 mod common;
 
@@ -17,7 +17,7 @@ use tokio::{
     net::TcpListener,
 };
 
-/// Looks at once and often, and counts from the beginning.
+/// Returns a probe with a short interval and no delay or grace period.
 fn fast_probe(name: &str) -> Probe {
     Probe {
         name: name.into(),
@@ -28,7 +28,7 @@ fn fast_probe(name: &str) -> Probe {
     }
 }
 
-/// What is told next, and whether the task has to be killed.
+/// Returns the next probe status, and whether the task must be killed.
 async fn next_probe_event(env: &mut TestEnv) -> (ProbeStatus, bool) {
     match env.next_event().await {
         ContainerEvent::Probe { status, kill, .. } => (*status, kill),
@@ -36,7 +36,7 @@ async fn next_probe_event(env: &mut TestEnv) -> (ProbeStatus, bool) {
     }
 }
 
-/// Answers 503 until it is ready.
+/// Responds with 503 until `ready` is set.
 async fn serve(listener: TcpListener, ready: Arc<AtomicBool>) {
     while let Ok((mut client, _)) = listener.accept().await {
         let mut request = [0; 1024];
@@ -51,7 +51,7 @@ async fn serve(listener: TcpListener, ready: Arc<AtomicBool>) {
 
 #[tokio::test]
 async fn probe_status_is_reported_again_after_restart() {
-    // Reached by the machine's name, and by nothing else.
+    // Reachable only through the agent's configured hostname.
     let listener = TcpListener::bind("127.0.0.7:0").await.expect("bind");
     let port = listener.local_addr().expect("local address").port();
     let ready = Arc::new(AtomicBool::new(false));
@@ -78,7 +78,7 @@ async fn probe_status_is_reported_again_after_restart() {
     let recovered = env.containerizer.recover(&expected).await;
     let recovered = recovered.expect("recovery");
     assert!(matches!(recovered[0].state, RecoveredState::Running(_)));
-    // What the former agent may have been about to tell.
+    // The last status is repeated, because the previous agent may have died before reporting it.
     assert!(!next_probe_event(&mut env).await.0.success);
     ready.store(true, Ordering::SeqCst);
     while !next_probe_event(&mut env).await.0.success {}

@@ -1,4 +1,4 @@
-//! Process tasks under real shims.
+//! Tests of process tasks under real shims.
 
 #![allow(unsafe_code)]
 
@@ -56,14 +56,14 @@ async fn reports_exit_status_and_message() {
     let entries = || std::fs::read_dir(&runtime).expect("read").flatten();
     let is_trashed = |it: std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "gone");
     assert!(entries().all(is_trashed), "runtime files remain");
-    // The next agent deletes what this one has not come to, whatever its name and content.
+    // The next agent deletes any remaining trash, whatever its name and contents.
     std::fs::create_dir(runtime.join("x".repeat(200) + ".gone")).expect("create");
     env.restart().await;
     env.containerizer.recover(&[]).await.expect("recover");
     eventually("runtime files are gone", || entries().count() == 0).await;
 }
 
-/// People look there first, whatever it was that failed.
+/// Users look at `stderr` first, whatever the cause of the failure.
 #[tokio::test]
 async fn launch_failure_is_written_to_sandbox_stderr() {
     let mut env = TestEnv::new().await;
@@ -116,7 +116,7 @@ async fn launch_failure_is_written_to_sandbox_stderr() {
     }
 }
 
-/// A grandchild in a session of its own, its parent gone.
+/// Returns a command that starts an orphaned grandchild in its own session.
 fn daemonizing_command(marker: &str) -> String {
     format!("setsid sh -c 'trap \"\" TERM; sleep {marker} & exec sleep {marker}' & sleep {marker}")
 }
@@ -142,7 +142,7 @@ async fn assert_grandchildren_are_killed(namespaces: bool, marker: &str) {
     let termination = env.wait_exited().await;
     assert!(termination.killed, "{termination:?}");
     assert!(!is_running(marker), "a grandchild survived");
-    // And without a kill: the end of the first process ends all.
+    // Without a kill: when the main process exits, all others are killed.
     let marker = &format!("{marker}9");
     let command = format!("{} & sleep 0.2; exit 7", daemonizing_command(marker));
     let spec = env.spec(ContainerizerKind::Process, "end", &command);
@@ -205,7 +205,7 @@ async fn grace_period_is_honored_and_can_only_shrink() {
     );
 }
 
-/// The shell dies of the signal at once; what it has started closes down.
+/// The shell dies of SIGTERM immediately, but its children must still get to shut down gracefully.
 async fn assert_grace_period_covers_all_processes(namespaces: bool) {
     let mut env = TestEnv::with_config(|it| {
         let process = it.process.as_mut().expect("set");
@@ -235,7 +235,7 @@ async fn assert_grace_period_covers_all_processes(namespaces: bool) {
         let stdout = spec.sandbox.join("stdout");
         env.launch(&spec).await;
         eventually("the task is up", || read(&stdout).contains("up")).await;
-        // Nobody would wait for the end of this one.
+        // Longer than the test timeout, so the task must exit before it expires.
         let grace = Some(Duration::from_secs(3600));
         let kill = env.containerizer.kill(&spec.container_id, grace).await;
         kill.expect("kill");
@@ -243,7 +243,7 @@ async fn assert_grace_period_covers_all_processes(namespaces: bool) {
         assert!(termination.killed, "{id}: {termination:?}");
         assert_eq!(read(&stdout), "up\nclosing\nclosed\n", "{id}");
     }
-    // The grace is an end for them, too, and a second kill can shorten it.
+    // The children are also killed when the grace period expires, and a second kill can shorten it.
     let stubborn = "sh -c 'trap \"\" TERM; echo up; while :; do sleep 0.05; done'; true";
     let spec = env.spec(ContainerizerKind::Process, "stubborn", stubborn);
     env.launch(&spec).await;
@@ -284,7 +284,7 @@ async fn shim_enforces_max_completion_time() {
 #[tokio::test]
 async fn oom_kill_is_reported_as_memory_limitation() {
     let mut env = TestEnv::new().await;
-    // The shell itself grows; and in the second case a child that the task does not mind.
+    // First the shell itself exceeds the limit, then a child whose death the task ignores.
     let hog = "x=x; while true; do x=$x$x; done";
     for (id, command) in [
         ("hog", hog.to_owned()),
@@ -315,12 +315,12 @@ async fn cpu_quota_is_enforced() {
         "tenth",
         "while true; do :; done",
     );
-    // So little that a busy machine gives it, too.
+    // Small enough that even a busy host can provide it.
     spec.amounts.cpus = 0.1;
     env.launch(&spec).await;
     let id = spec.container_id.clone();
-    // Not by the clock of a busy machine: in each period that it ran in, the task may have
-    // used 10 ms at most (and one slice of a period more).
+    // Count CFS periods, because wall time is unreliable on a busy host. The task may use at most
+    // 10 ms per period in which it ran, plus one period's quota.
     let usage = loop {
         let usage = env.containerizer.statistics(&id).await.expect("statistics");
         if usage.cpus_nr_throttled.unwrap_or(0) >= 10 {
@@ -344,7 +344,7 @@ async fn cpu_quota_is_enforced() {
     env.wait_exited().await;
 }
 
-/// An agent that ends leaves no cgroups, but for those of tasks that live on.
+/// At shutdown, the agent removes its cgroups, except those of running tasks.
 #[tokio::test]
 async fn shutdown_without_tasks_removes_cgroups() {
     let mut env =
@@ -449,7 +449,7 @@ async fn tasks_survive_agent_restart_and_exits_are_recovered() {
     ];
     let recovered = env.containerizer.recover(&ids).await.expect("recover");
     assert_eq!(recovered[0].state, RecoveredState::Running(before));
-    // What only its launch needed was forgotten, the variables first.
+    // Launch-only data, notably the environment, is not stored.
     let stored = recovered[0].spec.clone().expect("recovered spec");
     assert!(stored.environment.is_empty() && !running.environment.is_empty());
     let environment = running.environment.clone();
@@ -472,21 +472,21 @@ async fn tasks_survive_agent_restart_and_exits_are_recovered() {
     }
     assert_eq!(recovered[2].state, RecoveredState::Gone);
     assert!(!is_running("100333"), "the orphan survived");
-    // The living one is attached: a kill works and its end arrives.
+    // The running task is reattached: it can be killed, and its exit is reported.
     env.containerizer
         .kill(&running.container_id, None)
         .await
         .expect("kill");
     let termination = env.wait_exited().await;
     assert!(termination.killed, "{termination:?}");
-    // Until it is removed, its end is found again and again.
+    // Every recovery reports the exit until the container is removed.
     env.restart().await;
     let recovered = env.containerizer.recover(&ids[..1]).await.expect("recover");
     assert_eq!(recovered[0].state, RecoveredState::Exited(termination));
 }
 
-/// Somebody removed the work folder while no agent was there: nothing on the disk tells of the
-/// task any more, and no cgroup does.
+/// The work directory is deleted while the agent is down, so neither a file nor a cgroup identifies
+/// the task.
 async fn assert_orphans_without_files_are_killed(namespaces: bool, marker: &str) {
     let without_cgroups = |it: &mut tepui_containerizer::ContainerizerConfig| {
         let process = it.process.as_mut().expect("set");
@@ -533,8 +533,8 @@ async fn orphans_without_files_are_killed_without_namespaces() {
     assert_orphans_without_files_are_killed(false, "100888").await;
 }
 
-/// In a bare root entered by `chroot`, `/` is no mount point, and the kernel makes no mount
-/// namespace of use: what cannot be had must not be offered.
+/// In a bare chroot, `/` is not a mount point, so a mount namespace is unusable. The probe must not
+/// report unusable features.
 #[test]
 fn probe_reports_no_namespaces_in_chroot_or_without_cap_sys_admin() {
     let root = tempfile::tempdir().expect("create temp dir");
@@ -562,7 +562,8 @@ fn probe_reports_no_namespaces_in_chroot_or_without_cap_sys_admin() {
     assert_eq!(probe("setpriv", &dropped.map(std::ffi::OsStr::new)), "\n");
 }
 
-/// Filters of system calls that are older than `clone3` refuse it, and allow what else makes namespaces.
+/// Seccomp filters that predate `clone3` reject it, but allow the other calls that create
+/// namespaces.
 #[test]
 fn probe_omits_pid_namespace_without_clone3() {
     let instruction = |code, value, jump_if_false| libc::sock_filter {
@@ -585,13 +586,13 @@ fn probe_omits_pid_namespace_without_clone3() {
             len: filter.len() as u16,
             filter: filter.as_mut_ptr(),
         };
-        // SAFETY: a plain system call; the program is valid for its length.
+        // SAFETY: a plain system call; `program` points to `len` valid instructions.
         match unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program) } {
             0 => Ok(()),
             _ => Err(std::io::Error::last_os_error()),
         }
     };
-    // SAFETY: between fork and exec it makes one system call, and takes no memory.
+    // SAFETY: between fork and exec, the closure makes one system call and does not allocate.
     unsafe { std::os::unix::process::CommandExt::pre_exec(&mut command, install_filter) };
     let output = command.output().expect("run the probe");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "mount\n");
@@ -624,7 +625,7 @@ async fn killing_the_shim_kills_the_task() {
     eventually("all processes are dead", || !is_running("100444")).await;
 }
 
-/// The one that forks the others is nobody's parent that counts.
+/// Running tasks do not depend on the fork server.
 #[tokio::test]
 async fn fork_server_is_restarted_after_being_killed() {
     let mut env = TestEnv::new().await;
@@ -651,7 +652,7 @@ async fn fork_server_is_restarted_after_being_killed() {
     assert!(fork_server_pid().is_some());
     std::fs::write(running.sandbox.join("stop"), "").expect("write");
     assert_eq!(env.wait_exited().await.exit, Exit::Code(3));
-    // It ends with its agent.
+    // The fork server exits with its agent.
     env.restart().await;
     eventually("the fork server exits", || fork_server_pid().is_none()).await;
 }
@@ -686,7 +687,7 @@ async fn log_rotation_limits_output_size() {
 async fn kill_before_start_fails_the_launch() {
     let mut env = TestEnv::new().await;
     let mut spec = env.spec(ContainerizerKind::Process, "early", "true");
-    // A server that takes the connection and says nothing.
+    // A server that accepts the connection and never responds.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = listener.local_addr().expect("address");
     spec.command.uris = vec![wire::command_info::Uri {
@@ -759,7 +760,7 @@ async fn health_checks_kill_after_enough_failures() {
         .remove(&spec.container_id)
         .await
         .expect("remove");
-    // The variables of a check do not outlive it on the disk.
+    // The environment stored for the checks is deleted immediately, not moved to the trash.
     let mut entries = std::fs::read_dir(&env.config.runtime_dir).expect("read");
     assert!(entries.next().is_none(), "runtime files remain");
 }
@@ -809,7 +810,7 @@ async fn volumes_are_mounted() {
     let output = read(spec.sandbox.join("stdout"));
     assert_eq!(output, "contentwritten\nrefused\n");
     assert!(host.join("new").exists());
-    // A folder of the sandbox at a second place, and the machine's processes beside ours.
+    // A sandbox directory mounted at a second path, in the host's PID namespace.
     let command = format!(
         "echo x > a/file; cat b/file; test -e /proc/{}",
         std::process::id()
@@ -888,7 +889,7 @@ async fn cgroup_v2_kills_all_processes() {
     assert!(!group.exists(), "the cgroup was not removed");
 }
 
-/// What is meant for the agent's group or terminal, such as Ctrl-C, is not meant for shims.
+/// Signals for the agent's process group or terminal, such as Ctrl-C, must not reach the shims.
 #[tokio::test]
 async fn shims_leave_the_agent_process_group_and_session() {
     let mut env = TestEnv::new().await;
@@ -909,7 +910,7 @@ async fn shims_leave_the_agent_process_group_and_session() {
         };
         let agent = stat(std::process::id() as i32);
         let shim = stat(stat(task).ppid);
-        // Before its shim was forked it was one that waits.
+        // The shim's parent is the fork server.
         for process in [stat(task), stat(shim.ppid), shim] {
             assert_ne!(process.pgrp, agent.pgrp);
             assert_ne!(process.session, agent.session);
@@ -917,7 +918,7 @@ async fn shims_leave_the_agent_process_group_and_session() {
     }
 }
 
-/// Many images' start scripts write there, and servers have their logs there.
+/// Many images' entrypoint scripts and servers write to `/dev/stdout` and `/dev/stderr`.
 #[tokio::test]
 async fn non_root_task_can_open_dev_stdout_and_dev_stderr() {
     let mut env = TestEnv::new().await;

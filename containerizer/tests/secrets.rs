@@ -1,4 +1,4 @@
-//! Volumes that are secrets.
+//! Tests of secret volumes.
 
 mod common;
 
@@ -33,7 +33,7 @@ fn add_secret_volume(spec: &mut ContainerSpec, path: &str) {
     });
 }
 
-/// Whether any file of a folder has the secret.
+/// Returns whether any file under `dir` contains the secret.
 fn contains_secret(dir: impl AsRef<Path>) -> bool {
     let status = Command::new("grep")
         .args(["-rqs", SECRET_VALUE])
@@ -42,7 +42,8 @@ fn contains_secret(dir: impl AsRef<Path>) -> bool {
     status.expect("run grep").success()
 }
 
-/// Runs a task that prints its secret and stays, and looks who else could read it.
+/// Runs a task that prints its secret and keeps running. Checks that the secret is only on tmpfs
+/// and is deleted with the container.
 async fn run_and_check_for_leaks(
     env: &mut TestEnv,
     spec: &ContainerSpec,
@@ -110,7 +111,8 @@ async fn docker_task_reads_its_secret_and_inspect_omits_it() {
     );
 }
 
-/// Everybody may make folders and links in `/dev/shm`, and a task knows its agent's name there.
+/// Any user can create directories and symlinks in `/dev/shm`, and a task knows the name of its
+/// agent's directory there.
 #[tokio::test]
 async fn squatting_on_the_secrets_dir_is_harmless() {
     let mut env = TestEnv::new().await;
@@ -118,7 +120,7 @@ async fn squatting_on_the_secrets_dir_is_harmless() {
     std::fs::create_dir_all(victim.join("gone/deep")).expect("create");
     let secrets_dir = Path::new("/dev/shm").join(format!("tepui-secrets-{}", env.config.owner));
     std::os::unix::fs::symlink(&victim, &secrets_dir).expect("link");
-    // It looks for what is left of containers that have ended.
+    // After a restart, the agent looks for leftover secrets of terminated containers.
     env.restart().await;
     let mut spec = env.spec(ContainerizerKind::Process, "gone", "true");
     spec.container_id = "gone".into();
@@ -126,7 +128,7 @@ async fn squatting_on_the_secrets_dir_is_harmless() {
     assert!(victim.join("gone/deep").exists());
     std::fs::remove_file(&secrets_dir).expect("remove");
 
-    // A folder of somebody else's keeps no task from its secrets.
+    // Another user's directory of that name does not keep a task from getting its secrets.
     std::fs::create_dir(&secrets_dir).expect("create");
     std::os::unix::fs::chown(&secrets_dir, Some(65_534), Some(65_534)).expect("chown");
     let mut spec = env.spec(ContainerizerKind::Process, "secret", "cat key");

@@ -1,4 +1,4 @@
-//! Recovery of what earlier releases left on the host.
+//! Tests of recovering the containers and cgroups that earlier releases left on the host.
 
 mod common;
 
@@ -152,7 +152,7 @@ async fn cgroups_without_a_container_are_removed() {
     assert_eq!(owner_directories(hierarchy, &legacy), [] as [PathBuf; 0]);
 }
 
-/// The earlier agent could not use cgroups, or had another `--cgroups_root`.
+/// The previous agent could not use cgroups, or had a different `--cgroups_root`.
 #[tokio::test]
 async fn a_process_without_a_cgroup_is_checked_and_measured() {
     let mut env =

@@ -1,10 +1,10 @@
-//! Errors as people read them. An error names what failed, and its sources say why; here they
-//! become one text, for logs and for clients.
+//! Formats an error and its chain of sources as one string, for logs and client responses. By
+//! convention, an error names the failed action and its sources give the cause.
 
 use std::error::Error;
 
-/// An error with its causes, outermost first, separated by colons. Some errors end with their
-/// cause already: it is not said twice.
+/// Formats an error and its sources, outermost first, separated by colons. A source is skipped if
+/// the message already ends with it.
 ///
 /// ```
 /// # use std::{error::Error, fmt, io};

@@ -1,4 +1,4 @@
-//! An archive that a task wants unpacked.
+//! Fuzzes the extraction of archives that tasks fetch.
 #![no_main]
 
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! A scheduler's call in protobuf, read and judged.
+//! Fuzzes decoding and validation of protobuf scheduler calls.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_model::fuzzing::calls(data));

@@ -1,4 +1,4 @@
-//! Definitions of jobs, as clients of Chronos send them.
+//! Fuzzes the parser for Chronos job definitions.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_chronos_machine::fuzzing::jobs(data));

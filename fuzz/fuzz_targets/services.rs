@@ -1,4 +1,4 @@
-//! Definitions of services, as clients of Marathon send them.
+//! Fuzzes the parser for Marathon service definitions.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_marathon_machine::fuzzing::services(data));

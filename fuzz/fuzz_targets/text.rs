@@ -1,4 +1,4 @@
-//! Text of flags and files: resources, attributes, roles.
+//! Fuzzes the text formats of resources, attributes and roles in flags and files.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_model::fuzzing::text(data));

@@ -1,4 +1,4 @@
-//! What the flags mean, checked once at the start.
+//! The master's configuration, derived from its flags and validated once at startup.
 
 use crate::{flags::MasterFlags, history::RetentionLimits, shell::peers::channel::PeerSecurity};
 use anyhow::{Result, bail, ensure};
@@ -26,8 +26,8 @@ use tepui_server::{
     version, zookeeper,
 };
 
-/// The newest version of log and rows that this master knows. Tests of upgrades let it pretend
-/// to know a newer one.
+/// Returns the highest cluster version (the format of the log and the records) that this master
+/// supports. Upgrade tests can override it through the environment.
 pub(crate) fn supported_cluster_version() -> u64 {
     let is_test = std::env::var_os("TEPUI_TEST").is_some_and(|it| it == "1");
     let version_override = std::env::var("TEPUI_TEST_CLUSTER_VERSION").ok();
@@ -37,46 +37,48 @@ pub(crate) fn supported_cluster_version() -> u64 {
         .unwrap_or(tepui_state::VERSION)
 }
 
-/// Everything that the master needs to start.
+/// The validated configuration that a master starts with.
 #[derive(Debug, Clone)]
 pub(crate) struct MasterSettings {
-    /// Where to listen.
+    /// The listen address of the client port.
     pub(crate) listen: SocketAddr,
-    /// Where the state is kept.
+    /// The directory that holds the master's state.
     pub(crate) work_dir: PathBuf,
-    /// The machine's part; `master_info` has no address before [`Settings::at`].
+    /// The state machine's configuration. `master_info` has no address until
+    /// [`MasterSettings::set_master_info`] is called.
     pub(crate) machine: MachineConfig,
-    /// What is read again when its files change.
+    /// Reloads certificates, keys, credentials and ACLs when their files change.
     pub(crate) reloader: Reloader,
-    /// How clients are spoken to; in clear text without.
+    /// TLS settings of the client port; `None` means plaintext.
     pub(crate) tls: Option<ListenerTls>,
-    /// Who is admitted.
+    /// Authenticates clients.
     pub(crate) authenticator: Reloadable<BasicAuthenticator>,
-    /// What the flags say of that.
+    /// The authentication flags from which `authenticator` is built.
     pub(crate) auth_config: AuthConfig,
-    /// Who may do what.
+    /// Authorizes requests against the ACLs.
     pub(crate) authorizer: Reloadable<Authorizer>,
-    /// The file of `--whitelist`.
+    /// The path of the `--whitelist` file.
     pub(crate) whitelist: Option<PathBuf>,
-    /// Where the leader is published.
+    /// The ZooKeeper location at which the leader is published.
     pub(crate) zookeeper: Option<ZooKeeperSettings>,
-    /// The master's own flags.
+    /// The flags specific to the master.
     pub(crate) flags: MasterFlags,
-    /// How it was started, beside them.
+    /// The startup options common to all binaries, and the flag values for display.
     pub(crate) startup: StartupInfo,
-    /// Where other masters are listened to.
+    /// The listen address for connections from other masters.
     pub(crate) raft_listen: SocketAddr,
-    /// Another port will do: nobody has been told of this one.
+    /// Whether any free port may be used if the Raft port is taken. True if neither the port nor
+    /// another master is configured.
     pub(crate) allow_raft_port_fallback: bool,
     /// `--peers`, sorted.
     pub(crate) peers: Vec<String>,
     /// `--join`.
     pub(crate) join: Option<String>,
-    /// Who may speak as a master.
+    /// How masters authenticate each other.
     pub(crate) peer_security: PeerSecurity,
 }
 
-/// What `--zk` and its companion say.
+/// The values of `--zk` and `--zk_session_timeout`.
 #[derive(Debug, Clone)]
 pub(crate) struct ZooKeeperSettings {
     pub(crate) url: zookeeper::ZkUrl,
@@ -87,7 +89,7 @@ fn store_dir(work_dir: &Path) -> PathBuf {
     work_dir.join("replica")
 }
 
-/// The port of `--raft_port` when it is not given.
+/// The default of `--raft_port`.
 const DEFAULT_RAFT_PORT: u16 = 5052;
 
 fn peer_security(flags: &MasterFlags, reloader: &Reloader) -> Result<PeerSecurity> {
@@ -115,7 +117,7 @@ fn raft_listen_address(flags: &MasterFlags, security: &PeerSecurity) -> Result<(
     let is_standalone = flags.peers.0.is_empty() && flags.join.is_none();
     let ip = match flags.raft_ip {
         Some(explicit_ip) => explicit_ip,
-        // Nobody else is spoken of: the port waits for masters of this machine.
+        // No other master is configured, so accept only masters on this host.
         None if requires_loopback && is_standalone && !flags.ip.is_loopback() => {
             Ipv4Addr::LOCALHOST.into()
         }
@@ -131,7 +133,8 @@ fn raft_listen_address(flags: &MasterFlags, security: &PeerSecurity) -> Result<(
     Ok((SocketAddr::new(ip, port), allow_fallback))
 }
 
-/// `--quorum` is checked, and needed for nothing: what is the majority follows from who there is.
+/// Validates `--quorum`. The value is otherwise unused, because the majority follows from the Raft
+/// membership.
 fn validate_quorum(flags: &MasterFlags, is_new: bool) -> Result<()> {
     let Some(quorum) = flags.quorum else {
         return Ok(());
@@ -148,7 +151,7 @@ fn validate_quorum(flags: &MasterFlags, is_new: bool) -> Result<()> {
             "--quorum={quorum}: --peers lists {masters} masters, whose quorum is {majority}; \
              list every master in --peers, and omit --quorum or set it to {majority}"
         ),
-        // A master alone is its own majority.
+        // A single master is its own majority.
         (true, true) => ensure!(
             quorum == 1,
             "--quorum={quorum} implies several masters, but masters do not discover each other \
@@ -162,7 +165,7 @@ fn validate_quorum(flags: &MasterFlags, is_new: bool) -> Result<()> {
     Ok(())
 }
 
-/// Who has to say who they are.
+/// Determines from the flags which realms require authentication.
 fn build_auth_config(flags: &MasterFlags) -> AuthConfig {
     AuthConfig::new(
         named!(flags.credentials),
@@ -178,7 +181,8 @@ fn build_auth_config(flags: &MasterFlags) -> AuthConfig {
     )
 }
 
-/// Whose accounts are operators': without a word about it all, as long as nobody else needs one.
+/// Returns the principals that are operators. Without `--operators`, all accounts are, unless
+/// frameworks or agents also need accounts.
 fn operator_set(flags: &MasterFlags, auth_config: &AuthConfig) -> OperatorSet {
     let non_operator_realms = [Realm::Frameworks, Realm::Agents];
     match &flags.operators {
@@ -193,7 +197,7 @@ fn operator_set(flags: &MasterFlags, auth_config: &AuthConfig) -> OperatorSet {
     }
 }
 
-/// What the machine does, but for who it is.
+/// Builds the state machine's configuration, except for the master's address and identity.
 fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
     let mut config = MachineConfig {
         agent_ping_timeout: flags.agent_ping_timeout,
@@ -226,8 +230,9 @@ fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
 }
 
 impl MasterSettings {
-    /// Checks how the flags go together. What is wrong is written down, and replaced by something
-    /// that lets the search for more go on: with problems the settings are good for nothing else.
+    /// Validates the flags and their combinations. An invalid value is recorded in `errors` and
+    /// replaced by a default, so that all errors are reported together. If there are errors, the
+    /// result must not be used to start a master.
     pub(crate) fn from_flags(
         parsed: ParsedFlags<MasterFlags>,
         errors: &mut StartupErrors,
@@ -290,17 +295,17 @@ impl MasterSettings {
         }
     }
 
-    /// Folder of the replicated state.
+    /// Returns the directory of the replicated state.
     pub(crate) fn store_dir(&self) -> PathBuf {
         store_dir(&self.work_dir)
     }
 
-    /// Whether no other master is named anywhere.
+    /// Returns whether none of `--peers`, `--join` and `--zk` is set.
     pub(crate) fn is_standalone(&self) -> bool {
         self.peers.is_empty() && self.join.is_none() && self.zookeeper.is_none()
     }
 
-    /// How much is kept of what happens.
+    /// Returns the retention limits of the event history.
     pub(crate) fn history_limits(&self) -> RetentionLimits {
         RetentionLimits {
             max_age: self.flags.history_keep,
@@ -308,13 +313,13 @@ impl MasterSettings {
         }
     }
 
-    /// Where clients reach this master: `host:port`.
+    /// Returns the `host:port` at which clients reach this master.
     pub(crate) fn client_address(&self) -> String {
         self.machine.client_address()
     }
 
-    /// `host:port` at which other masters reach this one, when it is bound to `bound` and nothing
-    /// else says so.
+    /// Returns the `host:port` at which other masters reach this one: `--raft_advertise`, or else
+    /// an address derived from `bound`.
     pub(crate) fn raft_address(&self, bound: SocketAddr) -> String {
         if let Some(advertised) = &self.flags.raft_advertise {
             return advertised.0.clone();
@@ -326,16 +331,19 @@ impl MasterSettings {
         }
     }
 
-    /// Length of a tick, and ticks of silence before an election at least.
+    /// Returns the length of a Raft tick, and the minimum number of ticks without a heartbeat
+    /// before an election.
     pub(crate) fn election_ticks(&self) -> (Duration, usize) {
-        // Fifteen at the default of 150 ms; heartbeats take a fifth of it.
+        // A tick is 10 ms at the default timeout of 150 ms. The heartbeat interval is a fifth of
+        // the timeout.
         let ticks = 15;
         (self.flags.election_timeout / ticks, ticks as usize)
     }
 
-    /// Who has to find this master, as far as the flags tell; in the end anybody on the network.
+    /// Returns the addresses whose routes determine this master's own IP: the configured masters
+    /// and ZooKeeper servers, then a placeholder for any other host.
     fn route_probe_targets(&self) -> Vec<String> {
-        // An address that nobody has: the way there is the usual one.
+        // An unassigned documentation address, which selects the default route.
         let default_route_probe = ["192.0.2.1:9".to_owned()];
         let join_target = self.join.iter().filter(|it| *it != "wait");
         let zookeeper = self.zookeeper.iter().flat_map(|it| it.url.servers());
@@ -343,7 +351,7 @@ impl MasterSettings {
         configured.chain(&default_route_probe).cloned().collect()
     }
 
-    /// Fills in who this master is, now that its port is known.
+    /// Fills in this master's `MasterInfo`, once the bound address is known.
     pub(crate) fn set_master_info(&mut self, bound: SocketAddr) {
         let flags = &self.flags;
         let advertised_ip =
@@ -368,7 +376,7 @@ impl MasterSettings {
             };
         use wire::master_info::capability::Type;
         let info = &mut self.machine.master_info;
-        // Mesos has the four bytes as they lie in memory, first byte lowest.
+        // Mesos stores the address in network byte order, so the first octet is the lowest byte.
         info.ip = match advertised_ip {
             IpAddr::V4(it) => u32::from_le_bytes(it.octets()),
             IpAddr::V6(_) => 0,
@@ -403,7 +411,7 @@ mod tests {
         result.map(|()| settings)
     }
 
-    /// The number belongs to the masters that are named.
+    /// `--quorum` must be the majority of the masters in `--peers`.
     #[test]
     fn quorum_must_match_peer_count() {
         let three = "--peers=127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";

@@ -1,4 +1,4 @@
-//! Values that only a master's flags have.
+//! Parsers for the flag value types that only the master uses.
 
 use anyhow::{Context, Result, bail, ensure};
 use std::{collections::BTreeSet, time::Duration};
@@ -11,7 +11,7 @@ use tepui_server::flags::{
     value::{ByteSize, split_list},
 };
 
-/// `HOST:RAFT_PORT`.
+/// A master's Raft address, `HOST:DEFAULT_RAFT_PORT`.
 #[derive(Debug, Clone)]
 pub(crate) struct RaftAddress(pub(crate) String);
 
@@ -28,7 +28,7 @@ impl FlagValue for RaftAddress {
     }
 }
 
-/// The address of a master, or `wait`.
+/// The value of `--join`: a master's Raft address, or `wait`.
 #[derive(Debug, Clone)]
 pub(crate) struct JoinTarget(pub(crate) String);
 
@@ -41,13 +41,14 @@ impl FlagValue for JoinTarget {
     }
 }
 
-/// Addresses of masters, sorted.
+/// The value of `--peers`: Raft addresses, sorted.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerAddresses(pub(crate) Vec<String>);
 
 impl FlagValue for PeerAddresses {
     fn parse(text: &str) -> Result<PeerAddresses, FlagValueError> {
-        // A variable that was not set, more likely than a wish for a cluster of one.
+        // An empty value is more likely an unset shell variable than a request for a single-master
+        // cluster.
         if text.trim().is_empty() {
             let remedy = "list every master as HOST:RAFT_PORT, including this one";
             return Err(format!(
@@ -64,7 +65,7 @@ impl FlagValue for PeerAddresses {
     }
 }
 
-/// Names of roles.
+/// The value of `--roles`: a set of role names.
 #[derive(Debug, Clone)]
 pub(crate) struct AllowedRoles(pub(crate) BTreeSet<String>);
 
@@ -77,7 +78,7 @@ impl FlagValue for AllowedRoles {
     }
 }
 
-/// Weights of roles in millionths.
+/// The value of `--weights`: role weights in millionths.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RoleWeights(pub(crate) Vec<(String, u64)>);
 
@@ -105,13 +106,14 @@ impl FlagValue for RoleWeights {
     }
 }
 
-/// A weight in millionths; `None` for one that is not positive, or too large.
+/// Converts a weight to millionths. Returns `None` unless the result is between 1 and 10^15.
 pub(crate) fn weight_to_millionths(weight: f64) -> Option<u64> {
     let millionths = (weight * 1e6).round();
     ((1.0..=1e15).contains(&millionths)).then_some(millionths as u64)
 }
 
-/// Sizes by principal: `64MB,chronos=1GB`.
+/// The value of `--state_quota`: a default size and per-principal overrides, such as
+/// `64MB,chronos=1GB`.
 #[derive(Debug, Clone)]
 pub(crate) struct StateQuotas(pub(crate) StateQuota);
 
@@ -119,7 +121,7 @@ impl FlagValue for StateQuotas {
     fn parse(text: &str) -> Result<StateQuotas, FlagValueError> {
         let mut quota = MachineConfig::default().state_quota;
         for part in split_list(text) {
-            // Principals may have any characters, sizes have few.
+            // Split at the last `=`, because a principal may contain one but a size cannot.
             let (principal, size) = match part.rsplit_once('=') {
                 Some((principal, size)) => (Some(principal), size),
                 None => (None, part),
@@ -134,7 +136,8 @@ impl FlagValue for StateQuotas {
     }
 }
 
-/// Alternatives, each of several amounts: `cpus:0.01|mem:32`.
+/// The value of `--min_allocatable_resources`: alternative sets of quantities, such as
+/// `cpus:0.01|mem:32`.
 #[derive(Debug, Clone)]
 pub(crate) struct MinAllocatableResources(pub(crate) Vec<Quantities>);
 
@@ -163,7 +166,7 @@ impl FlagValue for MinAllocatableResources {
     }
 }
 
-/// Who preempts whom.
+/// The value of `--preemption`: role priorities and the grace period.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PreemptionPriorities(pub(crate) PreemptionConfig);
 
@@ -216,7 +219,7 @@ fn parse_preemption(text: &str) -> Result<PreemptionConfig> {
     Ok(preemption)
 }
 
-/// A name that means nothing is a mistake.
+/// Fails if the JSON object has a key that is not in `allowed_keys`.
 fn reject_unknown_keys(value: &serde_json::Value, allowed_keys: &[&str]) -> Result<()> {
     let mut fields = value.as_object().into_iter().flatten();
     match fields.find(|(name, _)| !allowed_keys.contains(&name.as_str())) {

@@ -1,4 +1,5 @@
-//! The master's flags: Mesos' names, defaults and forms, as far as they mean something here.
+//! The master's command-line flags. Names, defaults and value formats follow Mesos wherever they
+//! apply.
 
 use crate::flag_values::{
     AllowedRoles, JoinTarget, MinAllocatableResources, PeerAddresses, PreemptionPriorities,
@@ -151,7 +152,7 @@ const NO_V0_API: &str = "only the v1 API is supported";
 const RAFT_ELECTION: &str = "masters elect a leader with Raft; list them in --peers";
 const DRF_ONLY: &str = "only the DRF sorter is supported";
 
-/// Flags of Mesos' master that are not there; `docs/mesos-flags.md` has all of them.
+/// Mesos master flags that Tepui does not support. All are listed in `docs/mesos-flags.md`.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected(
         "agent_removal_rate_limit",
@@ -236,7 +237,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("webui_dir", "the web UI is embedded in the binary"),
 ];
 
-/// The table of `tepui-master`.
+/// The flag table of `tepui-master`.
 pub(crate) const FLAG_TABLE: FlagTable<MasterFlags> = FlagTable {
     binary: "tepui-master",
     about: "The Tepui master: offers the resources of agents to frameworks.",
@@ -261,7 +262,8 @@ pub(crate) const FLAG_TABLE: FlagTable<MasterFlags> = FlagTable {
 mod tests {
     use super::FLAG_TABLE;
 
-    /// Every flag that Mesos has is decided, and the page says how.
+    /// Every Mesos master flag is supported, ignored or rejected, and `docs/mesos-flags.md` is up
+    /// to date.
     #[test]
     fn every_mesos_flag_is_classified_and_documented() {
         let mesos_flags = include_str!("../../tests/golden/flags.tsv");

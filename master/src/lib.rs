@@ -1,17 +1,18 @@
-//! The master: its shell around the pure machine.
+//! The Tepui master: the I/O shell around the pure state machine.
 //!
-//! `shell` has the threads (machine, view, raft) and the links, `doors` the handlers of HTTP and
-//! gRPC; `view` is what readers see, `endpoints` writes it as JSON and as messages of the v1 API, `browse` has
-//! it in pages;
-//! `flags` and `config` are read once at the start. What the cluster does is decided in
-//! `tepui-master-machine`, and what it knows is in `tepui-state`.
+//! `shell` contains the threads (state machine, view, Raft) and the links to agents and other
+//! masters. `api` contains the HTTP and gRPC handlers. `view` is the state that readers see;
+//! `render` serializes it as JSON and as v1 API messages, and `listing` serves it in pages. `flags`
+//! and `config` are read once at startup. Decisions are made in `tepui-master-machine`, and the
+//! replicated state is defined in `tepui-state`.
 //!
 //! # Invariants
-//! - Nothing that depends on a decision leaves before the decision is durable.
-//! - A write's answer leaves after the view that readers get has it.
-//! - Nothing waits for a client: slow readers are disconnected, slow writers wait alone.
-//! - A request that makes the machine panic harms its own connection only.
-//! - Every refusal has the status that Mesos gives, and a text that names what was wrong.
+//! - No output that depends on a decision is sent before the decision is durable.
+//! - The response to a write is sent only after the read view reflects the write.
+//! - The master never blocks on a client: slow readers are disconnected, and slow writers delay
+//!   only themselves.
+//! - A request that makes the state machine panic affects only its own connection.
+//! - Every rejection has the status code that Mesos returns, and a message that names the cause.
 
 mod api;
 mod config;
@@ -83,21 +84,21 @@ use tokio::{
     sync::{mpsc, watch},
 };
 
-/// Who has a port: for those who start masters in their own process.
+/// Finds the process that listens on a port. For callers that start masters in their own process.
 pub use tepui_server::port_owner::find_listening_process as port_holder;
 
-/// Where operators put a file per flag.
+/// The configuration directory, which holds one file per flag.
 const CONFIG_DIR: &str = "/etc/tepui-master";
-/// How often the file of `--whitelist` is looked at, as Mesos does.
+/// Interval at which the `--whitelist` file is reread. Matches Mesos.
 const WHITELIST_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a master that was given no peers keeps its first clients waiting until there is a leader.
+/// How long a standalone master waits for a leader before it starts serving clients.
 const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a master that stops waits until ZooKeeper knows.
+/// How long shutdown waits for the ZooKeeper task to withdraw this master.
 const ZOOKEEPER_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A master that runs in this process.
+/// A handle to a master that runs in this process.
 #[derive(Debug)]
 pub struct MasterHandle {
     address: SocketAddr,
@@ -110,39 +111,39 @@ pub struct MasterHandle {
     fatal: watch::Receiver<Option<String>>,
 }
 
-/// What has to be stopped by hand.
+/// The threads that must be stopped and joined on shutdown.
 #[derive(Debug)]
 struct MasterThreads {
     threads: Vec<JoinHandle<()>>,
-    /// Once there is a store.
+    /// `None` until the store is open.
     replica: Option<Replica>,
-    /// Ends behind the replica.
+    /// Exits after the replica has stopped.
     history_writer: Option<JoinHandle<()>>,
 }
 
 impl MasterHandle {
-    /// Where it listens.
+    /// Returns the address that the master listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Waits until this master cannot go on; why.
+    /// Waits for a fatal error and returns its message.
     pub async fn wait_for_failure(&self) -> String {
         let mut fatal = self.fatal.clone();
         match fatal.wait_for(Option::is_some).await {
             Ok(message) => message.clone().unwrap_or_default(),
-            // Whoever could say so is gone with the master.
+            // The sender was dropped with the master, so no error can be reported.
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// Stops serving, then the threads, then closes the store.
+    /// Stops the server, then the threads, then closes the store.
     pub async fn shutdown(self) {
         self.stop.stop();
-        // A panic of the server's task was logged; there is nothing left to stop then.
+        // If the server task panicked, the panic was logged and there is nothing left to stop.
         let _ = self.server.await;
         if let Some(zookeeper) = self.zookeeper {
-            // Its node goes with its session in any case.
+            // On timeout, the ephemeral znode still disappears when the session expires.
             let _ = tokio::time::timeout(ZOOKEEPER_SHUTDOWN_TIMEOUT, zookeeper).await;
         }
         self.intake.send_control(ControlMessage::Stop);
@@ -158,7 +159,7 @@ impl MasterHandle {
         };
         let joined = tokio::task::spawn_blocking(move || {
             for thread in threads {
-                // As above.
+                // A thread's panic has already been logged.
                 let _ = thread.join();
             }
             if let Some(replica) = replica {
@@ -172,10 +173,10 @@ impl MasterHandle {
     }
 }
 
-/// Starts a master with the flags given, as on a command line; the environment is not read.
+/// Starts a master with the given command-line flags. Does not read the environment.
 ///
 /// # Errors
-/// Flags that cannot be used, an address that is taken, a store that cannot be opened.
+/// A flag is invalid, the address is in use, or the store cannot be opened.
 pub async fn start(flags: &[String]) -> Result<MasterHandle> {
     let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
     let mut errors = StartupErrors::default();
@@ -184,11 +185,10 @@ pub async fn start(flags: &[String]) -> Result<MasterHandle> {
     start_with_settings(settings).await
 }
 
-/// `host:port` of the master that leads, as it is published in ZooKeeper at `zk://...`; for those
-/// who know no master.
+/// Returns the `host:port` of the leading master, as published in ZooKeeper at the `zk://` URL.
 ///
 /// # Errors
-/// The URL is none, or nobody is published within `patience`.
+/// The URL is invalid, or no leader is published within `timeout`.
 pub async fn leader_from_zookeeper(url: &str, timeout: Duration) -> Result<String> {
     let url = tepui_server::zookeeper::ZkUrl::parse(url)?;
     let mut detector = tepui_server::zookeeper::LeaderDetector::start(url.clone(), timeout);
@@ -287,7 +287,8 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
             });
         }
     } else {
-        // Others must answer first: meanwhile this one says that nobody leads.
+        // Bootstrapping needs responses from other masters. Until then, this master reports that
+        // there is no leader.
         let (app, threads) = (app.clone(), threads.clone());
         tokio::spawn(async move {
             let join = app.settings.join.as_deref();
@@ -314,7 +315,8 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     let zookeeper = app.settings.zookeeper.clone();
     let zookeeper = zookeeper.map(|it| tokio::spawn(zookeeper::run(app.clone(), it)));
     if app.settings.is_standalone() {
-        // Whoever comes first is not sent away: it leads within milliseconds, or others have joined it since.
+        // Avoid rejecting the first clients. Within milliseconds this master becomes leader, unless
+        // other masters have joined its cluster and one of them leads.
         let mut leadership = app.leadership.clone();
         let leader_known = async {
             tokio::select! {
@@ -347,7 +349,7 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
     })
 }
 
-/// `host:port` at which other masters reach this one, that is bound to `bound`.
+/// Returns the `host:port` at which other masters reach this one, given the address it is bound to.
 async fn resolve_raft_address(
     settings: &MasterSettings,
     bound: SocketAddr,
@@ -357,7 +359,7 @@ async fn resolve_raft_address(
     if !settings.peers.is_empty() && settings.flags.raft_advertise.is_none() {
         match bootstrap::find_own_address(&settings.peers, bound).await {
             Ok(matching_peer) => address = matching_peer,
-            // Without meaning once there is state.
+            // `--peers` is irrelevant once a store exists.
             Err(_) if has_store => {}
             Err(error) => return Err(error),
         }
@@ -371,8 +373,8 @@ async fn resolve_raft_address(
     Ok(address)
 }
 
-/// Binds the masters' port and serves it, but for the connections that come out; a lone master's first store
-/// is made here.
+/// Binds and serves the Raft port. Connections that carry forwarded client requests are passed to
+/// the returned receiver. Also creates the initial store of a standalone master.
 async fn start_peer_service(
     settings: &MasterSettings,
     leadership_board: &LeadershipPublisher,
@@ -408,7 +410,8 @@ async fn start_peer_service(
     };
     if !has_store {
         member.store_id = bootstrap::reserve_store_id(&store)?;
-        // With --zk others may have been started alone like this one: that is asked first.
+        // With --zk, other masters may also have been started without peers, so ZooKeeper is
+        // checked before a store is created.
         let is_alone = settings.join.is_none() && settings.peers.len() <= 1;
         if is_alone && settings.zookeeper.is_none() {
             let cluster_id = uuid::Uuid::new_v4().to_string();
@@ -421,7 +424,7 @@ async fn start_peer_service(
             )?;
         }
     }
-    // One offer at a time is considered; who offers waits.
+    // Offers from other masters are handled one at a time; their senders wait.
     let (offers, offers_receiver) = mpsc::channel(4);
     let peers = Arc::new(PeerContext::new(
         member,
@@ -432,7 +435,7 @@ async fn start_peer_service(
         stop.clone(),
     )?);
     let listener = listener.into_std()?;
-    // Each master has one, and takes it up at once.
+    // Each other master opens one such connection, and it is picked up immediately.
     let (forwarded_sender, forwarded_receiver) = mpsc::channel(16);
     let service_peers = peers.clone();
     peers.runtime.handle().spawn(async move {
@@ -476,8 +479,8 @@ async fn open_store(
     }
 }
 
-/// What is left of a store that cannot be opened, if it can go on with other masters' rows: its
-/// log must be whole, and there must be others.
+/// Returns the Raft state of a damaged store if the master can recover from another master's
+/// snapshot. That requires an intact log and at least one other member.
 async fn salvage_store(peers: &Arc<PeerContext>, error: &anyhow::Error) -> Option<SalvagedStore> {
     let is_damaged = matches!(
         error.downcast_ref::<StoreOpenError>(),
@@ -505,7 +508,7 @@ async fn salvage_store(peers: &Arc<PeerContext>, error: &anyhow::Error) -> Optio
     has_other_members.then_some(salvage)
 }
 
-/// Opens the store and starts everything that rests on it.
+/// Opens the store, then starts the replica, the state machine thread and the peer tasks.
 async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>) -> Result<()> {
     let (peers, intake) = (app.peers.clone(), app.input_queue.clone());
     let (settings, history) = (app.settings.clone(), app.history.clone());
@@ -532,14 +535,14 @@ async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>
         shared: app.shared.clone(),
         panic_dump_dir: app.settings.work_dir.join("panics"),
     };
-    // Set once: there is one store.
+    // Set only once, since a process opens one store.
     let _ = app.replica.set(raft);
     let machine_thread = std::thread::Builder::new()
         .name("machine".into())
         .spawn(move || {
             let run = std::panic::AssertUnwindSafe(|| machine_thread::run(parts));
             if std::panic::catch_unwind(run).is_err() {
-                // What is in memory cannot be trusted any more; what is durable can.
+                // In-memory state may be inconsistent. A restart recovers from the durable state.
                 tracing::error!("the state machine thread panicked outside a step; aborting");
                 std::process::abort();
             }
@@ -555,7 +558,7 @@ async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>
     Ok(())
 }
 
-/// Waits until this master leads; false when it is stopped before.
+/// Waits until this master is the leader. Returns false if it shuts down first.
 async fn wait_for_leadership(app: &AppContext) -> bool {
     let mut term_started = app.shared.subscribe_fence();
     tokio::select! {
@@ -564,7 +567,7 @@ async fn wait_for_leadership(app: &AppContext) -> bool {
     }
 }
 
-/// `--weights`, as long as nobody has set any.
+/// Applies `--weights` once this master leads, unless weights are already set.
 async fn set_initial_weights(app: Arc<AppContext>) {
     if app.settings.flags.weights.0.is_empty() || !wait_for_leadership(&app).await {
         return;
@@ -582,7 +585,8 @@ async fn set_initial_weights(app: Arc<AppContext>) {
     }
 }
 
-/// Tells the machine of rules that have changed; it was born with those of its time.
+/// Sends reloaded ACLs to the state machine. Each leader term starts with the ACLs current at that
+/// time.
 async fn watch_acls(app: Arc<AppContext>) {
     let source = app.dispatcher.new_connection_id();
     let producer = app.input_queue.connect(source, ConnectionClass::Client);
@@ -595,7 +599,8 @@ async fn watch_acls(app: Arc<AppContext>) {
     }
 }
 
-/// Tells the machine of the whitelist's hosts, at every birth and whenever the file changes.
+/// Sends the whitelisted hosts to the state machine in every new leader term and whenever the file
+/// changes.
 async fn watch_whitelist(app: Arc<AppContext>, path: PathBuf) {
     let source = app.dispatcher.new_connection_id();
     let producer = app.input_queue.connect(source, ConnectionClass::Client);
@@ -616,7 +621,7 @@ async fn watch_whitelist(app: Arc<AppContext>, path: PathBuf) {
                 }
             }
             (_, Err(error)) => {
-                // As before, until it can be read again.
+                // The previous whitelist stays in effect until the file is readable again.
                 tracing::warn!(%error, path = %path.display(), "cannot read the --whitelist file");
             }
         }
@@ -633,7 +638,8 @@ async fn read_whitelist(path: &Path) -> std::io::Result<Vec<String>> {
     Ok(lines.map(str::to_owned).collect())
 }
 
-/// The binary: flags of the command line and the environment, until a signal.
+/// Runs the `tepui-master` binary until SIGINT or SIGTERM, with flags from the command line, the
+/// environment and the configuration directory.
 pub async fn run() -> ExitCode {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));

@@ -1,4 +1,4 @@
-//! The binary `tepui-master`.
+//! The `tepui-master` binary.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,8 +1,8 @@
-//! What is done with a master's folder while no master runs on it: restoring a backup, and
-//! making one master the whole cluster when the others are gone for good.
+//! Offline operations on a master's work directory: restoring a backup, and recovering a
+//! single-master cluster after the other masters are permanently lost.
 //!
-//! Both begin a new incarnation of the cluster: agents obey the newer one alone, and masters of
-//! different incarnations do not speak to each other.
+//! Both start a new incarnation of the cluster. Agents accept commands only from the newer
+//! incarnation, and masters of different incarnations do not communicate.
 
 use crate::{api::members::BACKUP_MAGIC, shell::peers::snapshot_transfer};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -22,24 +22,24 @@ use tepui_replication::{
 use tepui_server::proto::tepui::raft::v1::{RowsFrame, rows_frame::Kind};
 use tepui_state::ClusterState;
 
-/// The largest frame of a backup that is believed.
+/// Maximum frame size in a backup. A larger length is treated as corruption.
 const MAX_FRAME_BYTES: u64 = 1 << 30;
 
-/// What was done.
+/// The cluster that results from [`restore`] or [`recover`].
 #[derive(Debug, Clone)]
 pub struct RecoveredCluster {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster_id: String,
-    /// Its new incarnation.
+    /// The new incarnation number.
     pub incarnation: u64,
-    /// The member that is the cluster now.
+    /// The Raft node ID of the only member.
     pub node_id: u64,
-    /// Rows that it begins with.
+    /// The number of records in the initial state.
     pub record_count: u64,
 }
 
-/// Larger than every one before, also than those of which nothing is known here, such as an
-/// earlier restoration of the same backup.
+/// Returns an incarnation number above `last`. It is based on the clock, so that it also exceeds
+/// incarnations unknown here, such as an earlier restore of the same backup.
 fn next_incarnation(last: u64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(0, |it| it.as_secs()).max(last + 1)
@@ -49,7 +49,7 @@ fn store_dir(work_dir: &Path) -> std::path::PathBuf {
     work_dir.join("replica")
 }
 
-/// Reads the frames of a backup.
+/// Reads the frames of a backup file.
 struct BackupReader(BufReader<File>);
 
 impl BackupReader {
@@ -66,7 +66,7 @@ impl BackupReader {
         Ok(BackupReader(reader))
     }
 
-    /// Compares the sum at the end of a backup with all that is before it.
+    /// Verifies the SHA-256 checksum at the end of a backup against the preceding bytes.
     fn verify_checksum(path: &Path) -> Result<()> {
         let BackupReader(mut reader) = BackupReader::open(path)?;
         let mut digest = Context::new(&SHA256);
@@ -121,11 +121,12 @@ impl BackupReader {
     }
 }
 
-/// Makes a store of a backup in a folder that has none: one master, of the cluster's next
-/// incarnation, that others join.
+/// Restores a backup into a work directory that has no store. The result is a single-master cluster
+/// with a new incarnation, which other masters can join.
 ///
 /// # Errors
-/// The folder has a store, or the backup is no good; nothing has changed then.
+/// The directory already has a store, or the backup is invalid. No store is created or changed in
+/// that case.
 pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
     let store = store_dir(work_dir);
     ensure!(
@@ -134,7 +135,7 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
         work_dir.display()
     );
     BackupReader::verify_checksum(backup)?;
-    // Read again: first for what it says of the cluster, which stands in its rows.
+    // This pass finds the cluster record, which is needed for the new store's identity.
     let mut backup_reader = BackupReader::open(backup)?;
     let mut origin = backup_reader.read_origin()?;
     let mut state = ClusterState::new();
@@ -162,7 +163,7 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
     let identity = StoreIdentity {
         store_id: uuid::Uuid::new_v4().to_string(),
         cluster_id: cluster.cluster_id.clone(),
-        // Ids of members are never given twice.
+        // Node IDs are never reused.
         node_id: origin.members.max_assigned_id + 1,
         incarnation: next_incarnation(cluster.incarnation),
     };
@@ -172,7 +173,7 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
         std::fs::remove_dir_all(&staging_dir)?;
     }
     let fetched = stage_snapshot(backup, &staging_dir, &origin, &identity)?;
-    // Everything that a master would find must make a state now.
+    // Verify now that a master will be able to load these records.
     snapshot_transfer::load_state(fetched.records())
         .context("cannot load the state in the backup")?;
     RaftStore::create(&store, &identity, &origin.members, Some(fetched))?;
@@ -209,12 +210,12 @@ fn stage_snapshot(
     }
 }
 
-/// Makes the master of a folder the only voter, of the cluster's next incarnation: for a cluster
-/// whose other voters are gone for good. What its log holds is kept, committed or not; what only
-/// the others had is lost.
+/// Makes the master in `work_dir` the only voter of a new cluster incarnation, after the other
+/// voters are permanently lost. All entries in its log are kept, committed or not. Entries that
+/// only the other masters had are lost.
 ///
 /// # Errors
-/// There is no state, a master runs on it, or it is damaged.
+/// The directory has no state, is in use by a running master, or is corrupted.
 pub fn recover(work_dir: &Path) -> Result<RecoveredCluster> {
     let directory = store_dir(work_dir);
     ensure!(
@@ -235,7 +236,7 @@ pub fn recover(work_dir: &Path) -> Result<RecoveredCluster> {
         .get(&identity.node_id)
         .cloned()
         .unwrap_or_default();
-    // A survivor that cannot be started is none.
+    // Fail before changing anything if a master could not load this state.
     snapshot_transfer::load_state(store.records()).map_err(|it| it.into_store_error(&directory))?;
     store.force_single_voter(member_metadata, next_incarnation(identity.incarnation))?;
     let record_count = store.records().count() as u64;

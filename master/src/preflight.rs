@@ -1,5 +1,5 @@
-//! What stands in the way of a start, looked for without starting: ports, folders, files, the
-//! other masters and ZooKeeper. Changes nothing.
+//! Preflight checks for `--check`: ports, directories, files, the other masters and ZooKeeper. The
+//! checks neither start the master nor modify anything.
 
 use crate::{
     config::MasterSettings,
@@ -10,7 +10,7 @@ use std::net::{SocketAddr, TcpListener};
 use tepui_replication::RaftStore;
 use tepui_server::{startup, startup_errors::StartupErrors};
 
-/// Writes down everything that a master with these settings would fail at.
+/// Records in `errors` every problem that would prevent a master with these settings from starting.
 pub(crate) async fn run_checks(settings: &MasterSettings, errors: &mut StartupErrors) {
     startup::check_dir("work_dir", settings.flags.work_dir.as_deref(), errors);
     startup::check_dir(
@@ -28,7 +28,7 @@ pub(crate) async fn run_checks(settings: &MasterSettings, errors: &mut StartupEr
     }
     let store = settings.store_dir();
     let has_store = RaftStore::exists(&store);
-    // Another port than the one asked for is known only when it is bound.
+    // A fallback port is known only after binding it.
     let bound = match settings.allow_raft_port_fallback {
         true => {
             TcpListener::bind(SocketAddr::new(raft_listen.ip(), 0)).and_then(|it| it.local_addr())

@@ -1,4 +1,4 @@
-//! A whole master in this process, spoken to by gRPC and HTTP over loopback.
+//! End-to-end tests of an in-process master through its gRPC and HTTP APIs on loopback.
 
 use bytes::{Buf, BufMut};
 use prost::Message;
@@ -28,7 +28,7 @@ use tonic::{
     transport::Channel,
 };
 
-/// How long any answer may take before a test fails.
+/// How long a test waits for any response before it fails.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct TestMaster {
@@ -49,7 +49,7 @@ async fn start_master(flags: &[&str]) -> TestMaster {
         handle,
         _work_dir: dir,
     };
-    // Until it leads it answers 503.
+    // The master responds with 503 until it is the leader.
     timeout(RESPONSE_TIMEOUT, async {
         while !master
             .http("GET", "/state", "")
@@ -106,7 +106,7 @@ fn subscribe_call(failover_timeout: f64) -> scheduler::Call {
     }
 }
 
-/// A gRPC subscription.
+/// A framework subscribed over gRPC.
 struct TestFramework {
     calls: mpsc::Sender<scheduler::Call>,
     events: Streaming<scheduler::Event>,
@@ -170,7 +170,7 @@ impl TestFramework {
     }
 }
 
-/// An agent's end of a link.
+/// A fake agent that holds an agent link.
 struct TestAgent {
     outgoing: mpsc::Sender<AgentMessage>,
     incoming: Streaming<MasterMessage>,
@@ -214,7 +214,7 @@ impl TestAgent {
             outgoing: frames,
             incoming,
         };
-        // Who leads is said at once, the invitation follows.
+        // The master first reports the leader, then invites the agent to register.
         for here in [false, true] {
             let message = agent.next_message().await;
             assert!(
@@ -262,7 +262,7 @@ async fn grpc_framework_gets_offers_and_its_calls_are_validated() {
     request.metadata_mut().insert("mesos-stream-id", stream_id);
     client.call(request).await.unwrap();
 
-    // On the stream: declined for no time at all, the agent is offered again.
+    // A DECLINE sent on the stream with `refuse_seconds` of 0 gets the agent offered again.
     let mut decline = framework.call(scheduler::call::Type::Decline);
     decline.decline = Some(scheduler::call::Decline {
         offer_ids: offers.into_iter().map(|it| it.id).collect(),
@@ -273,7 +273,7 @@ async fn grpc_framework_gets_offers_and_its_calls_are_validated() {
     framework.calls.send(decline).await.unwrap();
     framework.next_event(scheduler::event::Type::Offers).await;
 
-    // A call that cannot be read ends the stream with its reason.
+    // An invalid call ends the stream with an error status.
     framework
         .calls
         .send(scheduler::Call::default())
@@ -316,7 +316,7 @@ async fn oversized_agent_frame_is_rejected_with_a_reason() {
     master.handle.shutdown().await;
 }
 
-/// A task for an offer.
+/// Returns a task that fits the offer.
 fn task_for_offer(offer: &v1::Offer) -> v1::TaskInfo {
     v1::TaskInfo {
         name: "task".into(),
@@ -338,7 +338,7 @@ fn task_for_offer(offer: &v1::Offer) -> v1::TaskInfo {
     }
 }
 
-/// Sends bytes as they are, as a client of a later version would.
+/// A codec that sends raw bytes, to imitate a client of a newer version.
 struct RawCodec;
 
 impl Codec for RawCodec {
@@ -376,7 +376,7 @@ impl Decoder for RawCodec {
     }
 }
 
-/// A length-delimited field.
+/// Encodes a length-delimited protobuf field.
 fn encode_field(number: u32, content: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let kind = prost::encoding::WireType::LengthDelimited;
@@ -394,7 +394,7 @@ async fn unknown_protobuf_fields_are_passed_to_the_agent() {
     let offers = framework.next_event(scheduler::event::Type::Offers).await;
     let offer = offers.offers.unwrap().offers.remove(0);
 
-    // Call.accept.operations.launch.task_infos, the task with a field of the future.
+    // Builds `Call.accept.operations.launch.task_infos` with an unknown field in the task.
     let unknown_field = encode_field(12_345, b"from the future");
     let task = [
         task_for_offer(&offer).encode_to_vec(),
@@ -433,7 +433,7 @@ async fn unknown_protobuf_fields_are_passed_to_the_agent() {
             )
             .await
     };
-    // A task without its name is refused by the name of the field.
+    // A task without a name is rejected, and the error names the missing field.
     let nameless = encode_field(1, &encode_field(2, &encode_field(1, b"task")));
     let nameless = [launch.encode_to_vec(), encode_field(2, &nameless)].concat();
     let accept_call = framework
@@ -532,7 +532,7 @@ async fn state_machine_panic_does_not_affect_other_clients() {
     .await
     .unwrap();
 
-    // The old stream, the old id, the old offer: all of them still good.
+    // The stream, framework ID and offer from before the panic are all still valid.
     let mut accept = framework.call(scheduler::call::Type::Accept);
     let task = task_for_offer(&offers[0]);
     accept.accept = Some(scheduler::call::Accept {
@@ -612,7 +612,8 @@ async fn readwrite_realm_requires_credentials() {
     master.handle.shutdown().await;
 }
 
-/// The same rules as over HTTP: for what is asked, what is seen, and what frameworks are.
+/// The ACLs apply as they do over HTTP: to operator calls, to visible objects and to framework
+/// registration.
 #[tokio::test]
 async fn acls_are_enforced_over_grpc() {
     use v1::master::{Call, call::Type};

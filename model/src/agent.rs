@@ -1,4 +1,4 @@
-//! Agents: what they say of themselves, and which changes of it keep their id.
+//! Agent descriptions (`AgentInfo`), capabilities and reconfiguration policies.
 
 use crate::{
     AgentId, Resources,
@@ -9,15 +9,15 @@ use bytes::Bytes;
 use prost::Message;
 use std::{fmt, sync::Arc};
 
-/// A capability of an agent.
+/// An agent capability.
 pub type Capability = wire::agent_info::capability::Type;
 
-/// The capabilities of an agent.
+/// A bit set of agent capabilities.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AgentCapabilities(u32);
 
 impl AgentCapabilities {
-    /// Everything that this version knows.
+    /// Returns all capabilities known to this version.
     pub fn all() -> AgentCapabilities {
         // Zero is UNKNOWN.
         (1..32)
@@ -25,31 +25,31 @@ impl AgentCapabilities {
             .collect()
     }
 
-    /// Whether the agent has it.
+    /// Returns whether the set contains `capability`.
     pub fn is(self, capability: Capability) -> bool {
         self.0 & 1 << (capability as i32) != 0
     }
 
-    /// The same with one more.
+    /// Returns the set with `capability` added.
     #[must_use]
     pub fn with(self, capability: Capability) -> AgentCapabilities {
         AgentCapabilities(self.0 | 1 << (capability as i32))
     }
 
-    /// The same with one less.
+    /// Returns the set with `capability` removed.
     #[must_use]
     pub fn without(self, capability: Capability) -> AgentCapabilities {
         AgentCapabilities(self.0 & !(1 << (capability as i32)))
     }
 
-    /// All it has, in the order of their numbers.
+    /// Iterates over the capabilities in order of their enum values.
     pub fn iter(self) -> impl Iterator<Item = Capability> {
         (0..32)
             .filter_map(|it| Capability::try_from(it).ok())
             .filter(move |it| self.is(*it))
     }
 
-    /// From their names on the wire; names that are not known are left out.
+    /// Builds a set from protobuf enum names, ignoring unknown names.
     pub fn from_names<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> AgentCapabilities {
         names
             .into_iter()
@@ -57,7 +57,7 @@ impl AgentCapabilities {
             .collect()
     }
 
-    /// Their names on the wire.
+    /// Returns the protobuf enum names of the capabilities.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         self.iter().map(|it| it.as_str_name())
     }
@@ -77,17 +77,17 @@ impl fmt::Debug for AgentCapabilities {
     }
 }
 
-/// Where a machine stands.
+/// The fault domain (region and zone) of a host.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FaultDomain {
-    /// The region; frameworks without REGION_AWARE get only agents of the master's.
+    /// The region. Frameworks without REGION_AWARE are only offered agents in the master's region.
     pub region: Arc<str>,
-    /// The zone in the region.
+    /// The zone within the region.
     pub zone: Arc<str>,
 }
 
 impl FaultDomain {
-    /// From the message of the wire; none when it holds no fault domain.
+    /// Converts from the protobuf message. Returns `None` if it has no fault domain.
     pub fn from_wire(domain: &wire::DomainInfo) -> Option<FaultDomain> {
         let domain = domain.fault_domain.as_ref()?;
         Some(FaultDomain {
@@ -96,7 +96,7 @@ impl FaultDomain {
         })
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::DomainInfo {
         use wire::domain_info::{
             FaultDomain as Wire, fault_domain::RegionInfo, fault_domain::ZoneInfo,
@@ -114,19 +114,21 @@ impl FaultDomain {
     }
 }
 
-/// What offers say of an agent's host. Read without the rest of the agent's description, of
-/// which there are as many as agents at the birth of a machine.
+/// The host details that offers include.
+///
+/// Decoded without the rest of the `AgentInfo`, because the master reads one per agent when it
+/// recovers its state machine.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Host {
-    /// The name of the host.
+    /// The host name.
     pub hostname: Arc<str>,
-    /// What its operator says of it.
+    /// The operator-defined attributes.
     pub attributes: Attributes,
-    /// Where it stands.
+    /// The fault domain.
     pub domain: Option<FaultDomain>,
 }
 
-/// The fields of `mesos.v1.AgentInfo` that [`Host`] is made of.
+/// The subset of `mesos.v1.AgentInfo` fields needed for [`Host`].
 #[derive(Clone, PartialEq, Message)]
 struct HostFields {
     #[prost(string, tag = "1")]
@@ -138,7 +140,7 @@ struct HostFields {
 }
 
 impl Host {
-    /// Reads the payload of an [`AgentInfo`]; what cannot be read is empty, as there.
+    /// Decodes the payload of an [`AgentInfo`]. As in that type, invalid fields are left empty.
     pub fn from_payload(payload: &Bytes) -> Host {
         let fields = HostFields::decode(payload.clone()).unwrap_or_default();
         Host {
@@ -149,37 +151,38 @@ impl Host {
     }
 }
 
-/// Bytes of a host's name: what names may have.
+/// Maximum length of a host name, as in DNS.
 const MAX_HOSTNAME_BYTES: usize = 255;
-/// Bytes of all attributes together.
+/// Maximum encoded size of all attributes combined.
 const MAX_ATTRIBUTES_BYTES: usize = 64 << 10;
 
-/// What an agent says of itself. Reading it never fails; [`AgentInfo::validate`] says what is
-/// wrong about it.
+/// The description that an agent registers with. Parsing never fails; [`AgentInfo::validate`]
+/// reports errors.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentInfo {
-    /// Its id, if it has one already.
+    /// The agent ID, if one has been assigned.
     pub id: Option<AgentId>,
-    /// The name of its host.
+    /// The host name.
     pub hostname: String,
-    /// The port of its HTTP endpoint.
+    /// The port of the agent's HTTP endpoint.
     pub port: u16,
-    /// What its operator says of it.
+    /// The operator-defined attributes.
     pub attributes: Attributes,
-    /// Where it stands.
+    /// The fault domain.
     pub domain: Option<FaultDomain>,
-    /// What it was started with: neither dynamic reservations nor volumes.
+    /// The resources configured at startup, without dynamic reservations or volumes.
     pub resources: Resources,
-    /// What cannot be read of resources and attributes, which are empty then.
+    /// The error from parsing the resources or attributes. The field that failed is left empty.
     pub fault: Option<resources::Error>,
-    /// `mesos.v1.AgentInfo` as it came.
+    /// The encoded `mesos.v1.AgentInfo` as received.
     pub payload: Bytes,
-    /// The same, decoded.
+    /// The decoded payload.
     pub wire: Arc<wire::AgentInfo>,
 }
 
 impl AgentInfo {
-    /// Reads the message; `raw` is what it was decoded from, if it came as protobuf.
+    /// Converts from the protobuf message. `raw` is its original encoding, if it arrived as
+    /// protobuf.
     pub fn from_wire(info: wire::AgentInfo, raw: Option<Bytes>) -> AgentInfo {
         let payload = payload::or_encoded(raw, &info);
         let (resources, resources_error) = value_and_error(Resources::from_wire(&info.resources));
@@ -199,19 +202,19 @@ impl AgentInfo {
         }
     }
 
-    /// Reads what was kept. Bytes that are not such a message read as an empty one; none are kept
-    /// that were not decoded before.
+    /// Decodes a stored payload. Invalid bytes yield an empty message, but payloads are only stored
+    /// after they have been decoded successfully.
     pub fn from_payload(payload: Bytes) -> AgentInfo {
         let info = wire::AgentInfo::decode(payload.clone()).unwrap_or_default();
         AgentInfo::from_wire(info, Some(payload))
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::AgentInfo {
         (*self.wire).clone()
     }
 
-    /// The same with an id.
+    /// Returns a copy with the agent ID set.
     #[must_use]
     pub fn with_id(&self, id: &AgentId) -> AgentInfo {
         if self.id.as_ref() == Some(id) {
@@ -225,12 +228,14 @@ impl AgentInfo {
         AgentInfo::from_payload(payload::patched(&self.payload, &patch))
     }
 
-    /// Whether resources and attributes can be read, and the resources are such as an agent is
-    /// started with: neither dynamically reserved, nor persistent volumes, nor allocated, with
-    /// whole gpus.
+    /// Validates the agent's description.
+    ///
+    /// The resources and attributes must parse, and the host name and attributes must be within
+    /// their size limits. The resources must be valid startup resources: no dynamic reservations,
+    /// persistent volumes, allocations or fractional GPUs.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// Returns the first violation found.
     pub fn validate(&self) -> Result<(), InvalidAgentInfo> {
         if let Some(fault) = &self.fault {
             return Err(InvalidAgentInfo::Unreadable(fault.clone()));
@@ -268,11 +273,11 @@ impl AgentInfo {
         Ok(())
     }
 
-    /// Whether an agent that was known by `self` may go on with its id as `new`
-    /// (`--reconfiguration_policy`). The id itself is not compared.
+    /// Checks whether an agent registered as `self` may keep its ID when it re-registers as `new`
+    /// (`--reconfiguration_policy`). The ID itself is not compared.
     ///
     /// # Errors
-    /// What changed in a way that the policy does not allow.
+    /// Returns the first change that `policy` does not allow.
     pub fn check_reconfiguration(
         &self,
         new: &AgentInfo,
@@ -325,8 +330,8 @@ impl AgentInfo {
     }
 }
 
-/// Whether an attribute is the old one or more of it: numbers and texts are equal, ranges and
-/// sets hold at least what they held.
+/// Returns whether `new` equals or extends `old`: scalars and text values must be equal, ranges and
+/// sets must be supersets.
 fn is_additive_change(old: &Attribute, new: &Attribute) -> bool {
     old.name == new.name
         && match (&old.value, &new.value) {
@@ -343,66 +348,67 @@ fn value_and_error<T: Default, E>(result: Result<T, E>) -> (T, Option<E>) {
     }
 }
 
-/// The field of `AgentInfo` that the master sets; number as there.
+/// The `AgentInfo` field that the master sets, with the same protobuf tag.
 #[derive(Clone, PartialEq, Message)]
 struct AgentInfoPatch {
     #[prost(message, optional, tag = "6")]
     id: Option<payload::IdMessage>,
 }
 
-/// Why an agent's description is refused.
+/// The reason an agent's description is rejected.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum InvalidAgentInfo {
-    /// Resources or attributes.
+    /// The resources or attributes cannot be parsed.
     #[error("agent_info: {0}")]
     Unreadable(resources::Error),
-    /// A text that goes into every offer, and is kept by who runs something there.
+    /// A field exceeds its size limit. These fields are copied into every offer and stored by
+    /// frameworks that launch tasks on the agent.
     #[error("agent_info.{field} has {bytes} bytes: expected at most {most}")]
     Long {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// How long it is.
+        /// The actual size in bytes.
         bytes: usize,
-        /// How long it may be.
+        /// The maximum size in bytes.
         most: usize,
     },
-    /// A resource that no agent is started with.
+    /// A resource is not valid as a startup resource.
     #[error("agent_info.resources: {resource} {fault}")]
     Resource {
-        /// The resource.
+        /// The resource in text form.
         resource: String,
-        /// What is wrong, as a predicate.
+        /// The violation, phrased to follow the resource in a sentence.
         fault: &'static str,
     },
 }
 
-/// What may change while an agent keeps its id.
+/// The changes an agent may make to its configuration while keeping its ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReconfigurationPolicy {
-    /// Nothing.
+    /// No changes are allowed.
     Equal,
-    /// Resources and attributes may be added or grow; a domain may be added.
+    /// Resources and attributes may be added or extended, and a fault domain may be added.
     Additive,
 }
 
-/// A change that the policy does not allow.
+/// A configuration change that the reconfiguration policy does not allow.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{field} changed from \"{from}\" to \"{to}\", which reconfiguration_policy {policy} does not allow"
 )]
 pub struct ReconfigurationError {
-    /// What changed.
+    /// The field that changed.
     pub field: &'static str,
-    /// What it was.
+    /// The previous value.
     pub from: String,
-    /// What it is.
+    /// The new value.
     pub to: String,
-    /// The policy.
+    /// The policy in effect.
     pub policy: ReconfigurationPolicy,
 }
 
 impl fmt::Display for ReconfigurationPolicy {
-    /// The flag's value.
+    /// Formats the policy as a value of `--reconfiguration_policy`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             ReconfigurationPolicy::Equal => "equal",
@@ -445,7 +451,7 @@ mod tests {
     #[test]
     fn reconfiguration_policies_accept_only_permitted_changes() {
         let old = info("cpus:4;ports:[1-10]", "rack:r1;level:1;r:[1-5]");
-        // New resources, new attributes, fits equal, fits additive.
+        // Columns: new resources, new attributes, allowed by `equal`, allowed by `additive`.
         let cases = [
             ("ports:[1-10];cpus:4", "rack:r1;level:1;r:[1-5]", true, true),
             (

@@ -1,4 +1,4 @@
-//! Attributes: what an operator says about an agent.
+//! Agent attributes: operator-defined name-value pairs.
 
 use crate::{
     resources::{Error, Ranges, Scalar, Set, Value},
@@ -9,64 +9,66 @@ use std::{fmt, sync::Arc};
 /// The value of an attribute.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AttributeValue {
-    /// A number with three decimal digits; may be negative.
+    /// A number with three decimal places. May be negative.
     Scalar(Scalar),
-    /// Numbers.
+    /// Integer ranges.
     Ranges(Ranges),
-    /// Words.
+    /// A set of strings.
     Set(Set),
-    /// A text.
+    /// A string.
     Text(Arc<str>),
 }
 
-/// One attribute.
+/// A named agent attribute.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Attribute {
-    /// Its name; may come several times.
+    /// The name, which need not be unique.
     pub name: Arc<str>,
-    /// Its value.
+    /// The value.
     pub value: AttributeValue,
 }
 
-/// The attributes of an agent in the order given. Cheap to clone.
+/// An agent's attributes in their original order. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Attributes(Arc<[Attribute]>);
 
 impl Attributes {
-    /// The attributes in the order given.
+    /// Iterates over the attributes in their original order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Attribute> {
         self.0.iter()
     }
 
-    /// The first attribute of the name: offer constraints look at no other.
+    /// Returns the first attribute named `name`. Offer constraints ignore later ones.
     pub fn get(&self, name: &str) -> Option<&Attribute> {
         self.iter().find(|it| &*it.name == name)
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no attributes.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// From the messages of the wire.
+    /// Converts from protobuf messages.
     ///
     /// # Errors
-    /// The attribute whose value does not fit its type.
+    /// Fails if an attribute has an empty name, or a value that is invalid or does not match its
+    /// type.
     pub fn from_wire(attributes: &[wire::Attribute]) -> Result<Attributes, Error> {
         let parsed: Result<_, _> = attributes.iter().map(Attribute::from_wire).collect();
         Ok(Attributes(parsed?))
     }
 
-    /// The messages of the wire.
+    /// Converts to protobuf messages.
     pub fn to_wire(&self) -> Vec<wire::Attribute> {
         self.iter().map(Attribute::to_wire).collect()
     }
 
-    /// Reads `rack:r1;cores:8;ports:[1-2];set:{a,b}`, as the agent's flag has it. What is neither
-    /// a number, ranges nor a set is a text.
+    /// Parses the format of the agent's `--attributes` flag:
+    /// `rack:r1;cores:8;ports:[1-2];set:{a,b}`. A value that is not a number, ranges or a set is
+    /// parsed as text.
     ///
     /// # Errors
-    /// A part without name or value.
+    /// Fails if an entry has no name or no value.
     pub fn parse(text: &str) -> Result<Attributes, Error> {
         let entries = text.split(';').map(str::trim).filter(|it| !it.is_empty());
         let parsed: Result<_, _> = entries.map(Attribute::parse).collect();
@@ -86,7 +88,7 @@ impl Attribute {
             text: entry.to_owned(),
             fault,
         };
-        // Only the first colon divides: a text may hold others, such as a URL.
+        // Split at the first colon only, because a text value such as a URL may contain more.
         let (name, value) = entry
             .split_once(':')
             .ok_or_else(|| syntax_error("missing ':'"))?;
@@ -105,7 +107,7 @@ impl Attribute {
                 Ok(Value::Scalar(_)) | Err(_) => text(),
             }
         } else {
-            // Words such as `inf` and `nan` are words here.
+            // `inf` and `nan` are treated as text, not as numbers.
             let number = value.parse().ok().filter(|it: &f64| it.is_finite());
             match number.map(|it| Scalar::from_f64_signed(name, it)) {
                 Some(Ok(it)) => AttributeValue::Scalar(it),
@@ -154,7 +156,7 @@ impl Attribute {
         Ok(Attribute { name, value })
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::Attribute {
         use wire::value::Type;
         let mut attribute = wire::Attribute {
@@ -185,7 +187,7 @@ impl Attribute {
         attribute
     }
 
-    /// The text, if it is one.
+    /// Returns the value if it is of type TEXT.
     pub fn as_text(&self) -> Option<&str> {
         match &self.value {
             AttributeValue::Text(it) => Some(it),
@@ -206,7 +208,7 @@ impl fmt::Display for AttributeValue {
 }
 
 impl fmt::Display for Attributes {
-    /// `rack:r1; cores:8`.
+    /// Formats as `rack:r1; cores:8`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, it) in self.iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };

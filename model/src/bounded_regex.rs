@@ -1,21 +1,25 @@
-//! Regular expressions that clients send.
+//! Complexity limits for regular expressions supplied by clients.
 //!
-//! Who matches them does so in linear time and bounds what a compiled one takes. But a few bytes can stand for very many
-//! (`(a|b){999}`), and a list of such expressions would keep whoever compiles it busy for minutes. So it is asked here first.
+//! The regex engines match in linear time and limit the size of a compiled pattern. However, a
+//! short pattern can expand enormously (`(a|b){999}`), and compiling a list of such patterns could
+//! take minutes. Callers therefore check a pattern here before compiling it.
 
 use regex_syntax::ast::{Ast, RepetitionKind, RepetitionRange, parse::Parser};
 
-/// Bytes of an expression: a list of some hundred hosts.
+/// Maximum pattern length, enough for a list of several hundred host names.
 const MAX_PATTERN_BYTES: usize = 16 << 10;
 
-/// Characters that an expression may stand for when it writes out what it repeats, and so many more for each byte of its own.
+/// Base limit on a pattern's length with all repetitions expanded. Each byte of the pattern raises
+/// the limit by [`EXPANDED_LEN_PER_BYTE`].
 const BASE_EXPANDED_LEN: u64 = 300;
 const EXPANDED_LEN_PER_BYTE: u64 = 10;
 
-/// Whether a client may send an expression. What cannot be read is for who compiles it to tell.
+/// Checks that a client's pattern is within the complexity limits. Syntax errors are left for the
+/// regex compiler to report.
 ///
 /// # Errors
-/// It is too long, or repeats too much; as a predicate.
+/// Fails if the pattern is too long or expands too much. The message is phrased to follow the
+/// pattern in a sentence.
 pub fn check_complexity(pattern: &str) -> Result<(), String> {
     let length = pattern.len();
     if length > MAX_PATTERN_BYTES {
@@ -24,7 +28,7 @@ pub fn check_complexity(pattern: &str) -> Result<(), String> {
         ));
     }
     let max_expanded_len = BASE_EXPANDED_LEN + EXPANDED_LEN_PER_BYTE * length as u64;
-    // Its depth is bounded.
+    // The parser limits nesting depth, so the recursion is bounded.
     match Parser::new().parse(pattern) {
         Ok(ast) if expanded_len(&ast) > max_expanded_len => Err(format!(
             "has too many repetitions: expected at most {max_expanded_len} characters when \
@@ -34,7 +38,7 @@ pub fn check_complexity(pattern: &str) -> Result<(), String> {
     }
 }
 
-/// How many characters an expression has when it writes out what it repeats.
+/// Returns the number of characters in a pattern with all repetitions expanded.
 fn expanded_len(ast: &Ast) -> u64 {
     let total_len = |nodes: &[Ast]| nodes.iter().map(expanded_len).fold(0, u64::saturating_add);
     match ast {
@@ -74,7 +78,7 @@ mod tests {
             ("((.{9}){9}){9,}", false),
             ("(((a{4294967295}){4294967295}){4294967295}){9}", false),
             (&r"\w".repeat(10_000), false),
-            // Somebody else says what is wrong.
+            // Syntax errors are reported by the regex compiler.
             ("(a{999", true),
         ] {
             assert_eq!(check_complexity(pattern).is_ok(), is_accepted, "{pattern}");

@@ -1,4 +1,4 @@
-//! Calls of schedulers, read and checked as far as no state is needed.
+//! Scheduler API calls: parsing and stateless validation.
 
 use crate::{
     AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Principal, Role, TaskId, Uuid,
@@ -11,12 +11,12 @@ use wire::scheduler::call::Type;
 
 pub use crate::offer::OfferFilters;
 
-/// Why a call is answered with 400.
+/// The reason a call is rejected with 400 Bad Request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidCall {
-    /// The field at fault.
+    /// The invalid field.
     pub field: &'static str,
-    /// What is wrong, naming the field.
+    /// The error message, which names the field.
     pub message: String,
 }
 
@@ -28,24 +28,26 @@ impl fmt::Display for InvalidCall {
 
 impl std::error::Error for InvalidCall {}
 
-/// What SUBSCRIBE and UPDATE_FRAMEWORK say.
+/// The body of a SUBSCRIBE or UPDATE_FRAMEWORK call.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Subscribe {
-    /// Who the framework is. Not validated yet: a bad one is answered on the stream.
+    /// The framework's description. Not validated yet, because validation errors are reported on
+    /// the event stream.
     pub framework_info: FrameworkInfo,
-    /// Roles that get no offers until they are revived.
+    /// Roles that receive no offers until they are revived.
     pub suppressed_roles: Vec<Role>,
-    /// Which agents are of use.
+    /// Constraints on which agents are offered to the framework.
     pub offer_constraints: Option<Arc<wire::scheduler::OfferConstraints>>,
-    /// `mesos.v1.scheduler.OfferConstraints` as it came; empty when there is none.
+    /// The encoded `mesos.v1.scheduler.OfferConstraints` as received; empty if absent.
     pub offer_constraints_payload: Bytes,
 }
 
 impl Subscribe {
-    /// Whether the framework claims to be who authenticated; claiming nothing is fine.
+    /// Checks that the principal in `framework_info` matches the authenticated principal. Passes if
+    /// either is absent.
     ///
     /// # Errors
-    /// It claims to be somebody else.
+    /// Fails if the two principals differ.
     pub fn check_principal(&self, authenticated: Option<&Principal>) -> Result<(), InvalidCall> {
         match (authenticated, &self.framework_info.principal) {
             (Some(authenticated), Some(claimed)) if authenticated != claimed => Err(InvalidCall {
@@ -59,168 +61,171 @@ impl Subscribe {
     }
 }
 
-/// One task of RECONCILE.
+/// A task listed in a RECONCILE call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReconcileTask {
-    /// The task.
+    /// The task ID.
     pub task_id: TaskId,
-    /// Where the framework thinks that it is.
+    /// The agent that the framework believes is running the task.
     pub agent_id: Option<AgentId>,
 }
 
-/// One operation of RECONCILE_OPERATIONS.
+/// An operation listed in a RECONCILE_OPERATIONS call.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReconcileOperation {
-    /// The operation.
+    /// The operation ID.
     pub operation_id: OperationId,
-    /// Where the framework thinks that it is.
+    /// The agent that the framework believes has the operation.
     pub agent_id: Option<AgentId>,
-    /// The provider whose resources it concerns.
+    /// The resource provider whose resources the operation affects.
     pub resource_provider_id: Option<ResourceProviderId>,
 }
 
-/// A call of a scheduler.
+/// A scheduler API call.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Call {
-    /// A framework comes (back).
+    /// Subscribes or resubscribes a framework.
     Subscribe(Box<Subscribe>),
-    /// A framework ends, and all its tasks with it.
+    /// Removes the framework and kills all its tasks.
     Teardown,
-    /// Use offers.
+    /// Accepts offers.
     Accept {
-        /// The offers, all of one agent and role.
+        /// The offers, which must all be for the same agent and role.
         offer_ids: Vec<OfferId>,
-        /// What to do with them, in order.
+        /// The operations to apply, in order.
         operations: Vec<OfferOperation>,
-        /// For what is left of them.
+        /// The filter for the unused resources.
         filters: OfferFilters,
     },
-    /// Use no offers.
+    /// Declines offers.
     Decline {
-        /// The offers.
+        /// The offers to decline.
         offer_ids: Vec<OfferId>,
-        /// How long not to offer the same again.
+        /// How long to wait before offering these resources again.
         filters: OfferFilters,
     },
-    /// Agree to give resources back.
+    /// Accepts inverse offers, agreeing to release resources.
     AcceptInverseOffers {
-        /// The inverse offers.
+        /// The inverse offers to accept.
         offer_ids: Vec<OfferId>,
-        /// How long not to ask again.
+        /// How long to wait before sending another inverse offer.
         filters: OfferFilters,
     },
-    /// Refuse to give resources back.
+    /// Declines inverse offers.
     DeclineInverseOffers {
-        /// The inverse offers.
+        /// The inverse offers to decline.
         offer_ids: Vec<OfferId>,
-        /// How long not to ask again.
+        /// How long to wait before sending another inverse offer.
         filters: OfferFilters,
     },
-    /// Drop filters, and ask for offers again.
+    /// Clears offer filters and resumes offers.
     Revive {
-        /// For these roles; empty for all. Not validated: a bad one makes the call do nothing.
+        /// The roles to revive; empty means all. Not validated: an invalid role makes the call a
+        /// no-op.
         roles: Vec<Role>,
     },
-    /// Ask for no offers.
+    /// Stops offers until the next REVIVE.
     Suppress {
-        /// For these roles; empty for all. Not validated: a bad one makes the call do nothing.
+        /// The roles to suppress; empty means all. Not validated: an invalid role makes the call a
+        /// no-op.
         roles: Vec<Role>,
     },
-    /// End a task.
+    /// Kills a task.
     Kill {
-        /// The task.
+        /// The task to kill.
         task_id: TaskId,
-        /// Where the framework thinks that it is.
+        /// The agent that the framework believes is running the task.
         agent_id: Option<AgentId>,
-        /// In place of the task's own.
+        /// Overrides the task's kill policy.
         kill_policy: Option<wire::KillPolicy>,
     },
-    /// End an executor.
+    /// Shuts down an executor.
     Shutdown {
-        /// The executor.
+        /// The executor to shut down.
         executor_id: ExecutorId,
-        /// Where it is.
+        /// The agent running the executor.
         agent_id: AgentId,
     },
-    /// A status update has been taken note of.
+    /// Acknowledges a task status update.
     Acknowledge {
-        /// From where.
+        /// The agent that sent the update.
         agent_id: AgentId,
-        /// Of which task.
+        /// The task that the update is for.
         task_id: TaskId,
-        /// Which one.
+        /// The UUID of the update.
         uuid: Uuid,
     },
-    /// An operation's status has been taken note of.
+    /// Acknowledges an operation status update.
     AcknowledgeOperationStatus {
-        /// From where.
+        /// The agent that sent the update.
         agent_id: AgentId,
-        /// From which provider.
+        /// The resource provider that sent the update.
         resource_provider_id: Option<ResourceProviderId>,
-        /// Which one.
+        /// The UUID of the update.
         uuid: Uuid,
-        /// Of which operation.
+        /// The operation that the update is for.
         operation_id: OperationId,
     },
-    /// Say what became of tasks.
+    /// Requests the latest state of tasks.
     Reconcile {
-        /// The tasks; empty for all that are known.
+        /// The tasks to reconcile; empty means all known tasks.
         tasks: Vec<ReconcileTask>,
     },
-    /// Say what became of operations.
+    /// Requests the latest state of operations.
     ReconcileOperations {
-        /// The operations; empty for all that are known.
+        /// The operations to reconcile; empty means all known operations.
         operations: Vec<ReconcileOperation>,
     },
-    /// Bytes for an executor.
+    /// Sends a message to an executor.
     Message {
-        /// Where it is.
+        /// The agent running the executor.
         agent_id: AgentId,
-        /// The executor.
+        /// The recipient.
         executor_id: ExecutorId,
-        /// The bytes.
+        /// The opaque message body.
         data: Bytes,
     },
-    /// Wishes for resources, which the allocator does not listen to.
+    /// Requests resources. The allocator ignores this call.
     Request {
-        /// The wishes.
+        /// The resource requests.
         requests: Vec<wire::Request>,
     },
-    /// Change the framework's description.
+    /// Updates the framework's description.
     UpdateFramework(Box<Subscribe>),
 }
 
-/// Offers that one call names.
+/// Maximum number of offer IDs in one call.
 pub const MAX_NAMED_OFFERS: usize = 500_000;
-/// Roles that one call names, however often.
+/// Maximum number of roles in one call, counting duplicates.
 pub const MAX_NAMED_ROLES: usize = 20_000;
 
-/// Numbers of fields on the way from a call to what is kept of it.
+/// Protobuf field numbers that lead from a call to the payloads that are preserved.
 mod field_number {
     pub(super) const SUBSCRIBE: u32 = 3;
     pub(super) const ACCEPT: u32 = 4;
     pub(super) const UPDATE_FRAMEWORK: u32 = 19;
-    /// In Subscribe and UpdateFramework.
+    /// Field of `Subscribe` and `UpdateFramework`.
     pub(super) const FRAMEWORK_INFO: u32 = 1;
     pub(super) const OFFER_CONSTRAINTS: u32 = 3;
-    /// In Accept.
+    /// Field of `Accept`.
     pub(super) const OPERATIONS: u32 = 2;
 }
 
 impl Call {
-    /// Reads a call and makes the checks that need neither state nor principal. `raw` is the body
-    /// that it was decoded from, if that was protobuf: what is passed on (tasks, executors,
-    /// descriptions of frameworks) is cut out of it, so that unknown fields survive.
+    /// Parses a call and runs the checks that need neither cluster state nor the principal.
     ///
-    /// The framework's id comes apart; it is there in every call but a first SUBSCRIBE.
+    /// `raw` is the request body, if it was protobuf. Messages that are forwarded (tasks,
+    /// executors, framework descriptions) are sliced from it to preserve unknown fields.
+    ///
+    /// The framework ID is returned separately. Every call has one except an initial SUBSCRIBE.
     ///
     /// # Errors
-    /// The first check that fails, in Mesos' order; the answer is 400.
+    /// Returns the first failed check, in the same order as Mesos. The response status is 400.
     pub fn from_wire(
         call: wire::scheduler::Call,
         raw: Option<Bytes>,
     ) -> Result<(Option<FrameworkId>, Call), InvalidCall> {
-        // An unknown type counts as absent; UNKNOWN itself ends a real Mesos master.
+        // An unrecognized type is treated as missing. An explicit UNKNOWN crashes a Mesos master.
         let kind = match call.r#type() {
             Type::Unknown => return Err(missing_field("type")),
             kind => kind,
@@ -256,12 +261,12 @@ impl Call {
         Ok((id.clone(), parse_call(kind, call, id, raw)?))
     }
 
-    /// The name of the call's type on the wire.
+    /// Returns the protobuf enum name of the call type.
     pub fn name(&self) -> &'static str {
         self.kind().as_str_name()
     }
 
-    /// The call's type on the wire.
+    /// Returns the protobuf call type.
     pub fn kind(&self) -> Type {
         match self {
             Call::Subscribe(_) => Type::Subscribe,
@@ -297,7 +302,7 @@ fn parse_call(
     raw: Option<Bytes>,
 ) -> Result<Call, InvalidCall> {
     Ok(match kind {
-        // SUBSCRIBE was read before, and UNKNOWN refused.
+        // The caller has already handled SUBSCRIBE and rejected UNKNOWN.
         Type::Unknown | Type::Subscribe => return Err(missing_field("type")),
         Type::Teardown => Call::Teardown,
         Type::Accept => {
@@ -477,7 +482,7 @@ fn parse_offer_ids<T: Into<OfferId>>(
     Ok(ids.into_iter().map(Into::into).collect())
 }
 
-/// All of them are worked on in one step.
+/// Limits the length of a list, because the state machine processes all its items in one step.
 fn check_max_items<T>(
     field: &'static str,
     items: Vec<T>,
@@ -497,7 +502,7 @@ fn parse_uuid(field: &'static str, bytes: &[u8]) -> Result<Uuid, InvalidCall> {
         field,
         message: format!("'{field}' has {} bytes; expected 16", bytes.len()),
     })?;
-    // Nobody makes this one, and Mesos refuses it too.
+    // No update has the nil UUID, and Mesos also rejects it.
     match bytes.iter().all(|it| *it == 0) {
         true => Err(InvalidCall {
             field,
@@ -631,7 +636,7 @@ mod tests {
 
     #[test]
     fn task_payload_preserves_unknown_fields() {
-        // A task with the unknown field 1000, wrapped by hand as a newer client would.
+        // Encode a task with unknown field 1000 manually, as a newer client would send it.
         let mut task = wire::TaskInfo {
             name: "t".into(),
             ..Default::default()

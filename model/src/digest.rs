@@ -1,34 +1,35 @@
-//! The digest by which an agent and the log find out that they agree.
+//! Digest of an agent's state, used to verify that the agent and the replicated log agree.
 //!
-//! After a failover every agent of the cluster comes back, and nearly none has changed: a
-//! digest of a few bytes replaces the registration. Both ends compute it, the agent over its
-//! checkpoints, the leader over its rows.
+//! After a master failover every agent reconnects, and almost none has changed, so a digest of a
+//! few bytes replaces full re-registration. The agent computes the digest from its checkpoints and
+//! the leader from its records.
 
 use crate::{hash, wire};
 use prost::Message;
 
-/// What is digested besides the tasks.
+/// The inputs to the digest other than tasks and executors.
 #[derive(Clone, Copy, Debug)]
 pub struct DigestHeader<'a> {
-    /// The cluster that the agent obeys.
+    /// The cluster that the agent belongs to.
     pub cluster_id: &'a str,
-    /// How often the cluster was restored from a backup: the log may be older than the agent.
+    /// The number of times the cluster was restored from a backup. After a restore, the log may be
+    /// older than the agent's state.
     pub incarnation: u64,
-    /// `mesos.v1.AgentInfo` as the agent registered it.
+    /// The encoded `mesos.v1.AgentInfo` that the agent registered with.
     pub info_payload: &'a [u8],
     /// `ip:port` of the agent's endpoint.
     pub address: &'a str,
-    /// The agent's release.
+    /// The agent's version.
     pub version: &'a str,
-    /// Names of what it can do, in the order of the registration.
+    /// The agent's capability names, in registration order.
     pub capabilities: &'a [String],
-    /// Changes with every boot of its machine.
+    /// The host's boot ID, which changes on every reboot.
     pub boot_id: &'a str,
-    /// Its totals after reservations and volumes, as the log wrote them.
+    /// The agent's total resources, including reservations and volumes, as written in the log.
     pub total: &'a [wire::Resource],
 }
 
-/// The digest being made. Tasks may come in any order.
+/// An incremental digest of an agent's state. Tasks may be added in any order.
 #[derive(Clone, Copy, Debug)]
 pub struct Digest {
     header_hash: u64,
@@ -36,7 +37,7 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Begins with everything but the tasks.
+    /// Starts a digest from the header fields.
     pub fn new(header: DigestHeader<'_>) -> Digest {
         let mut state = hash::bytes(hash::SEED, header.cluster_id.as_bytes());
         state = hash::bytes(state, &header.incarnation.to_le_bytes());
@@ -51,7 +52,7 @@ impl Digest {
         let mut buffer = Vec::new();
         for resource in header.total {
             buffer.clear();
-            // A vector always has room.
+            // Encoding into a `Vec` cannot fail.
             let _ = resource.encode(&mut buffer);
             state = hash::bytes(state, &buffer);
         }
@@ -61,8 +62,8 @@ impl Digest {
         }
     }
 
-    /// Adds a task that is not both ended and acknowledged; `ended` says whether its newest
-    /// state is terminal.
+    /// Adds a task. Callers skip tasks that are both terminal and acknowledged. `is_terminal`
+    /// refers to the task's latest state.
     pub fn task(
         &mut self,
         framework_id: &str,
@@ -77,7 +78,8 @@ impl Digest {
         self.tasks_hash = self.tasks_hash.wrapping_add(state);
     }
 
-    /// Adds an executor of a framework that runs. Without any the digest is as it was before there were such.
+    /// Adds a running custom executor. An agent without executors has the same digest as in
+    /// releases that do not support them.
     pub fn executor(&mut self, framework_id: &str, executor_id: &str, container_id: &str) {
         let mut state = hash::bytes(hash::SEED, b"executor");
         for id in [framework_id, executor_id, container_id] {
@@ -86,7 +88,7 @@ impl Digest {
         self.tasks_hash = self.tasks_hash.wrapping_add(state);
     }
 
-    /// The digest.
+    /// Returns the digest value.
     pub fn finish(self) -> u64 {
         hash::bytes(self.header_hash, &self.tasks_hash.to_le_bytes())
     }

@@ -1,4 +1,4 @@
-//! Events for schedulers.
+//! Scheduler API events.
 
 use crate::{AgentId, ExecutorId, FrameworkId, OfferId, offer::Offer, wire};
 use bytes::Bytes;
@@ -7,56 +7,56 @@ use wire::scheduler::event::{self, Type};
 
 pub use crate::offer::FrameworkFormat;
 
-/// An event for a scheduler.
+/// An event sent to a scheduler.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Event {
-    /// The subscription is there. The first event of every stream.
+    /// Confirms the subscription. This is the first event on a stream.
     Subscribed {
-        /// The framework's id, new or as it was.
+        /// The newly assigned or existing framework ID.
         framework_id: FrameworkId,
-        /// Seconds between two heartbeats.
+        /// The interval between heartbeats.
         heartbeat_interval_seconds: f64,
-        /// The master that leads.
+        /// The leading master.
         master_info: Arc<wire::MasterInfo>,
     },
-    /// Offers, one per agent and role.
+    /// Resource offers, one per agent and role.
     Offers(Vec<Arc<Offer>>),
-    /// Requests to give resources back.
+    /// Requests to release resources.
     InverseOffers(Vec<Arc<wire::InverseOffer>>),
-    /// An offer is void.
+    /// Rescinds an offer.
     Rescind(OfferId),
-    /// An inverse offer is void.
+    /// Rescinds an inverse offer.
     RescindInverseOffer(OfferId),
-    /// What became of a task; with a uuid it wants to be acknowledged.
+    /// A task status update. Must be acknowledged if it has a UUID.
     Update(Box<wire::TaskStatus>),
-    /// What became of an operation; with a uuid it wants to be acknowledged.
+    /// An operation status update. Must be acknowledged if it has a UUID.
     UpdateOperationStatus(Box<wire::OperationStatus>),
-    /// Bytes from an executor.
+    /// A message from an executor.
     Message {
-        /// Where it is.
+        /// The agent running the executor.
         agent_id: AgentId,
-        /// The executor.
+        /// The sender.
         executor_id: ExecutorId,
-        /// The bytes.
+        /// The opaque message body.
         data: Bytes,
     },
-    /// An agent is gone, or an executor ended.
+    /// An agent was lost or an executor terminated.
     Failure {
-        /// The agent.
+        /// The affected agent.
         agent_id: Option<AgentId>,
-        /// The executor, if it is one.
+        /// The executor, if this is an executor failure.
         executor_id: Option<ExecutorId>,
-        /// Its exit status.
+        /// The executor's exit status.
         status: Option<i32>,
     },
-    /// The subscription is refused or over: the last event of a stream.
+    /// The subscription was rejected or terminated. This is the last event on a stream.
     Error(String),
-    /// The master is there.
+    /// Signals that the master is alive.
     Heartbeat,
 }
 
 impl Event {
-    /// The message of the wire, as a framework of the format understands it.
+    /// Converts to the protobuf message, in the format that the framework supports.
     pub fn to_wire(&self, format: FrameworkFormat) -> wire::scheduler::Event {
         let mut event = wire::scheduler::Event {
             r#type: Some(self.kind().into()),
@@ -139,7 +139,7 @@ impl Event {
         event
     }
 
-    /// The event's type on the wire.
+    /// Returns the protobuf event type.
     pub fn kind(&self) -> Type {
         match self {
             Event::Subscribed { .. } => Type::Subscribed,

@@ -1,4 +1,4 @@
-//! Executors: what runs tasks for a framework on an agent.
+//! Executors, which run a framework's tasks on an agent.
 
 use crate::{ExecutorId, FrameworkId, Resources, payload, resources, wire};
 use bytes::Bytes;
@@ -6,44 +6,44 @@ use core::time::Duration;
 use prost::Message;
 use std::sync::Arc;
 
-/// Who writes the executor.
+/// The executor type: built-in or custom.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ExecutorKind {
-    /// Not said; taken as [`ExecutorKind::Custom`], except for task groups.
+    /// Not specified. Treated as [`ExecutorKind::Custom`], except in task groups.
     Unset,
-    /// The built-in one, for task groups.
+    /// The built-in executor for task groups.
     Default,
-    /// The framework's own.
+    /// An executor supplied by the framework.
     Custom,
 }
 
-/// The description of an executor. Reading it never fails; [`crate::validation`] says what is
-/// wrong about it.
+/// The description of an executor. Parsing never fails; [`crate::validation`] reports errors.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecutorInfo {
-    /// Its id, unique per framework and agent.
+    /// The executor ID, unique per framework and agent.
     pub executor_id: ExecutorId,
-    /// Its framework; the master fills it in for LAUNCH.
+    /// The owning framework. The master fills it in for LAUNCH.
     pub framework_id: Option<FrameworkId>,
-    /// Who writes it.
+    /// The executor type.
     pub kind: ExecutorKind,
-    /// What it uses apart from its tasks.
+    /// The executor's own resources, excluding those of its tasks.
     pub resources: Resources,
-    /// What cannot be read of the resources, which are empty then.
+    /// The error from parsing the resources. If set, `resources` is empty.
     pub fault: Option<resources::Error>,
-    /// Whether it has a command.
+    /// Whether `command` is set.
     pub has_command: bool,
-    /// How long it has after SHUTDOWN; none for the agent's default. Negative ones are taken as
-    /// zero (and refused by validation).
+    /// The grace period after SHUTDOWN; `None` means the agent's default. A negative value is read
+    /// as zero and rejected by validation.
     pub shutdown_grace: Option<Duration>,
-    /// `mesos.v1.ExecutorInfo` as it came.
+    /// The encoded `mesos.v1.ExecutorInfo` as received.
     pub payload: Bytes,
-    /// The same, decoded.
+    /// The decoded payload.
     pub wire: Arc<wire::ExecutorInfo>,
 }
 
 impl ExecutorInfo {
-    /// Reads the message; `raw` is what it was decoded from, if it came as protobuf.
+    /// Converts from the protobuf message. `raw` is its original encoding, if it arrived as
+    /// protobuf.
     pub fn from_wire(info: wire::ExecutorInfo, raw: Option<Bytes>) -> ExecutorInfo {
         let payload = payload::or_encoded(raw, &info);
         let (resources, fault) = match Resources::from_wire(&info.resources) {
@@ -69,19 +69,19 @@ impl ExecutorInfo {
         }
     }
 
-    /// Reads what was kept. Bytes that are not such a message read as an empty one; none are kept
-    /// that were not decoded before.
+    /// Decodes a stored payload. Invalid bytes yield an empty message, but payloads are only stored
+    /// after they have been decoded successfully.
     pub fn from_payload(payload: Bytes) -> ExecutorInfo {
         let info = wire::ExecutorInfo::decode(payload.clone()).unwrap_or_default();
         ExecutorInfo::from_wire(info, Some(payload))
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::ExecutorInfo {
         (*self.wire).clone()
     }
 
-    /// The same with its framework's id, resources as they stand.
+    /// Returns a copy with the framework ID set. `resources` is carried over, not parsed again.
     #[must_use]
     pub fn with_framework_id(&self, id: &FrameworkId) -> ExecutorInfo {
         if self.framework_id.as_ref() == Some(id) {
@@ -99,9 +99,10 @@ impl ExecutorInfo {
         }
     }
 
-    /// Whether the two describe the same executor: type, id, data, resources, command, framework,
-    /// name, source, container and discovery are equal. Labels and grace periods may differ.
-    #[allow(deprecated)] // `source` takes part in Mesos' comparison.
+    /// Returns whether both describe the same executor: type, ID, data, resources, command,
+    /// framework, name, source, container and discovery are equal. Labels and grace periods may
+    /// differ.
+    #[allow(deprecated)] // Mesos includes `source` in the comparison.
     pub fn is_same_executor(&self, other: &ExecutorInfo) -> bool {
         let (a, b) = (&self.wire, &other.wire);
         self.kind == other.kind
@@ -120,7 +121,7 @@ impl ExecutorInfo {
     }
 }
 
-/// The field of `ExecutorInfo` that the master sets; number as there.
+/// The `ExecutorInfo` field that the master sets, with the same protobuf tag.
 #[derive(Clone, PartialEq, Message)]
 struct ExecutorInfoPatch {
     #[prost(message, optional, tag = "8")]

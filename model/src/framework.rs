@@ -1,4 +1,4 @@
-//! Frameworks: who they are, what they can, and what a description of one must obey.
+//! Framework descriptions (`FrameworkInfo`), capabilities and their validation.
 
 use crate::{FrameworkId, Principal, Quantities, Role, id, payload, resources, role, time, wire};
 use bytes::Bytes;
@@ -10,31 +10,33 @@ use std::{
     sync::Arc,
 };
 
-/// Roles of one framework. Each is a client of the allocator, and all of them come and go at once.
+/// Maximum number of roles per framework. Each role is an allocator client, and all of them are
+/// added or removed together.
 pub const MAX_ROLES: usize = 2_000;
-/// Levels of all these roles' names together: each is a node of the allocator's tree.
+/// Maximum number of path components across all roles of a framework. Each is a node in the
+/// allocator's role tree.
 pub const MAX_LEVELS: usize = 20_000;
 
-/// A capability of a framework.
+/// A framework capability.
 pub type Capability = wire::framework_info::capability::Type;
 
-/// The capabilities of a framework.
+/// A bit set of framework capabilities.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FrameworkCapabilities(u32);
 
 impl FrameworkCapabilities {
-    /// Whether the framework has it.
+    /// Returns whether the set contains `capability`.
     pub fn is(self, capability: Capability) -> bool {
         self.0 & 1 << (capability as i32) != 0
     }
 
-    /// The same with one more.
+    /// Returns the set with `capability` added.
     #[must_use]
     pub fn with(self, capability: Capability) -> FrameworkCapabilities {
         FrameworkCapabilities(self.0 | 1 << (capability as i32))
     }
 
-    /// All it has, in the order of their numbers.
+    /// Iterates over the capabilities in order of their enum values.
     pub fn iter(self) -> impl Iterator<Item = Capability> {
         (0..32)
             .filter_map(|it| Capability::try_from(it).ok())
@@ -56,104 +58,107 @@ impl fmt::Debug for FrameworkCapabilities {
     }
 }
 
-/// Bytes of a framework's description. It is one entry of the masters' log, behind which their heartbeats wait.
+/// Maximum encoded size of a `FrameworkInfo`. It is replicated in one log entry, and Raft
+/// heartbeats queue behind that entry.
 const MAX_INFO: usize = 1 << 20;
 
-/// Why a framework's description is refused. The text goes into the ERROR event, or into the
-/// answer to UPDATE_FRAMEWORK.
+/// The reason a framework's description is rejected. The message is sent in the ERROR event or in
+/// the response to UPDATE_FRAMEWORK.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum InvalidFrameworkInfo {
-    /// A role's name.
+    /// A role name is invalid.
     #[error("framework_info.{field}: {source}")]
     Role {
         /// `role` or `roles`.
         field: &'static str,
-        /// What is wrong.
+        /// The underlying error.
         source: role::Error,
     },
-    /// The combination of `role`, `roles` and MULTI_ROLE.
+    /// The role list is invalid, or `role` and `roles` do not match the MULTI_ROLE capability.
     #[error("framework_info.{0}")]
     Roles(String),
-    /// So many bytes.
+    /// The description is too large. Holds its size in bytes.
     #[error("framework_info has {0} bytes; expected at most {MAX_INFO}")]
     Long(usize),
-    /// The id.
+    /// The framework ID is invalid.
     #[error(transparent)]
     Id(#[from] id::Error),
-    /// A duration that does not fit.
+    /// The failover timeout is out of range.
     #[error(
         "framework_info.failover_timeout is {0:e} seconds; expected a duration that fits in \
          64-bit nanoseconds (about 292 years)"
     )]
     FailoverTimeout(f64),
-    /// Offer filters.
+    /// An offer filter is invalid.
     #[error("framework_info.offer_filters[{role:?}]: {fault}")]
     OfferFilters {
-        /// The role.
+        /// The role that the filter is for.
         role: String,
-        /// What is wrong.
+        /// The violation.
         fault: String,
     },
-    /// Suppressed roles.
+    /// A suppressed role is not one of the framework's roles.
     #[error("suppressed_roles: {0:?} is not among the framework's roles")]
     SuppressedRole(String),
-    /// Offer constraints.
+    /// An offer constraint is invalid.
     #[error("offer_constraints.role_constraints[{role:?}] {fault}")]
     OfferConstraints {
-        /// The role.
+        /// The role that the constraint is for.
         role: String,
-        /// What is wrong, as a predicate.
+        /// The violation, phrased to follow the field name in a sentence.
         fault: String,
     },
-    /// A change that is not allowed.
+    /// An update changes an immutable field.
     #[error("framework_info.{field} changed from {from:?} to {to:?}; this field is immutable")]
     Changed {
-        /// The field.
+        /// The field name.
         field: &'static str,
-        /// What it was.
+        /// The current value.
         from: String,
-        /// What it would be.
+        /// The requested value.
         to: String,
     },
 }
 
-/// What a framework says of itself. Reading it never fails; [`FrameworkInfo::validate`] says what
-/// is wrong about it.
+/// The description that a framework subscribes with. Parsing never fails;
+/// [`FrameworkInfo::validate`] reports errors.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FrameworkInfo {
-    /// Its id; none before it has one (an empty id counts as none).
+    /// The framework ID; `None` until one is assigned. An empty ID is read as `None`.
     pub id: Option<FrameworkId>,
-    /// Its name.
+    /// The framework name.
     pub name: String,
-    /// Whom its tasks run as.
+    /// The user that its tasks run as.
     pub user: String,
-    /// Whom it claims to be.
+    /// The principal that the framework claims.
     pub principal: Option<Principal>,
-    /// Its roles: `roles` with MULTI_ROLE, otherwise the single `role` (default `*`).
+    /// The framework's roles: `roles` with MULTI_ROLE, otherwise the single `role` (default `*`).
     pub roles: BTreeSet<Role>,
-    /// Whether it has MULTI_ROLE.
+    /// Whether the framework has the MULTI_ROLE capability.
     pub multi_role: bool,
-    /// How long it may be away before it is removed. Negative ones are taken as zero.
+    /// How long the framework may stay disconnected before it is removed. A negative value is read
+    /// as zero.
     pub failover_timeout: Duration,
-    /// Whether its tasks outlive an agent's restart.
+    /// Whether its tasks survive an agent restart.
     pub checkpoint: bool,
-    /// What it can.
+    /// The framework's capabilities.
     pub capabilities: FrameworkCapabilities,
-    /// Where it runs.
+    /// The host that the scheduler runs on.
     pub hostname: Option<String>,
-    /// Where its user interface is.
+    /// The URL of the framework's web UI.
     pub webui_url: Option<String>,
-    /// Per role: an offer is worth making when it has at least one of these. Roles that are
-    /// absent have the master's default; an empty list means no minimum.
+    /// Minimum allocatable resources per role: an offer must contain at least one of the listed
+    /// quantities. Absent roles use the master's default; an empty list means no minimum.
     pub offer_filters: BTreeMap<Role, Vec<Quantities>>,
-    /// `mesos.v1.FrameworkInfo` as it came.
+    /// The encoded `mesos.v1.FrameworkInfo` as received.
     pub payload: Bytes,
-    /// The same, decoded.
+    /// The decoded payload.
     pub wire: Arc<wire::FrameworkInfo>,
 }
 
 impl FrameworkInfo {
-    /// Reads the message; `raw` is what it was decoded from, if it came as protobuf.
+    /// Converts from the protobuf message. `raw` is its original encoding, if it arrived as
+    /// protobuf.
     pub fn from_wire(info: wire::FrameworkInfo, raw: Option<Bytes>) -> FrameworkInfo {
         let payload = payload::or_encoded(raw, &info);
         let capabilities: FrameworkCapabilities =
@@ -162,12 +167,12 @@ impl FrameworkInfo {
         let id = info.id.as_ref().filter(|it| !it.value.is_empty());
         let principal = info.principal.as_deref().filter(|it| !it.is_empty());
         let offer_filters = info.offer_filters.iter().filter_map(|(role, filters)| {
-            // Invalid quantities are left out here and refused by `validate`.
+            // Invalid quantities are skipped here and rejected by `validate`.
             let minimum = filters.min_allocatable_resources.as_ref()?;
             let parsed = minimum.quantities.iter().map(parse_quantities);
             Some((Role::from(role.as_str()), parsed.flatten().collect()))
         });
-        #[allow(deprecated)] // `role` is how frameworks without MULTI_ROLE say it.
+        #[allow(deprecated)] // Frameworks without MULTI_ROLE use `role`.
         let roles = if multi_role {
             info.roles.iter().map(|it| it.as_str().into()).collect()
         } else {
@@ -191,33 +196,34 @@ impl FrameworkInfo {
         }
     }
 
-    /// Reads what was kept. Bytes that are not such a message read as an empty one; none are kept
-    /// that were not decoded before.
+    /// Decodes a stored payload. Invalid bytes yield an empty message, but payloads are only stored
+    /// after they have been decoded successfully.
     pub fn from_payload(payload: Bytes) -> FrameworkInfo {
         let info = wire::FrameworkInfo::decode(payload.clone()).unwrap_or_default();
         FrameworkInfo::from_wire(info, Some(payload))
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::FrameworkInfo {
         (*self.wire).clone()
     }
 
-    /// Whether the framework has the capability.
+    /// Returns whether the framework has `capability`.
     pub fn is(&self, capability: Capability) -> bool {
         self.capabilities.is(capability)
     }
 
-    /// Whether it understands DROPPED, UNREACHABLE, GONE and so on.
+    /// Returns whether the framework understands TASK_DROPPED, TASK_UNREACHABLE, TASK_GONE and the
+    /// other partition-aware states.
     pub fn is_partition_aware(&self) -> bool {
         self.is(Capability::PartitionAware)
     }
 
-    /// The checks of a subscription and of UPDATE_FRAMEWORK: roles, id, offer filters, time-out.
-    /// An empty user and a negative time-out are fine.
+    /// Validates the size, roles, ID, offer filters and failover timeout for SUBSCRIBE and
+    /// UPDATE_FRAMEWORK. An empty user and a negative timeout are accepted.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Returns the first violation found.
     pub fn validate(&self) -> Result<(), InvalidFrameworkInfo> {
         if self.payload.len() > MAX_INFO {
             return Err(InvalidFrameworkInfo::Long(self.payload.len()));
@@ -252,7 +258,7 @@ impl FrameworkInfo {
         }
     }
 
-    #[allow(deprecated)] // `role` is how frameworks without MULTI_ROLE say it.
+    #[allow(deprecated)] // Frameworks without MULTI_ROLE use `role`.
     fn validate_roles(&self) -> Result<(), InvalidFrameworkInfo> {
         let roles = &self.wire.roles;
         if !self.multi_role {
@@ -270,7 +276,7 @@ impl FrameworkInfo {
             let message = "role is set with the MULTI_ROLE capability; set roles instead";
             return Err(InvalidFrameworkInfo::Roles(message.into()));
         }
-        // Before anything that takes time with their number.
+        // Check the limits before the more expensive per-role checks.
         let levels = roles.iter().map(|it| it.split('/').count());
         if roles.len() > MAX_ROLES || levels.sum::<usize>() > MAX_LEVELS {
             return Err(InvalidFrameworkInfo::Roles(format!(
@@ -294,10 +300,10 @@ impl FrameworkInfo {
         Ok(())
     }
 
-    /// Whether the suppressed roles are roles of the framework.
+    /// Checks that every suppressed role is one of the framework's roles.
     ///
     /// # Errors
-    /// The first one that is not.
+    /// Returns the first role that is not.
     pub fn validate_suppressed(&self, suppressed: &[Role]) -> Result<(), InvalidFrameworkInfo> {
         match suppressed.iter().find(|it| !self.roles.contains(*it)) {
             None => Ok(()),
@@ -305,12 +311,14 @@ impl FrameworkInfo {
         }
     }
 
-    /// Whether offer constraints have the right form: their roles are the framework's, no role is
-    /// without groups, no group without constraints, every constraint has a selector and exactly
-    /// one predicate. Regular expressions are compiled where they are used.
+    /// Validates the structure of offer constraints.
+    ///
+    /// Each role must be one of the framework's roles and have at least one group. Each group needs
+    /// at least one constraint, and each constraint a selector and exactly one predicate. Regular
+    /// expressions are compiled where they are used, not here.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Returns the first violation found.
     pub fn validate_constraints(
         &self,
         constraints: &wire::scheduler::OfferConstraints,
@@ -350,11 +358,13 @@ impl FrameworkInfo {
         Ok(())
     }
 
-    /// What a new description may not change: the principal; with `strict` (UPDATE_FRAMEWORK)
-    /// also user and checkpoint, which a new subscription silently keeps.
+    /// Checks that `new` changes no immutable field.
+    ///
+    /// The principal can never change. With `strict` (UPDATE_FRAMEWORK), `user` and `checkpoint`
+    /// must also match; a resubscription silently keeps their existing values instead.
     ///
     /// # Errors
-    /// The first field that would change.
+    /// Returns the first immutable field that differs.
     pub fn validate_update(
         &self,
         new: &FrameworkInfo,
@@ -381,7 +391,7 @@ impl FrameworkInfo {
         Ok(())
     }
 
-    /// The new description with user and checkpoint of this one, as a new subscription has it.
+    /// Returns `new` with `user` and `checkpoint` taken from `self`, as required on resubscription.
     #[must_use]
     pub fn updated(&self, new: &FrameworkInfo) -> FrameworkInfo {
         if self.user == new.user && self.checkpoint == new.checkpoint {
@@ -394,7 +404,7 @@ impl FrameworkInfo {
         })
     }
 
-    /// The same with an id.
+    /// Returns a copy with the framework ID set.
     #[must_use]
     pub fn with_id(&self, id: &FrameworkId) -> FrameworkInfo {
         if self.id.as_ref() == Some(id) {
@@ -408,7 +418,8 @@ impl FrameworkInfo {
         })
     }
 
-    /// The same with a principal: the master fills in who authenticated.
+    /// Returns a copy with the principal set. The master uses this to fill in the authenticated
+    /// principal.
     #[must_use]
     pub fn with_principal(&self, principal: &Principal) -> FrameworkInfo {
         if self.principal.as_ref() == Some(principal) {
@@ -425,7 +436,7 @@ impl FrameworkInfo {
     }
 }
 
-/// The fields of `FrameworkInfo` that the master sets; numbers as there.
+/// The `FrameworkInfo` fields that the master sets, with the same protobuf tags.
 #[derive(Clone, PartialEq, Message)]
 struct FrameworkInfoPatch {
     #[prost(string, optional, tag = "1")]
@@ -449,7 +460,8 @@ fn parse_failover_timeout(info: &wire::FrameworkInfo) -> Duration {
     let seconds = info.failover_timeout();
     match time::duration_from_secs(seconds) {
         Some(it) => it,
-        // Refused by `validate`; long rather than short where it is not asked.
+        // `validate` rejects this value. If validation is skipped, err on the side of a long
+        // timeout.
         None if seconds > 0.0 => Duration::MAX,
         None => Duration::ZERO,
     }
@@ -577,7 +589,7 @@ mod tests {
 
     #[test]
     fn updates_preserve_unknown_fields() {
-        // Field 1000 with the text "new".
+        // Unknown field 1000 with the string "new".
         let mut raw = info().encode_to_vec();
         raw.extend_from_slice(&[0xc2, 0x3e, 3, b'n', b'e', b'w']);
         let raw = Bytes::from(raw);

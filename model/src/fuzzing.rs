@@ -1,5 +1,4 @@
-//! What the fuzz targets and the test of their corpora do with an input. Not part of the
-//! interface.
+//! Fuzz harnesses shared by the fuzz targets and the corpus test. Not part of the public API.
 
 use crate::{
     AgentId, FrameworkId, Resources, Role,
@@ -13,8 +12,8 @@ use crate::{
 use bytes::Bytes;
 pub use tepui_proto::fuzzing::replay;
 
-/// Reads text as flags and files have it: resources, attributes, a role. Resources that are accepted
-/// read back from the wire, and are in themselves.
+/// Parses the input as resources, attributes and a role in the text format of flags and files.
+/// Accepted resources must round-trip through protobuf and contain themselves.
 pub fn text(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = Attributes::parse(&text);
@@ -32,7 +31,8 @@ pub fn text(data: &[u8]) {
     assert!(resources.difference(&round_tripped).is_empty());
 }
 
-/// Reads a scheduler's call in protobuf as a master does, and judges it as far as no state is needed.
+/// Decodes the input as a protobuf scheduler call, as the master does, and runs stateless
+/// validation.
 pub fn calls(data: &[u8]) {
     let raw = Bytes::copy_from_slice(data);
     let Ok(call) = tepui_proto::wire::decode::<wire::scheduler::Call>(raw.clone()) else {

@@ -1,17 +1,17 @@
-//! A 64-bit hash of bytes, the same in every release and on every machine.
+//! A 64-bit hash function that is stable across releases and platforms.
 //!
-//! It finds what differs by a mistake or a broken disk. It does not withstand somebody who
-//! chooses bytes to collide.
+//! It detects accidental differences and disk corruption. It is not cryptographic: an attacker can
+//! construct collisions.
 
-/// Where a chain of [`bytes`] begins.
+/// The initial seed for a chain of [`bytes`] calls.
 pub const SEED: u64 = 0x7465_7075_6921_2121;
-// Odd, with about half of the bits set: the golden ratio and a prime below 2^64.
+// Odd multipliers with about half their bits set. The first is 2^64 divided by the golden ratio.
 const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 const MIX_MULTIPLIER: u64 = 0xd6e8_feb8_6659_fd93;
 
-/// Hash of `bytes` behind what `seed` is the hash of.
+/// Hashes `bytes`. Pass a previous hash as `seed` to chain several inputs.
 pub fn bytes(seed: u64, bytes: &[u8]) -> u64 {
-    // The length first, so that trailing zeros count.
+    // Hash the length first, so that trailing zeros affect the result.
     let mut hash = mix(seed ^ (bytes.len() as u64).wrapping_mul(GOLDEN_RATIO));
     let mut words = bytes.chunks_exact(8);
     for word in &mut words {
@@ -28,14 +28,14 @@ pub fn bytes(seed: u64, bytes: &[u8]) -> u64 {
     mix(hash)
 }
 
-// Each step is a bijection of the hash for a given word, so nothing seen earlier is lost.
+// For a given word this is a bijection of the state, so no earlier input is lost.
 fn absorb(hash: u64, word: u64) -> u64 {
     (hash ^ word.wrapping_mul(GOLDEN_RATIO))
         .rotate_left(29)
         .wrapping_mul(MIX_MULTIPLIER)
 }
 
-// A bijection in which every bit of the input reaches every bit of the output.
+// Avalanche step: a bijection in which every input bit affects every output bit.
 fn mix(mut hash: u64) -> u64 {
     hash ^= hash >> 32;
     hash = hash.wrapping_mul(MIX_MULTIPLIER);

@@ -1,8 +1,8 @@
-//! Identifiers: cheap to clone, ordered, and checked by Mesos' rules where clients choose them.
+//! Identifier newtypes: ordered, cheap to clone, and validated by Mesos' rules when clients choose
+//! them.
 //!
-//! A newtype says which kind of id a string is; making one never fails, because ids also come
-//! from the log and from other masters. Ids chosen by clients pass [`validate`] (or
-//! [`validate_container`]) first.
+//! Constructing an ID never fails, because IDs also come from the log and from other masters. IDs
+//! chosen by clients must first pass [`validate`] or [`validate_container`].
 
 use crate::wire;
 use bytes::Bytes;
@@ -10,68 +10,70 @@ use std::{borrow::Borrow, fmt, sync::Arc};
 
 pub use crate::role::Role;
 
-/// Why an id chosen by a client is refused.
+/// The reason a client-chosen ID is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No characters at all.
+    /// The ID is empty.
     #[error("{field} is empty; expected 1 to {max} bytes")]
     Empty {
-        /// The field that holds the id.
+        /// The name of the ID field.
         field: &'static str,
-        /// The longest length allowed, in bytes.
+        /// The maximum length in bytes.
         max: usize,
     },
-    /// More bytes than a file name can have.
+    /// The ID is too long to be a file name.
     #[error("{field} has {length} bytes; expected at most {max}")]
     TooLong {
-        /// The field that holds the id.
+        /// The name of the ID field.
         field: &'static str,
-        /// Its length in bytes.
+        /// The actual length in bytes.
         length: usize,
-        /// The longest length allowed, in bytes.
+        /// The maximum length in bytes.
         max: usize,
     },
-    /// `.` or `..`, which would leave the sandbox' directory.
+    /// The ID is `.` or `..`, which would escape the sandbox directory.
     #[error("{field} is {value:?}, which is not allowed as an id")]
     Dots {
-        /// The field that holds the id.
+        /// The name of the ID field.
         field: &'static str,
-        /// The id.
+        /// The rejected ID.
         value: String,
     },
-    /// A control character, a separator, or another character that is not allowed.
+    /// The ID contains a control character, a path separator or another forbidden character.
     #[error("{field} {value:?} contains {character:?}, which is not allowed in an id")]
     Character {
-        /// The field that holds the id.
+        /// The name of the ID field.
         field: &'static str,
-        /// The id.
+        /// The rejected ID.
         value: String,
-        /// The first character at fault.
+        /// The first forbidden character.
         character: char,
     },
 }
 
-/// Longest id a client may choose, in bytes (a file name's limit).
+/// Maximum length of a client-chosen ID, equal to the file name limit.
 pub const MAX_ID_BYTES: usize = 255;
-/// Longest container id a client may choose, in bytes (room for a suffix of a file name).
+/// Maximum length of a client-chosen container ID, leaving space for a file name suffix.
 pub const MAX_CONTAINER_ID_BYTES: usize = 242;
 
-/// Checks an id that a client chose (task, executor, framework, persistence id): 1 to 255 bytes,
-/// not `.` or `..`, no control characters, no `/`, no `\`.
+/// Validates a client-chosen task, executor, framework or persistence ID: 1 to 255 bytes, not `.`
+/// or `..`, and no control characters, `/` or `\`.
 ///
 /// # Errors
-/// The rule that is broken, naming `field`.
+/// Returns the violated rule, naming `field`.
 pub fn validate(field: &'static str, value: &str) -> Result<(), Error> {
     validate_with(field, value, MAX_ID_BYTES, |it| {
         it.is_ascii_control() || it == '/' || it == '\\'
     })
 }
 
-/// Checks one component of a container id that a client chose: as [`validate`], at most 242
-/// bytes, and neither `.` nor a space (the text form of a nested id joins its parts with `.`).
+/// Validates one component of a client-chosen container ID.
+///
+/// The rules of [`validate`] apply, but the limit is 242 bytes, and spaces and `.` are forbidden
+/// (`.` separates the components of a nested ID).
 ///
 /// # Errors
-/// The rule that is broken, naming `field`.
+/// Returns the violated rule, naming `field`.
 pub fn validate_container(field: &'static str, value: &str) -> Result<(), Error> {
     validate_with(field, value, MAX_CONTAINER_ID_BYTES, |it| {
         it.is_ascii_control() || matches!(it, '/' | '\\' | '.' | ' ')
@@ -112,7 +114,7 @@ macro_rules! ids {
         pub struct $name(Arc<str>);
 
         impl Ord for $name {
-            /// As texts; who looks for an id that a table shares need not compare it.
+            /// Compares as strings, with a fast path for IDs that share an allocation.
             #[inline]
             fn cmp(&self, other: &$name) -> core::cmp::Ordering {
                 match Arc::ptr_eq(&self.0, &other.0) {
@@ -129,24 +131,24 @@ macro_rules! ids {
         }
 
         impl $name {
-            /// The id as text.
+            /// Returns the ID as a string slice.
             #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// The shared text, for keeping without a copy.
+            /// Returns the shared string, which can be stored without copying.
             pub fn as_arc(&self) -> &Arc<str> {
                 &self.0
             }
 
             $(
-                /// The message of the wire.
+                /// Converts to the protobuf message.
                 pub fn to_wire(&self) -> wire::$wire {
                     wire::$wire { value: self.0.as_ref().to_owned() }
                 }
 
-                /// From the message of the wire, unchecked.
+                /// Converts from the protobuf message without validation.
                 pub fn from_wire(id: &wire::$wire) -> $name {
                     $name(id.value.as_str().into())
                 }
@@ -213,45 +215,45 @@ macro_rules! ids {
 }
 
 ids! {
-    /// A master's term of office, made anew at each birth.
+    /// Identifies one leader term. A new ID is generated each time a leader recovers.
     MasterId;
-    /// A framework: `<master id>-NNNN`.
+    /// A framework ID: `<master id>-NNNN`.
     FrameworkId => FrameworkId;
-    /// An agent: `<master id>-S<n>`.
+    /// An agent ID: `<master id>-S<n>`.
     AgentId => AgentId;
-    /// An offer or inverse offer: `<master id>-O<n>`.
+    /// An offer or inverse offer ID: `<master id>-O<n>`.
     OfferId => OfferId;
-    /// A task, chosen by its framework.
+    /// A task ID, chosen by the framework.
     TaskId => TaskId;
-    /// An executor, chosen by its framework.
+    /// An executor ID, chosen by the framework.
     ExecutorId => ExecutorId;
-    /// An operation that wants feedback, chosen by its framework.
+    /// An operation ID, set by a framework that wants operation feedback.
     OperationId => OperationId;
-    /// A resource provider on an agent.
+    /// The ID of a resource provider on an agent.
     ResourceProviderId => ResourceProviderId;
-    /// A persistent volume, unique per role on an agent.
+    /// A persistent volume ID, unique per role on an agent.
     PersistenceId;
-    /// Who an authenticated connection speaks for.
+    /// The identity of an authenticated client.
     Principal;
 }
 
-/// A container, by itself or nested in another.
+/// The ID of a top-level or nested container.
 ///
-/// The text form joins the components from the outermost to the innermost with `.`.
+/// The string form joins the components with `.`, from outermost to innermost.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContainerId {
-    /// This container's own component.
+    /// The last component of the ID.
     pub value: Arc<str>,
-    /// The container around it.
+    /// The parent container, if nested.
     pub parent: Option<Arc<ContainerId>>,
 }
 
-/// Deepest nesting read from the wire; deeper ids are cut off from outside, since Mesos itself
-/// refuses nesting far below this.
+/// Maximum nesting depth read from a protobuf message. Deeper IDs lose their outermost components;
+/// Mesos itself rejects much shallower nesting.
 const MAX_CONTAINER_DEPTH: usize = 32;
 
 impl ContainerId {
-    /// A container without a parent.
+    /// Creates a top-level container ID.
     pub fn root(value: impl Into<Arc<str>>) -> ContainerId {
         ContainerId {
             value: value.into(),
@@ -259,7 +261,7 @@ impl ContainerId {
         }
     }
 
-    /// A container inside this one.
+    /// Creates the ID of a container nested in this one.
     pub fn child(&self, value: impl Into<Arc<str>>) -> ContainerId {
         ContainerId {
             value: value.into(),
@@ -267,7 +269,7 @@ impl ContainerId {
         }
     }
 
-    /// The outermost container.
+    /// Returns the top-level container's ID.
     pub fn outermost(&self) -> &ContainerId {
         let mut current = self;
         while let Some(parent) = &current.parent {
@@ -276,12 +278,12 @@ impl ContainerId {
         current
     }
 
-    /// How many containers are around this one.
+    /// Returns the number of ancestors.
     pub fn depth(&self) -> usize {
         std::iter::successors(self.parent.as_deref(), |it| it.parent.as_deref()).count()
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::ContainerId {
         wire::ContainerId {
             value: self.value.as_ref().to_owned(),
@@ -289,7 +291,7 @@ impl ContainerId {
         }
     }
 
-    /// From the message of the wire, unchecked.
+    /// Converts from the protobuf message without validation.
     pub fn from_wire(id: &wire::ContainerId) -> ContainerId {
         let mut chain = Vec::new();
         let mut next = Some(id);
@@ -306,14 +308,14 @@ impl ContainerId {
                 parent: id.map(Arc::new),
             });
         }
-        // The chain holds at least the id itself.
+        // The chain always has at least one component.
         id.unwrap_or_else(|| ContainerId::root(""))
     }
 
-    /// Checks every component by [`validate_container`].
+    /// Validates every component with [`validate_container`].
     ///
     /// # Errors
-    /// The rule that is broken.
+    /// Returns the violated rule.
     pub fn validate(&self, field: &'static str) -> Result<(), Error> {
         let mut next = Some(self);
         while let Some(current) = next {
@@ -351,17 +353,17 @@ impl fmt::Debug for ContainerId {
     }
 }
 
-/// Sixteen bytes that name a status update, an operation, a stream or a container.
+/// A UUID that identifies a status update, operation, stream or container.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
 impl Uuid {
-    /// From raw bytes; `None` unless there are exactly sixteen.
+    /// Converts from raw bytes. Returns `None` unless there are exactly 16.
     pub fn from_slice(bytes: &[u8]) -> Option<Uuid> {
         bytes.try_into().ok().map(Uuid)
     }
 
-    /// A version 4 uuid made of the given 128 bits (from a seeded hash, or the shell's randomness).
+    /// Creates a version 4 UUID from 128 random bits, supplied by a seeded hash or the I/O shell.
     pub fn from_random_bits(bits: u128) -> Uuid {
         let mut bytes = bits.to_be_bytes();
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
@@ -369,7 +371,7 @@ impl Uuid {
         Uuid(bytes)
     }
 
-    /// From the text form with hyphens, in either case.
+    /// Parses the hyphenated form, ignoring case.
     pub fn parse(text: &str) -> Option<Uuid> {
         let text = text.as_bytes();
         if text.len() != 36 || [8, 13, 18, 23].iter().any(|it| text[*it] != b'-') {
@@ -387,17 +389,17 @@ impl Uuid {
         }
     }
 
-    /// The raw bytes.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
 
-    /// The raw bytes as a field of a message.
+    /// Returns a copy of the raw bytes for use in a protobuf field.
     pub fn to_bytes(&self) -> Bytes {
         Bytes::copy_from_slice(&self.0)
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::Uuid {
         wire::Uuid {
             value: self.to_bytes(),
@@ -407,7 +409,8 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // In one piece: there is one for each task, and formatting byte by byte takes a microsecond.
+        // Write the string in one call: this runs for every task, and formatting each byte
+        // separately takes a microsecond.
         let mut text = [b'-'; 36];
         let positions = (0..text.len()).filter(|it| !matches!(it, 8 | 13 | 18 | 23));
         let digits = self.0.iter().flat_map(|it| [it >> 4, it & 0xf]);

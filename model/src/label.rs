@@ -1,39 +1,43 @@
-//! Labels: key and value pairs in the order they were given, compared without regard to it.
+//! Labels: key-value pairs that preserve their order but ignore it in comparisons.
 
 use crate::wire;
 use std::sync::Arc;
 
-/// A task with this label is launched for a reader of this name, who gets its output from the first byte on.
+/// Task label that names the output reader the task is launched for. That reader receives the
+/// output from the first byte.
 pub const READER: &str = "tepui.reader";
-/// A task with this label wants so many bytes of what it writes last as `data` of its last status.
+/// Task label that sets how many trailing bytes of output are included in the `data` field of the
+/// task's final status.
 pub const LAST_OUTPUT: &str = "tepui.last_output";
-/// A framework with this label, whatever its value, leaves its tasks to the master when it goes.
+/// Framework label that hands the framework's tasks over to the master when it disconnects. The
+/// value is ignored.
 pub const DETACHED: &str = "tepui.detached";
 
-/// Key and value pairs. Two are equal when they hold the same pairs equally often, as in Mesos;
-/// the order is kept for printing. Cheap to clone.
+/// A list of key-value pairs. Cheap to clone.
+///
+/// As in Mesos, lists are compared as multisets. The order is preserved for output.
 #[derive(Clone, Debug, Default)]
 pub struct Labels(Arc<[wire::Label]>);
 
 impl Labels {
-    /// The pairs in the order given.
+    /// Iterates over the pairs in their original order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
         self.0
             .iter()
             .map(|it| (it.key.as_str(), it.value.as_deref()))
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no labels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// From the message of the wire.
+    /// Converts from the protobuf message.
     pub fn from_wire(labels: &wire::Labels) -> Labels {
         Labels(labels.labels.as_slice().into())
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::Labels {
         wire::Labels {
             labels: self.0.to_vec(),

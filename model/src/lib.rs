@@ -1,20 +1,21 @@
-//! What a cluster is made of: ids, time, resources, roles, attributes, frameworks, agents,
-//! tasks, offers, operations, calls and events, and the checks that need no state.
+//! The cluster's domain model: IDs, time, resources, roles, attributes, frameworks, agents, tasks,
+//! offers, operations, calls and events, plus stateless validation.
 //!
-//! Everything here is a value: it is parsed once at the door, checked there, and carried
-//! unchanged through the machines. Messages of the wire are reached through [`wire`], [`log`]
-//! and [`link`], so that the pure crates need no arrow to the protocol crate.
+//! All types are plain values. They are parsed and validated once in the API handler and then
+//! passed unchanged through the state machines. The protobuf messages are re-exported as [`wire`],
+//! [`log`] and [`link`], so that the pure crates need no direct dependency on the protocol crate.
 //!
 //! # Invariants
 //!
-//! - No clock, no randomness, no I/O, no threads: time and seeds are arguments.
-//! - No input makes anything here panic; a refusal names the field and what would be right.
-//! - Quantities are integers (thousandths), never floating point: `a + b - b == a` exactly.
-//! - A [`Resources`] value is normalised at all times: entries that can be merged are merged,
-//!   empty ones are gone, and the order of first insertion is kept.
-//! - What a framework sent is kept beside what was read of it (`payload`), so that fields this
-//!   version does not know travel on.
-//! - Nothing that iterates a hash table reaches an output.
+//! - No clock, randomness, I/O or threads: time and seeds are passed as arguments.
+//! - No input causes a panic. A validation error names the field and the expected value.
+//! - Quantities are fixed-point integers (thousandths), never floating point, so `a + b - b == a`
+//!   holds exactly.
+//! - A [`Resources`] value is always normalized: mergeable entries are merged, empty entries are
+//!   removed, and insertion order is preserved.
+//! - The original bytes from a framework (`payload`) are stored next to the parsed fields, so that
+//!   fields unknown to this version are forwarded.
+//! - No output depends on the iteration order of a hash table.
 
 pub mod agent;
 pub mod attribute;
@@ -51,13 +52,13 @@ pub use role::Role;
 pub use tepui_proto::descriptor;
 /// The Mesos v1 messages.
 pub use tepui_proto::mesos::v1 as wire;
-/// The fields of any message, read where they lie.
+/// Zero-copy access to the fields of any encoded message.
 pub use tepui_proto::records;
-/// The messages between a master and an agent.
+/// The messages of the agent link (the agent-master connection).
 pub use tepui_proto::tepui::agent::v1 as link;
-/// The operations and rows of the replicated log.
+/// The operations and records of the replicated log.
 pub use tepui_proto::tepui::log::v1 as log;
-/// What the operator API has beyond Mesos.
+/// Tepui-specific extensions of the operator API.
 pub use tepui_proto::tepui::operator::v1 as operator;
-/// The probes of tasks, and what they find.
+/// Task probes and their results.
 pub use tepui_proto::tepui::task::v1 as probes;

@@ -1,4 +1,4 @@
-//! Offers: what a framework may use on an agent.
+//! Resource offers and offer filters.
 
 use crate::{
     AgentId, ExecutorId, FrameworkId, OfferId, Resources, Role, agent::FaultDomain,
@@ -7,17 +7,17 @@ use crate::{
 use core::time::Duration;
 use std::sync::Arc;
 
-/// How messages are written for a framework, by what it can.
+/// The message format that a framework supports, derived from its capabilities.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct FrameworkFormat {
-    /// MULTI_ROLE: resources and offers say to which role they are allocated.
+    /// MULTI_ROLE: resources and offers include `allocation_info`.
     pub multi_role: bool,
-    /// RESERVATION_REFINEMENT: resources have a stack of reservations.
+    /// RESERVATION_REFINEMENT: resources use the `reservations` stack.
     pub refinement: bool,
 }
 
 impl FrameworkFormat {
-    /// The format that a framework understands.
+    /// Returns the format that `framework` supports.
     pub fn of(framework: &framework::FrameworkInfo) -> FrameworkFormat {
         FrameworkFormat {
             multi_role: framework.multi_role,
@@ -25,7 +25,7 @@ impl FrameworkFormat {
         }
     }
 
-    /// The format of its resources.
+    /// Returns the resource format.
     pub fn resources(self) -> ResourceFormat {
         match self.refinement {
             true => ResourceFormat::PostRefinement,
@@ -33,7 +33,7 @@ impl FrameworkFormat {
         }
     }
 
-    /// Resources as the framework understands them.
+    /// Converts resources to protobuf messages in this format.
     pub fn write(self, resources: &Resources) -> Vec<wire::Resource> {
         let mut messages = resources.to_wire_for(self.resources());
         if !self.multi_role {
@@ -44,8 +44,8 @@ impl FrameworkFormat {
         messages
     }
 
-    /// Resources of a message that is passed on, rewritten as the framework understands them.
-    /// What cannot be read stays as it is.
+    /// Rewrites the resources of a forwarded message in this format. The list is left unchanged if
+    /// it cannot be parsed.
     pub fn rewrite(self, resources: &mut Vec<wire::Resource>) {
         if resources.is_empty() {
             return;
@@ -56,46 +56,48 @@ impl FrameworkFormat {
     }
 }
 
-/// An offer: part of one agent for one framework and role, until it is used, declined or
-/// rescinded.
+/// An offer of one agent's resources to one framework and role. It is valid until it is accepted,
+/// declined or rescinded.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Offer {
-    /// Its id.
+    /// The offer ID.
     pub id: OfferId,
-    /// To whom.
+    /// The framework that receives the offer.
     pub framework_id: FrameworkId,
-    /// Of what.
+    /// The agent that has the resources.
     pub agent_id: AgentId,
     /// The agent's host name.
     pub hostname: Arc<str>,
-    /// The agent's address as an IP, without brackets.
+    /// The agent's IP address, without brackets.
     pub ip: Arc<str>,
     /// The agent's port.
     pub port: u16,
-    /// For which role.
+    /// The role that the resources are allocated to.
     pub role: Role,
-    /// What is offered, without the role that it is allocated to; whoever holds it shares the list.
+    /// The offered resources, without the allocation role. The list is shared with its other
+    /// holders.
     pub resources: Arc<Resources>,
     /// The agent's attributes.
     pub attributes: Attributes,
     /// The framework's executors on the agent.
     pub executor_ids: Vec<ExecutorId>,
-    /// Where the agent stands.
+    /// The agent's fault domain.
     pub domain: Option<FaultDomain>,
-    /// When maintenance is planned.
+    /// The agent's scheduled maintenance window.
     pub unavailability: Option<wire::Unavailability>,
 }
 
-/// The path of every agent's endpoints: Mesos numbers the actors of a process.
+/// The URL path prefix of every agent's endpoints. The `(1)` is the actor number that Mesos
+/// assigns.
 pub const AGENT_PATH: &str = "/slave(1)";
 
 impl Offer {
-    /// What is offered, allocated to the role.
+    /// Returns the offered resources with the allocation role set.
     pub fn allocated(&self) -> Resources {
         self.resources.allocate(&self.role)
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self, format: FrameworkFormat) -> wire::Offer {
         let role = crate::resources::allocation_info(&self.role);
         wire::Offer {
@@ -114,7 +116,7 @@ impl Offer {
     }
 }
 
-/// The address of an agent as offers and inverse offers carry it.
+/// Builds the agent URL included in offers and inverse offers.
 pub fn agent_url(hostname: &str, ip: &str, port: u16) -> wire::Url {
     wire::Url {
         scheme: "http".into(),
@@ -129,16 +131,16 @@ pub fn agent_url(hostname: &str, ip: &str, port: u16) -> wire::Url {
     }
 }
 
-/// How long the rest of an offer shall not be offered again.
+/// How long declined or unused resources are withheld from a framework.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OfferFilters {
-    /// At least this long; none for no filter.
+    /// The minimum duration (`refuse_seconds`); `None` means no filter.
     pub refuse: Option<Duration>,
 }
 
-/// The filter of calls that say nothing of it, and of calls that say nonsense.
+/// The filter duration used when `refuse_seconds` is absent or invalid.
 pub const DEFAULT_REFUSE: Duration = Duration::from_secs(5);
-/// The longest filter.
+/// The maximum filter duration.
 pub const MAX_REFUSE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 impl Default for OfferFilters {
@@ -153,8 +155,8 @@ impl OfferFilters {
     /// No filter.
     pub const NONE: OfferFilters = OfferFilters { refuse: None };
 
-    /// Reads the message: zero is no filter, what is negative or does not fit a duration is the
-    /// default, and nothing is longer than a year.
+    /// Converts from the protobuf message. Zero means no filter, a negative or unrepresentable
+    /// value means the default, and the duration is capped at one year.
     pub fn from_wire(filters: Option<&wire::Filters>) -> OfferFilters {
         let Some(filters) = filters else {
             return OfferFilters::default();
@@ -167,8 +169,8 @@ impl OfferFilters {
         OfferFilters { refuse }
     }
 
-    /// The same, a filter lasting at least as long as an interval of the allocator: a shorter one
-    /// would pass before the next offers are made.
+    /// Extends the filter to at least the allocation interval. A shorter filter would expire before
+    /// the next allocation cycle.
     #[must_use]
     pub fn at_least(self, interval: Duration) -> OfferFilters {
         OfferFilters {

@@ -1,4 +1,4 @@
-//! Operations on offers: what a framework wants done, and what each turns into what.
+//! Offer operations and the resource conversions they perform.
 
 use crate::{
     OperationId, Resource, Resources, Role,
@@ -13,98 +13,101 @@ use prost::Message as _;
 use std::sync::Arc;
 use wire::offer::operation as op;
 
-/// Bytes of an operation that is no LAUNCH. It is one entry of the masters' log, behind which their heartbeats wait.
+/// Maximum encoded size of an operation other than LAUNCH. It is replicated in one log entry, and
+/// Raft heartbeats queue behind that entry.
 const MAX_OPERATION_BYTES: usize = 4 << 20;
 
-/// The kind of an operation as the wire names it.
+/// The protobuf operation type.
 pub type Type = op::Type;
 
-/// One operation of an ACCEPT. Reading it never fails: what cannot be read is
-/// [`OperationKind::Invalid`] (or the `fault` of a task), so that it can be answered.
+/// One operation of an ACCEPT call.
+///
+/// Parsing never fails. Invalid input becomes [`OperationKind::Invalid`] or a task's `fault`, so
+/// that the master can report it to the framework.
 #[derive(Clone, PartialEq, Debug)]
 pub struct OfferOperation {
-    /// Set when the framework wants feedback.
+    /// Set if the framework requests operation feedback.
     pub id: Option<OperationId>,
-    /// What is to be done.
+    /// The operation type and its arguments.
     pub kind: OperationKind,
 }
 
-/// What is to be done.
+/// The type and arguments of an offer operation.
 #[derive(Clone, PartialEq, Debug)]
 pub enum OperationKind {
-    /// Run tasks, each on its own.
+    /// Launches independent tasks.
     Launch {
-        /// The tasks.
+        /// The tasks to launch.
         tasks: Vec<Arc<TaskInfo>>,
     },
-    /// Run tasks together, all or none.
+    /// Launches a task group atomically.
     LaunchGroup {
-        /// The executor that runs them.
+        /// The executor that runs the group.
         executor: Arc<ExecutorInfo>,
-        /// The tasks.
+        /// The tasks in the group.
         tasks: Vec<Arc<TaskInfo>>,
     },
-    /// Reserve for a role.
+    /// Dynamically reserves resources for a role.
     Reserve {
-        /// What it was before; empty means: the same without its innermost reservation. Only
-        /// operators may say it.
+        /// The resources before the operation. If empty, defaults to `resources` without the
+        /// innermost reservation. Only operators may set it.
         source: Resources,
-        /// What it shall be.
+        /// The resources after the operation.
         resources: Resources,
     },
-    /// Remove the innermost reservation.
+    /// Removes the innermost reservation.
     Unreserve {
-        /// What is reserved.
+        /// The reserved resources.
         resources: Resources,
     },
-    /// Make persistent volumes.
+    /// Creates persistent volumes.
     Create {
-        /// The volumes.
+        /// The volumes to create.
         volumes: Resources,
     },
-    /// Remove persistent volumes and their data.
+    /// Destroys persistent volumes and their data.
     Destroy {
-        /// The volumes.
+        /// The volumes to destroy.
         volumes: Resources,
     },
-    /// Make a persistent volume larger.
+    /// Grows a persistent volume.
     GrowVolume {
-        /// The volume.
+        /// The volume to grow.
         volume: Resource,
-        /// The disk to add to it.
+        /// The disk resource to add.
         addition: Resource,
     },
-    /// Make a persistent volume smaller.
+    /// Shrinks a persistent volume.
     ShrinkVolume {
-        /// The volume.
+        /// The volume to shrink.
         volume: Resource,
-        /// By how much.
+        /// The amount to remove.
         subtract: Scalar,
     },
-    /// Make a disk of a provider's storage.
+    /// Creates a disk from a resource provider's storage.
     CreateDisk {
-        /// The storage.
+        /// The RAW disk resource to convert.
         source: Resource,
         /// MOUNT or BLOCK.
         target_type: wire::resource::disk_info::source::Type,
-        /// The provider's profile.
+        /// The resource provider's disk profile.
         target_profile: Option<String>,
     },
-    /// Give a provider's disk back.
+    /// Returns a disk to its resource provider.
     DestroyDisk {
-        /// The disk.
+        /// The disk to destroy.
         source: Resource,
     },
-    /// Something that cannot be read or that this version does not know.
+    /// An operation that cannot be parsed or is unknown to this version.
     Invalid {
-        /// The kind, as far as it is known.
+        /// The operation type, if recognized.
         kind: Type,
-        /// What is wrong, naming the field.
+        /// The error message, which names the field.
         message: String,
     },
 }
 
-/// Numbers of fields on the way from an operation to its tasks.
+/// Protobuf field numbers that lead from an operation to its tasks and executor.
 mod field_number {
     pub(super) const LAUNCH: u32 = 2;
     pub(super) const LAUNCH_TASKS: u32 = 1;
@@ -115,14 +118,15 @@ mod field_number {
 }
 
 impl OfferOperation {
-    /// Reads the message; `raw` is what it was decoded from, if it came as protobuf.
+    /// Converts from the protobuf message. `raw` is its original encoding, if it arrived as
+    /// protobuf.
     pub fn from_wire(operation: wire::offer::Operation, raw: Option<&Bytes>) -> OfferOperation {
         let id = operation.id.as_ref().map(OperationId::from_wire);
         let kind = OperationKind::from_wire(operation, raw);
         OfferOperation { id, kind }
     }
 
-    /// The message of the wire, resources with the stack of reservations.
+    /// Converts to the protobuf message, with resources in the post-refinement format.
     pub fn to_wire(&self) -> wire::offer::Operation {
         let mut operation = wire::offer::Operation {
             r#type: Some(self.kind.kind().into()),
@@ -193,7 +197,7 @@ impl OfferOperation {
         operation
     }
 
-    /// The tasks of a launch; none for the others.
+    /// Returns the tasks of a launch, or an empty slice for other operations.
     pub fn tasks(&self) -> &[Arc<TaskInfo>] {
         match &self.kind {
             OperationKind::Launch { tasks } | OperationKind::LaunchGroup { tasks, .. } => tasks,
@@ -201,9 +205,10 @@ impl OfferOperation {
         }
     }
 
-    /// What cannot be read of the operation, before anything else is asked of it. In a launch it
-    /// stands for every task, those without a fault included: Mesos reads an operation's resources
-    /// as a whole.
+    /// Returns the operation's parse error, if any. Check this before any other validation.
+    ///
+    /// In a launch the error applies to every task, including valid ones, because Mesos validates
+    /// an operation's resources as a whole.
     pub fn parse_error(&self) -> Option<String> {
         if let OperationKind::Invalid { message, .. } = &self.kind {
             return Some(message.clone());
@@ -225,8 +230,8 @@ impl OfferOperation {
         })
     }
 
-    /// Says of every resource that names no allocation that it is allocated to the role. For
-    /// frameworks without MULTI_ROLE, and for those that leave it out.
+    /// Sets the allocation role on every resource that has none. Needed for frameworks without
+    /// MULTI_ROLE and for those that omit `allocation_info`.
     pub fn inject_allocation(&mut self, role: &Role) {
         let inject_one = |it: &mut Resource| {
             it.allocation_role.get_or_insert_with(|| role.clone());
@@ -246,7 +251,8 @@ impl OfferOperation {
                 if !lacks_allocation(&task.resources)
                     && !executor.is_some_and(|it| lacks_allocation(&it.resources))
                 {
-                    // Whoever keeps the call would make this a copy.
+                    // Skip `Arc::make_mut`, which would clone the task if the call is still
+                    // referenced elsewhere.
                     continue;
                 }
                 let task = Arc::make_mut(task);
@@ -283,11 +289,11 @@ impl OfferOperation {
         }
     }
 
-    /// What the operation takes from the pool, and what it puts there in its place.
+    /// Returns the resources that the operation consumes and the resources it produces.
     ///
     /// # Errors
-    /// The operation is not one whose result is known beforehand (launches, CREATE_DISK,
-    /// DESTROY_DISK: see [`OfferOperation::consumed`]), or its resources do not fit it.
+    /// Fails if the operation is not speculative (launches, CREATE_DISK and DESTROY_DISK; use
+    /// [`OfferOperation::consumed`] for those) or if its resources are invalid for its type.
     pub fn conversion(&self) -> Result<Conversion, Error> {
         match &self.kind {
             OperationKind::Reserve { source, resources } if source.is_empty() => Ok(Conversion {
@@ -345,10 +351,10 @@ impl OfferOperation {
         }
     }
 
-    /// What the operation takes from the pool.
+    /// Returns the resources that the operation consumes.
     ///
     /// # Errors
-    /// The operation's resources do not fit it.
+    /// Fails if the resources are invalid for the operation type.
     pub fn consumed(&self) -> Result<Resources, Error> {
         match &self.kind {
             OperationKind::Launch { tasks } => {
@@ -372,8 +378,8 @@ impl OfferOperation {
         }
     }
 
-    /// Whether the result is known before the agent has done it, and may be used at once by the
-    /// next operation of the same call.
+    /// Returns whether the operation is speculative: its result is known before the agent applies
+    /// it, so the master can apply it immediately.
     pub fn is_speculative(&self) -> bool {
         matches!(
             self.kind,
@@ -386,8 +392,8 @@ impl OfferOperation {
         )
     }
 
-    /// Whether what comes out of it is available to the rest of the same call. What GROW_VOLUME
-    /// and SHRINK_VOLUME make appears only in a later offer.
+    /// Returns whether the converted resources are available to later operations in the same call.
+    /// The results of GROW_VOLUME and SHRINK_VOLUME only appear in a later offer.
     pub fn result_stays_in_pool(&self) -> bool {
         self.is_speculative()
             && !matches!(
@@ -404,30 +410,30 @@ fn with_amount(resource: &Resource, amount: Scalar) -> Resource {
     }
 }
 
-/// Why an operation has no conversion.
+/// The reason an operation's conversion cannot be computed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// Its resources do not fit it.
+    /// The resources are invalid for the operation type.
     #[error(transparent)]
     Resources(#[from] resources::Error),
-    /// A volume is not an amount.
+    /// The volume is not a scalar resource.
     #[error("a volume must be a SCALAR resource")]
     NotAnAmount,
-    /// A volume smaller than nothing.
+    /// Shrinking would make the volume's size negative.
     #[error("cannot subtract {subtract} from a volume of size {size}")]
     ShrinkTooFar {
-        /// The volume's size.
+        /// The current size of the volume.
         size: Scalar,
-        /// What was to be taken.
+        /// The requested reduction.
         subtract: Scalar,
     },
-    /// Its result is not known beforehand.
+    /// The operation's result is not known in advance.
     #[error("the result of {} is not known until the agent applies it", .0.as_str_name())]
     NotSpeculative(Type),
 }
 
 impl OperationKind {
-    /// The kind as the wire names it.
+    /// Returns the protobuf operation type.
     pub fn kind(&self) -> Type {
         match self {
             OperationKind::Launch { .. } => Type::Launch,
@@ -447,7 +453,7 @@ impl OperationKind {
     fn from_wire(operation: wire::offer::Operation, raw: Option<&Bytes>) -> OperationKind {
         let kind = operation.r#type();
         let bytes = operation.encoded_len();
-        // Tasks of a launch have a bound each.
+        // LAUNCH is exempt because each of its tasks has its own size limit.
         if kind != Type::Launch && bytes > MAX_OPERATION_BYTES {
             let name = kind.as_str_name();
             let message =
@@ -560,7 +566,7 @@ fn parse_resource_field(field: &str, resource: &wire::Resource) -> Result<Resour
     Resource::from_wire(resource).map_err(|it| format!("{field}: {it}"))
 }
 
-/// The tasks with their bytes, as long as there are as many of both.
+/// Pairs each task with its original encoding. `raw` is ignored if the counts differ.
 fn parse_tasks(infos: Vec<wire::TaskInfo>, raw: Option<Vec<Bytes>>) -> Vec<Arc<TaskInfo>> {
     let raw = raw.filter(|it| it.len() == infos.len()).unwrap_or_default();
     let mut raw = raw.into_iter();
@@ -570,7 +576,7 @@ fn parse_tasks(infos: Vec<wire::TaskInfo>, raw: Option<Vec<Bytes>>) -> Vec<Arc<T
         .collect()
 }
 
-/// Says in a resource of the wire that it is allocated to the role, where it does not say so.
+/// Sets `allocation_info` on every protobuf resource that has none.
 pub fn inject_allocation(resources: &mut [wire::Resource], role: &Role) {
     for it in resources {
         it.allocation_info
@@ -633,7 +639,8 @@ mod tests {
         OfferOperation { id: None, kind }
     }
 
-    /// Applies the operation, checks that no amount is made or lost, and that the wire carries it.
+    /// Applies the operation, and checks that quantities are conserved and that it round-trips
+    /// through protobuf.
     fn apply(pool: &Resources, kind: OperationKind) -> Resources {
         let operation = operation(kind);
         let mut result = pool.clone();

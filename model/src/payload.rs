@@ -1,36 +1,36 @@
-//! Messages kept exactly as they came.
+//! Preserves the original encoding of protobuf messages.
 //!
-//! Decoding drops the fields that this version does not know. What is handed on (a task to its
-//! agent, a framework's description to an operator) is therefore kept as bytes, cut out of the
-//! request's own, and changed only by appending: in protobuf a later value of a singular field
-//! wins, and sub-messages merge.
+//! Decoding drops fields that this version does not know. Messages that are forwarded (a task to
+//! its agent, a framework description to an operator) are therefore stored as slices of the request
+//! body. They are modified only by appending: in protobuf, the last value of a singular field wins
+//! and sub-messages are merged.
 
 use bytes::Bytes;
 use prost::Message;
 
 pub(crate) use tepui_proto::wire::path;
 
-/// The values of the length-delimited field `number`, in order, without copying.
+/// Returns the values of the length-delimited field `number`, in order and without copying.
 pub(crate) fn fields(message: &Bytes, number: u32) -> Vec<Bytes> {
     tepui_proto::wire::shared_fields(message, number).collect()
 }
 
-/// The bytes that came, or, when there are none (the client sent JSON), those of the message.
+/// Returns `raw`, or encodes `message` if there are no original bytes because the client sent JSON.
 pub(crate) fn or_encoded(raw: Option<Bytes>, message: &impl Message) -> Bytes {
     raw.unwrap_or_else(|| message.encode_to_vec().into())
 }
 
-/// The payload with the fields of `change` set, unknown fields kept. `change` holds nothing but
-/// what is to be overridden.
+/// Returns the payload with the fields of `patch` overridden and unknown fields preserved. `patch`
+/// must contain only the fields to override.
 pub(crate) fn patched(payload: &Bytes, patch: &impl Message) -> Bytes {
     let mut bytes = Vec::with_capacity(payload.len() + patch.encoded_len());
     bytes.extend_from_slice(payload);
-    // Cannot fail: a vector grows.
+    // Encoding into a `Vec` cannot fail.
     let _ = patch.encode(&mut bytes);
     bytes.into()
 }
 
-/// An id message that fits every `*ID` message of Mesos: one string with number 1.
+/// A message that is wire-compatible with every Mesos `*ID` message: a single string with tag 1.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct IdMessage {
     #[prost(string, required, tag = "1")]

@@ -1,88 +1,91 @@
-//! Roles: names of shares, nested by `/`.
+//! Roles: hierarchical, `/`-separated names that resources are allocated to.
 
 use std::{borrow::Borrow, fmt, sync::Arc, sync::LazyLock};
 
-/// Bytes of a name. Each of its levels is a node of the allocator's tree, under its whole name.
+/// Maximum length of a role name. Each path component becomes a node in the allocator's role tree,
+/// keyed by its full path.
 const MAX_ROLE_BYTES: usize = 1024;
 
 static STAR: LazyLock<Role> = LazyLock::new(|| Role("*".into()));
 
-/// Why a role's name is refused.
+/// The reason a role name is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("role {role:?} {fault}")]
 pub struct Error {
-    /// The name.
+    /// The rejected name.
     pub role: String,
-    /// What is wrong about it, as a predicate.
+    /// The violation, phrased to follow the name in a sentence.
     pub fault: &'static str,
 }
 
-/// A role's name: `*`, or components joined by `/`. Ordered as text, so that a role comes right
-/// before or among its descendants.
+/// A role name: `*`, or path components joined by `/`. Ordered as strings, so a role sorts before
+/// its descendants.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Role(Arc<str>);
 
 impl Role {
-    /// The role of everything that is not reserved, and of frameworks that name none.
+    /// Returns the default role `*`, used for unreserved resources and for frameworks that specify
+    /// no role.
     pub fn star() -> Role {
         STAR.clone()
     }
 
-    /// The name.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The shared name.
+    /// Returns the name as a shared string.
     pub fn as_arc(&self) -> &Arc<str> {
         &self.0
     }
 
-    /// Whether this is `*`.
+    /// Returns whether this is the default role `*`.
     pub fn is_star(&self) -> bool {
         &*self.0 == "*"
     }
 
-    /// Checks the name and wraps it.
+    /// Creates a role from a name after validating it.
     ///
     /// # Errors
-    /// The rule that is broken.
+    /// Returns the violated rule.
     pub fn new(name: &str) -> Result<Role, Error> {
         validate(name)?;
         Ok(Role(name.into()))
     }
 
-    /// Checks a name that is already wrapped.
+    /// Validates a role that was created without validation.
     ///
     /// # Errors
-    /// The rule that is broken.
+    /// Returns the violated rule.
     pub fn validate(&self) -> Result<(), Error> {
         validate(&self.0)
     }
 
-    /// Whether this role lies strictly below `ancestor`: `a/b` below `a`.
+    /// Returns whether this role is a strict descendant of `ancestor`, as `a/b` is of `a`.
     pub fn is_strict_subrole_of(&self, ancestor: &Role) -> bool {
         self.0
             .strip_prefix(&*ancestor.0)
             .is_some_and(|rest| rest.starts_with('/'))
     }
 
-    /// Whether this role is `ancestor` or lies below it.
+    /// Returns whether this role is `ancestor` or one of its descendants.
     pub fn is_within(&self, ancestor: &Role) -> bool {
         self == ancestor || self.is_strict_subrole_of(ancestor)
     }
 
-    /// Whether the name has more than one component.
+    /// Returns whether the name has more than one component.
     pub fn is_hierarchical(&self) -> bool {
         self.0.contains('/')
     }
 
-    /// The role around this one.
+    /// Returns the parent role, if any.
     pub fn parent(&self) -> Option<Role> {
         self.0.rsplit_once('/').map(|(parent, _)| parent.into())
     }
 
-    /// The outermost role around this one, or itself: quota is kept there.
+    /// Returns the top-level ancestor, or the role itself if it has none. Quota is tracked at this
+    /// level.
     pub fn top_level(&self) -> Role {
         match self.0.split_once('/') {
             None => self.clone(),
@@ -90,23 +93,25 @@ impl Role {
         }
     }
 
-    /// The components from the outermost to the innermost.
+    /// Iterates over the path components, starting at the top level.
     pub fn components(&self) -> impl Iterator<Item = &str> {
         self.0.split('/')
     }
 
-    /// All roles around this one, the nearest first.
+    /// Iterates over the ancestors, nearest first.
     pub fn ancestors(&self) -> impl Iterator<Item = Role> {
         std::iter::successors(self.parent(), Role::parent)
     }
 }
 
-/// Mesos' rules for a role's name: `*`, or not empty, neither starting nor ending with `/`, no
-/// `//`, no component that is `.`, `..`, `*` or starts with `-`, no white space, no 0x7f. And ours: at
-/// most 1,024 bytes.
+/// Validates a role name.
+///
+/// By Mesos' rules, a name is `*` or a non-empty path without a leading, trailing or doubled `/`.
+/// No component may be `.`, `..` or `*`, start with `-`, or contain whitespace, 0x08 or 0x7f. Tepui
+/// also limits the name to 1,024 bytes.
 ///
 /// # Errors
-/// The rule that is broken.
+/// Returns the violated rule.
 pub fn validate(name: &str) -> Result<(), Error> {
     match find_violation(name) {
         None => Ok(()),

@@ -1,12 +1,13 @@
-//! What of a task only the task may read: values of secrets and passwords for images. They are left
-//! out wherever people look at tasks.
+//! Redaction of secret values and image registry passwords.
+//!
+//! Only the task itself may read these, so they are removed wherever tasks are shown to users.
 
 use crate::wire::{self, Secret, volume::source::CsiVolume};
 use prost::Message;
 use std::borrow::Cow;
 use tepui_proto::wire::fields;
 
-/// Numbers of fields that lead to secrets.
+/// Protobuf field numbers that lead to secrets.
 mod field_number {
     /// `ContainerInfo.volumes`
     pub(super) const VOLUMES: u32 = 2;
@@ -22,7 +23,7 @@ mod field_number {
     pub(super) const COMMAND: u32 = 7;
 }
 
-/// Takes the values of all secrets out of a task; what they are for stays.
+/// Removes all secret values from a task. The variables and volumes that use them are kept.
 pub fn redact_task(task: &mut wire::TaskInfo) {
     let check = task.check.as_mut().and_then(|it| it.command.as_mut());
     let health = task.health_check.as_mut();
@@ -36,13 +37,13 @@ pub fn redact_task(task: &mut wire::TaskInfo) {
     task.executor.iter_mut().for_each(redact_executor);
 }
 
-/// The same for an executor.
+/// Removes all secret values from an executor.
 pub fn redact_executor(executor: &mut wire::ExecutorInfo) {
     executor.command.iter_mut().for_each(redact_command);
     executor.container.iter_mut().for_each(redact_container);
 }
 
-/// A `ContainerInfo`, encoded, as people may see it. Most have no secrets and stay as they are.
+/// Redacts an encoded `ContainerInfo`. Most have no secrets and are returned without decoding.
 pub fn redact_encoded_container(bytes: &[u8]) -> Cow<'_, [u8]> {
     let has_secret_source = |source: &[u8]| {
         let mut secret_fields =
@@ -55,7 +56,7 @@ pub fn redact_encoded_container(bytes: &[u8]) -> Cow<'_, [u8]> {
     redact_encoded(bytes, may_have_secrets, redact_container)
 }
 
-/// A `HealthCheck`, encoded, as people may see it.
+/// Redacts an encoded `HealthCheck`.
 pub fn redact_encoded_health_check(bytes: &[u8]) -> Cow<'_, [u8]> {
     let may_have_secrets = fields(bytes, field_number::COMMAND).next().is_some();
     redact_encoded(bytes, may_have_secrets, |it: &mut wire::HealthCheck| {
@@ -86,7 +87,7 @@ fn redact_command(command: &mut wire::CommandInfo) {
         .for_each(redact_secret);
 }
 
-/// Takes the values of all secrets out of a container; what they are for stays.
+/// Removes all secret values from a container. The volumes and images that use them are kept.
 pub fn redact_container(container: &mut wire::ContainerInfo) {
     for volume in &mut container.volumes {
         volume.image.iter_mut().for_each(redact_image);
@@ -109,7 +110,7 @@ fn redact_csi_volume(volume: &mut CsiVolume) {
     }
 }
 
-#[allow(deprecated)] // `credential` is still what some frameworks send.
+#[allow(deprecated)] // Some frameworks still send `credential`.
 fn redact_image(image: &mut wire::Image) {
     if let Some(docker) = &mut image.docker {
         docker.config.iter_mut().for_each(redact_secret);

@@ -1,4 +1,4 @@
-//! Tasks: what is to run, and what became of it.
+//! Task descriptions (`TaskInfo`), task states and status updates.
 
 use crate::{AgentId, Resources, TaskId, executor::ExecutorInfo, payload, resources, time, wire};
 use bytes::Bytes;
@@ -10,49 +10,49 @@ pub use crate::resources::Scalar;
 pub use wire::TaskState;
 pub use wire::task_status::{Reason, Source};
 
-/// How much more than requested a task may use.
+/// A task's limit for one resource, up to which it may exceed its request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Limit {
-    /// At most this much.
+    /// A finite limit.
     Amount(Scalar),
-    /// As much as there is.
+    /// No limit.
     Infinite,
 }
 
-/// The description of a task. Reading it never fails; [`crate::validation`] says what is wrong
-/// about it.
+/// The description of a task. Parsing never fails; [`crate::validation`] reports errors.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TaskInfo {
-    /// Its id, unique among the framework's tasks that have not ended.
+    /// The task ID, unique among the framework's non-terminal tasks.
     pub task_id: TaskId,
-    /// Where it is to run.
+    /// The agent to run the task on.
     pub agent_id: AgentId,
-    /// Its name, for people.
+    /// The human-readable name.
     pub name: String,
-    /// What it uses, its executor apart.
+    /// The task's own resources, excluding those of its executor.
     pub resources: Resources,
-    /// Upper bounds by resource name. Invalid ones are left out here and refused by validation.
+    /// Limits by resource name. Invalid limits are omitted here and rejected by validation.
     pub limits: BTreeMap<Arc<str>, Limit>,
-    /// What cannot be read of the resources, which are empty then.
+    /// The error from parsing the resources. If set, `resources` is empty.
     pub fault: Option<resources::Error>,
-    /// The executor that runs it; none for a command task.
+    /// The executor that runs the task; `None` for a command task.
     pub executor: Option<ExecutorInfo>,
-    /// Whether it has a command of its own.
+    /// Whether `command` is set.
     pub has_command: bool,
-    /// How long it has after a kill; none for the default. Negative ones are taken as zero (and
-    /// refused by validation).
+    /// The kill grace period; `None` means the default. A negative value is read as zero and
+    /// rejected by validation.
     pub kill_grace: Option<Duration>,
-    /// `mesos.v1.TaskInfo` as it came.
+    /// The encoded `mesos.v1.TaskInfo` as received.
     pub payload: Bytes,
-    /// The same, decoded.
+    /// The decoded payload.
     pub wire: Arc<wire::TaskInfo>,
 }
 
-/// Number of `executor` in `TaskInfo`.
+/// Protobuf field number of `TaskInfo.executor`.
 const EXECUTOR_FIELD_NUMBER: u32 = 5;
 
 impl TaskInfo {
-    /// Reads the message; `raw` is what it was decoded from, if it came as protobuf.
+    /// Converts from the protobuf message. `raw` is its original encoding, if it arrived as
+    /// protobuf.
     pub fn from_wire(info: wire::TaskInfo, raw: Option<Bytes>) -> TaskInfo {
         let raw_executor = raw
             .as_ref()
@@ -82,19 +82,19 @@ impl TaskInfo {
         }
     }
 
-    /// Reads what was kept. Bytes that are not such a message read as an empty one; none are kept
-    /// that were not decoded before.
+    /// Decodes a stored payload. Invalid bytes yield an empty message, but payloads are only stored
+    /// after they have been decoded successfully.
     pub fn from_payload(payload: Bytes) -> TaskInfo {
         let info = wire::TaskInfo::decode(payload.clone()).unwrap_or_default();
         TaskInfo::from_wire(info, Some(payload))
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::TaskInfo {
         (*self.wire).clone()
     }
 
-    /// The resources of the task and of its executor, if it names one.
+    /// Returns the task's resources plus those of its executor, if it has one.
     pub fn resources_with_executor(&self) -> Resources {
         match &self.executor {
             None => self.resources.clone(),
@@ -102,8 +102,8 @@ impl TaskInfo {
         }
     }
 
-    /// The type of the health check that the master infers when the framework left it out:
-    /// from the sub-message that is set. None when there is no check or it has a type.
+    /// Infers the type of an untyped health check from whether `command` or `http` is set. Returns
+    /// `None` if there is no health check, it already has a type, or neither is set.
     pub fn inferred_health_check(&self) -> Option<wire::health_check::Type> {
         let check = self.wire.health_check.as_ref()?;
         if check.r#type.is_some() {
@@ -119,7 +119,7 @@ impl TaskInfo {
     }
 }
 
-/// Reads one limit of a task: like an amount, or infinite.
+/// Parses a resource limit, which is a scalar or positive infinity.
 pub(crate) fn parse_limit(name: &str, value: f64) -> Result<Limit, resources::Error> {
     if value == f64::INFINITY {
         return Ok(Limit::Infinite);
@@ -127,13 +127,13 @@ pub(crate) fn parse_limit(name: &str, value: f64) -> Result<Limit, resources::Er
     Scalar::from_f64(name, value).map(Limit::Amount)
 }
 
-/// The grace period of a kill policy; negative ones as zero.
+/// Returns the grace period of a kill policy. A negative value is read as zero.
 pub fn grace(policy: Option<&wire::KillPolicy>) -> Option<Duration> {
     let grace = policy?.grace_period.as_ref()?;
     Some(time::duration_from_wire(grace).unwrap_or_default())
 }
 
-/// Whether nothing comes after the state.
+/// Returns whether `state` is terminal.
 pub fn is_terminal(state: TaskState) -> bool {
     match state {
         TaskState::TaskFinished
@@ -153,13 +153,13 @@ pub fn is_terminal(state: TaskState) -> bool {
     }
 }
 
-/// Whether a task in the state holds its resources: UNREACHABLE has released them, and so have
-/// all terminal states.
+/// Returns whether a task in `state` holds its resources. Terminal, TASK_UNREACHABLE and
+/// TASK_UNKNOWN tasks do not.
 pub fn holds_resources(state: TaskState) -> bool {
     !is_terminal(state) && state != TaskState::TaskUnreachable && state != TaskState::TaskUnknown
 }
 
-/// The state a task is in after an update: the first terminal state stays.
+/// Returns a task's state after an update. The first terminal state is final.
 pub fn next(current: TaskState, update: TaskState) -> TaskState {
     if is_terminal(current) {
         current
@@ -168,8 +168,8 @@ pub fn next(current: TaskState, update: TaskState) -> TaskState {
     }
 }
 
-/// The state as a framework sees it: without PARTITION_AWARE it knows only LOST for whatever
-/// may have become of a task.
+/// Returns the state to report to a framework. Without PARTITION_AWARE, the partition-aware states
+/// are reported as TASK_LOST.
 pub fn visible(state: TaskState, partition_aware: bool) -> TaskState {
     match state {
         TaskState::TaskDropped
@@ -185,8 +185,8 @@ pub fn visible(state: TaskState, partition_aware: bool) -> TaskState {
     }
 }
 
-/// Adds a status to a task's history: `data` is removed, and of consecutive equal states only the
-/// newest stays.
+/// Appends a status to a task's history, without its `data`. Of consecutive statuses with the same
+/// state, only the latest is kept.
 pub fn push_status(history: &mut Vec<wire::TaskStatus>, mut status: wire::TaskStatus) {
     status.data = None;
     match history.last_mut() {
@@ -195,7 +195,8 @@ pub fn push_status(history: &mut Vec<wire::TaskStatus>, mut status: wire::TaskSt
     }
 }
 
-/// The status in the form of the log: without `data`, ids implied by the row.
+/// Converts a status to its log representation, which omits `data` and the task and agent IDs
+/// implied by the record.
 pub fn status_to_log(status: &wire::TaskStatus) -> crate::log::TaskStatus {
     fn encode_or_empty<M: Message>(message: &Option<M>) -> Bytes {
         let message = message.as_ref();
@@ -223,8 +224,8 @@ pub fn status_to_log(status: &wire::TaskStatus) -> crate::log::TaskStatus {
     }
 }
 
-/// The status as the wire has it, from the form of the log. Bytes that cannot be decoded are left
-/// out; what is in the log was decoded before.
+/// Converts a status from its log representation to the Mesos message. Payloads that fail to decode
+/// are omitted, but all were decoded successfully before they were logged.
 pub fn status_from_log(
     status: &crate::log::TaskStatus,
     task_id: &TaskId,
@@ -266,7 +267,7 @@ pub fn status_from_log(
 mod tests {
     use super::*;
 
-    /// Every state that the wire has.
+    /// Returns every `TaskState` value.
     fn states() -> impl Iterator<Item = TaskState> {
         (0..32).filter_map(|it| TaskState::try_from(it).ok())
     }
@@ -352,7 +353,7 @@ mod tests {
             ..Default::default()
         };
         let mut raw = info.encode_to_vec();
-        // Field 1000 with the text "new".
+        // Unknown field 1000 with the string "new".
         raw.extend_from_slice(&[0xc2, 0x3e, 3, b'n', b'e', b'w']);
         let task = TaskInfo::from_wire(info, Some(raw.clone().into()));
         assert_eq!(task.payload, raw);

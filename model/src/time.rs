@@ -1,8 +1,8 @@
-//! Three kinds of time, which must never be mixed.
+//! Three distinct time types that must not be mixed.
 //!
-//! The machines never look at a clock: the shell hands the time in. [`Instant`] drives timers of
-//! one process, [`ClusterTime`] is replicated and advances only while a leader leads, [`WallTime`]
-//! is for display.
+//! State machines never read a clock; the I/O shell passes the time in. [`Instant`] drives the
+//! timers of one process. [`ClusterTime`] is replicated and advances only while the cluster has a
+//! leader. [`WallTime`] is for display.
 
 use crate::wire;
 use core::{
@@ -19,15 +19,15 @@ macro_rules! monotone {
         impl $name {
             /// The earliest time.
             pub const ZERO: $name = $name(0);
-            /// Later than everything that happens.
+            /// The latest representable time, which is never reached.
             pub const MAX: $name = $name(u64::MAX);
 
-            /// Nanoseconds since the origin.
+            /// Returns the nanoseconds since the origin.
             pub fn as_nanos(self) -> u64 {
                 self.0
             }
 
-            /// The time elapsed since an earlier one; zero when that one is later.
+            /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
             pub fn saturating_since(self, earlier: $name) -> Duration {
                 Duration::from_nanos(self.0.saturating_sub(earlier.0))
             }
@@ -36,7 +36,7 @@ macro_rules! monotone {
         impl Add<Duration> for $name {
             type Output = $name;
 
-            /// Saturates at [`Self::MAX`]: a deadline that far away never comes.
+            /// Saturates at [`Self::MAX`], a deadline that never expires.
             fn add(self, by: Duration) -> $name {
                 $name(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
             }
@@ -62,71 +62,71 @@ macro_rules! monotone {
 }
 
 monotone! {
-    /// Nanoseconds of one process' monotone clock, with an origin of the shell's choice.
+    /// Nanoseconds on one process's monotonic clock. The I/O shell chooses the origin.
     Instant;
-    /// Nanoseconds that the cluster was led; part of the replicated state.
+    /// Total nanoseconds during which the cluster has had a leader. Part of the replicated state.
     ClusterTime;
 }
 
-/// Seconds since the Unix epoch, for display and for the fields that Mesos fills with it.
+/// Seconds since the Unix epoch, for display and for Mesos timestamp fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
 pub struct WallTime(pub f64);
 
 impl WallTime {
-    /// Seconds since the epoch, as `timestamp` fields carry it.
+    /// Returns the seconds since the epoch, as used in `timestamp` fields.
     pub fn as_secs(self) -> f64 {
         self.0
     }
 
-    /// Nanoseconds since the epoch; saturating, zero for what is not a number.
+    /// Returns the nanoseconds since the epoch. Saturates on overflow and returns zero for NaN.
     pub fn as_nanos(self) -> i64 {
-        // A float to integer cast saturates, and is zero for NaN.
+        // A float-to-integer cast saturates and maps NaN to zero.
         (self.0 * 1e9) as i64
     }
 
-    /// From nanoseconds since the epoch.
+    /// Creates a time from nanoseconds since the epoch.
     pub fn from_nanos(nanos: i64) -> WallTime {
         WallTime(nanos as f64 / 1e9)
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(self) -> wire::TimeInfo {
         wire::TimeInfo {
             nanoseconds: self.as_nanos(),
         }
     }
 
-    /// From the message of the wire.
+    /// Converts from the protobuf message.
     pub fn from_wire(time: &wire::TimeInfo) -> WallTime {
         WallTime::from_nanos(time.nanoseconds)
     }
 }
 
-/// Seconds of the wire as nanoseconds; `None` when they do not fit a signed 64-bit count of
-/// nanoseconds (about 292 years), which is what Mesos calls unrepresentable. May be negative.
+/// Converts seconds to nanoseconds, which may be negative. Returns `None` if the result does not
+/// fit in an `i64` (about 292 years), which Mesos calls unrepresentable.
 pub fn nanos_from_secs(seconds: f64) -> Option<i64> {
     let nanos = seconds * 1e9;
-    // 2^63 is exactly representable; a range holds no NaN.
+    // 2^63 is exactly representable as `f64`, and the range check also rejects NaN.
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     (-LIMIT..LIMIT).contains(&nanos).then_some(nanos as i64)
 }
 
-/// Seconds of the wire as a duration; `None` when negative or unrepresentable.
+/// Converts seconds to a duration. Returns `None` if negative or unrepresentable.
 pub fn duration_from_secs(seconds: f64) -> Option<Duration> {
     nanos_from_secs(seconds).and_then(duration_from_nanos)
 }
 
-/// Nanoseconds of the wire as a duration; `None` when negative.
+/// Converts nanoseconds to a duration. Returns `None` if negative.
 pub fn duration_from_nanos(nanos: i64) -> Option<Duration> {
     u64::try_from(nanos).ok().map(Duration::from_nanos)
 }
 
-/// A `DurationInfo` as a duration; `None` when negative.
+/// Converts a `DurationInfo` to a duration. Returns `None` if negative.
 pub fn duration_from_wire(duration: &wire::DurationInfo) -> Option<Duration> {
     duration_from_nanos(duration.nanoseconds)
 }
 
-/// A duration as a `DurationInfo`; saturating.
+/// Converts a duration to a `DurationInfo`, saturating on overflow.
 pub fn duration_to_wire(duration: Duration) -> wire::DurationInfo {
     wire::DurationInfo {
         nanoseconds: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX),

@@ -1,22 +1,24 @@
-//! Texts from outside, cut to what people read.
+//! Truncation of untrusted strings for use in messages.
 //!
-//! A name in an archive, an address that a framework gave, an answer of a server: they go into
-//! messages, and messages are stored, replicated and sent again. So they are cut where they are
-//! taken in.
+//! Archive entry names, addresses supplied by frameworks and server responses end up in messages,
+//! which are stored, replicated and resent. Such strings are therefore truncated where they enter
+//! the system.
 
 use std::{
     borrow::Cow,
     fmt::{self, Write},
 };
 
-/// Bytes of the message of a status update.
+/// Maximum length in bytes of a status update's message.
 pub const MAX_MESSAGE: usize = 16 << 10;
-/// Bytes of a name within a message: more than the longest file name.
+/// Maximum length in bytes of a name within a message. Longer than any file name.
 pub const MAX_NAME: usize = 300;
-/// Bytes of a list of resources within a message: thousands of ports help nobody.
+/// Maximum length in bytes of a resource list within a message, which could otherwise list
+/// thousands of ports.
 pub const MAX_LIST: usize = 2 << 10;
 
-/// The beginning of a text and how long it is, when it has more than so many bytes.
+/// Truncates `text` to `max_bytes` and appends its original length. Shorter strings are returned
+/// unchanged.
 pub fn truncate_str(text: &str, max_bytes: usize) -> Cow<'_, str> {
     if text.len() <= max_bytes {
         return Cow::Borrowed(text);
@@ -25,7 +27,8 @@ pub fn truncate_str(text: &str, max_bytes: usize) -> Cow<'_, str> {
     Cow::Owned(format!("{prefix}... ({} bytes)", text.len()))
 }
 
-/// The beginning of what is written of a value. The rest is not even made.
+/// Formats `value` up to `max_bytes` and appends `...` if it was truncated. The rest is never
+/// formatted.
 pub fn truncate_display(value: impl fmt::Display, max_bytes: usize) -> String {
     struct LimitedWriter(String, usize);
 

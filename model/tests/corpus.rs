@@ -1,4 +1,4 @@
-//! Every input of the fuzzers' corpora, through what the fuzz targets do.
+//! Replays every input of the fuzz corpora through the fuzz harnesses.
 
 use tepui_model::fuzzing::{self, replay};
 

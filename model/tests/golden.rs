@@ -1,4 +1,4 @@
-//! The model against exchanges recorded from a real Mesos.
+//! Golden tests that compare the model with HTTP exchanges recorded from Mesos.
 
 use bytes::Bytes;
 use prost::Message;
@@ -34,7 +34,7 @@ fn load_exchanges(filter: &str) -> Vec<Json> {
         .collect()
 }
 
-/// Calls `visit` with every array of objects under a key.
+/// Calls `visit` with the key and elements of every array-valued field, recursively.
 fn visit_arrays<'a>(json: &'a Json, visit: &mut impl FnMut(&'a str, &'a [Json])) {
     match json {
         Json::Object(fields) => {
@@ -108,11 +108,11 @@ fn recorded_attributes_round_trip() {
     assert!(seen > 3, "{seen}");
 }
 
-/// The scheduler calls that Mesos could read, with what it answered.
+/// Returns the recorded scheduler calls that decode as JSON, with their names and Mesos' responses.
 fn recorded_calls() -> Vec<(String, wire::scheduler::Call, Json)> {
     let calls = load_exchanges("").into_iter().filter_map(|exchange| {
         let request = &exchange["request"];
-        // Other content types are refused before the call is read.
+        // Other content types are rejected before the call is parsed.
         let is_scheduler_call = request["path"].as_str()?.contains("/api/v1/scheduler")
             && request["headers"]["Content-Type"] == "application/json";
         let call = json::from_value(&request["json"]).ok()?;
@@ -127,7 +127,7 @@ fn call_validation_matches_mesos() {
     let (mut rejected, mut accepted) = (0, 0);
     for (name, call, response) in recorded_calls() {
         let status = response["status"].as_u64().unwrap();
-        // The body that a protobuf client would have sent says the same.
+        // The equivalent protobuf request body must give the same result.
         let raw = Bytes::from(call.encode_to_vec());
         let result = Call::from_wire(call.clone(), Some(raw));
         assert_eq!(result, Call::from_wire(call, None), "{name}");
@@ -160,13 +160,14 @@ fn subscription_validation_matches_mesos() {
             continue;
         }
         let first = &response["records"][0];
-        // Streams of long recordings wrap their records.
+        // Long recordings wrap each stream record in a `body` field.
         let first = if first["body"].is_object() {
             &first["body"]
         } else {
             first
         };
-        // A framework that was torn down is refused by a table, not by its description.
+        // A torn-down framework is rejected because of master state, not because of its
+        // description.
         let rejected =
             first["type"] == "ERROR" && !name.contains("torn") && !name.contains("teardown");
         let valid = subscribe.framework_info.validate();
@@ -176,7 +177,7 @@ fn subscription_validation_matches_mesos() {
     assert!(seen[0] >= 2 && seen[1] >= 4, "{seen:?}");
 }
 
-/// What is wrong about each task of the recorded launches, as far as no table is needed.
+/// Checks the stateless validation result of each task in the recorded launches.
 #[test]
 fn task_validation_matches_mesos() {
     let mut seen = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Whatever a client sends, reading, checking and converting it ends in a value.
+//! Checks that parsing, validation and conversion never panic on malformed client input.
 
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*, sample::Index};
@@ -14,7 +14,7 @@ use tepui_model::{
 };
 use wire::{offer::operation as op, scheduler::call::Type};
 
-/// Resources with everything in them that can be.
+/// Returns resources that cover every value type, reservations and a shared persistent volume.
 fn resources() -> Vec<wire::Resource> {
     let mut resources = Resources::parse("cpus:1;mem(a):2;ports:[1-5,7-9];s:{x,y}", "*")
         .unwrap()
@@ -78,7 +78,8 @@ fn executor() -> wire::ExecutorInfo {
     }
 }
 
-/// One call with one operation of each kind, and one subscription with all that can be in it.
+/// Encoded seed calls: an ACCEPT with one operation of each type, and a SUBSCRIBE with roles, offer
+/// filters and constraints.
 static BODIES: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     let resource = || resources().remove(4);
     let kinds = (0..15).filter_map(|it| op::Type::try_from(it).ok());
@@ -152,8 +153,7 @@ static BODIES: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [accept.encode_to_vec(), subscribe.encode_to_vec()]
 });
 
-/// Everything that a master does with a call before it looks at its tables. Says how many
-/// operations it read.
+/// Runs the master's stateless processing of a call. Returns the number of operations parsed.
 fn handle_call(body: Bytes) -> usize {
     let Ok(call) = wire::scheduler::Call::decode(body.clone()) else {
         return 0;
@@ -213,7 +213,7 @@ fn validate_operation(operation: &mut OfferOperation) {
         let mut pool = conversion.consumed.clone();
         assert_eq!(pool.apply(&conversion), Ok(()));
     }
-    // What can be read at all is read again from what is written of it.
+    // An operation that parses must still parse after it is converted back to protobuf.
     if parse_error.is_none() && !matches!(operation.kind, OperationKind::Invalid { .. }) {
         let round_tripped = OfferOperation::from_wire(operation.to_wire(), None);
         assert_eq!(round_tripped.parse_error(), None);

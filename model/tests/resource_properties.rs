@@ -1,4 +1,4 @@
-//! The laws of the algebra of resources.
+//! Property tests for resource arithmetic.
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 use tepui_model::{
@@ -9,10 +9,11 @@ use tepui_model::{
     wire,
 };
 
-/// A resource as it comes from a client: any kind, any reservations, any disk.
+/// Generates a resource as a client might send it, with any value type, reservations and disk
+/// metadata.
 ///
-/// Numbers and words are taken from the part of their line that belongs to `side`: sets hold each
-/// thing once, so only the sum of disjoint ones can be taken apart again.
+/// Range values and set items are drawn from a separate domain for each `partition`. Sets hold each
+/// value once, so subtraction only reverses the addition of disjoint sets.
 fn arb_resource(partition: u64) -> impl Strategy<Value = Resource> {
     let value = prop_oneof![
         4 => (select(vec!["cpus", "mem", "gpus"]), 0..5000i64)
@@ -98,7 +99,7 @@ fn arb_resources(partition: u64) -> impl Strategy<Value = Resources> {
     vec(arb_resource(partition), 0..8).prop_map(|all| all.into_iter().collect())
 }
 
-/// What the text form can say.
+/// Generates resources that the text format can express.
 fn arb_text_resources() -> impl Strategy<Value = Resources> {
     arb_resources(0).prop_map(|resources| {
         let is_expressible = |it: &Resource| {
@@ -113,7 +114,8 @@ fn arb_text_resources() -> impl Strategy<Value = Resources> {
     })
 }
 
-/// The same list with each shared resource held once: the wire says no more.
+/// Returns the list with one copy of each shared resource, since protobuf messages carry no copy
+/// count.
 fn with_single_copies(resources: &Resources) -> Resources {
     resources.iter().cloned().collect()
 }
@@ -146,7 +148,7 @@ proptest! {
     fn sums_are_normalized(a in arb_resources(0), b in arb_resources(0)) {
         let sum = a.union(&b);
         prop_assert!(sum.iter().all(|it| !it.is_empty()));
-        // Adding it up once more, entry by entry, changes nothing.
+        // Rebuilding the list entry by entry must not change it.
         prop_assert_eq!(with_single_copies(&sum), with_single_copies(&with_single_copies(&sum)));
         prop_assert_eq!(with_single_copies(&sum).len(), sum.len());
     }

@@ -1,4 +1,4 @@
-//! Reads of a master's and an agent's HTTP endpoints.
+//! The HTTP client for master and agent endpoints.
 
 use crate::{
     error::{Error, Result},
@@ -16,27 +16,28 @@ use std::{
 };
 use tepui_tls::Client as Tls;
 
-/// How long an endpoint may take to answer.
+/// Default timeout of a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A master that says nothing for so long stands still or is cut off: another is asked. More than
-/// an election takes, for which followers wait with us.
+/// A master that sends nothing for this long is considered stalled or partitioned, and the next one
+/// is tried. It is longer than an election, during which followers hold the request.
 const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Asks a master that knows of no leader to wait for one, so many seconds.
+/// Request header: the number of seconds for which a master without a leader should wait for one.
 const WAIT_HEADER: &str = "tepui-wait";
 const ELECTION_WAIT_SECONDS: &str = "5";
-/// With an answer that a master without a leader gives out of what it has.
+/// Response header: the master has no leader and responded from its last known state.
 const STALE_HEADER: &str = "tepui-stale";
 
-/// A client of the cluster's HTTP endpoints; follows a follower's redirect to the leader.
+/// A client for the cluster's HTTP endpoints. It follows a follower's redirect to the leader.
 #[derive(Clone)]
 pub struct Api {
     http: reqwest::Client,
     read_timeout: Duration,
     scheme: &'static str,
     masters: Vec<String>,
-    /// Which of them has answered last: one that is away would be waited for each time.
+    /// Index of the master that responded last. It is tried first, so that not every request has to
+    /// wait for an unreachable master.
     preferred_index: Arc<AtomicUsize>,
     credentials: Option<BasicCredentials>,
 }
@@ -48,7 +49,7 @@ struct BasicCredentials {
 }
 
 impl fmt::Debug for Api {
-    /// Without the secret, which must not get into logs.
+    /// Omits the secret, which must not appear in logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Api")
             .field("masters", &self.masters)
@@ -57,14 +58,15 @@ impl fmt::Debug for Api {
 }
 
 impl Api {
-    /// Of the masters at `host:port`; any one of the cluster will do.
+    /// Creates a client for the masters at `host:port`. Any one master of the cluster is
+    /// sufficient.
     ///
     /// # Errors
-    /// This machine cannot make connections.
+    /// The HTTP client cannot be initialized.
     pub fn new<M: Into<String>>(masters: impl IntoIterator<Item = M>) -> Result<Self> {
         tepui_tls::install_crypto();
         Ok(Self {
-            // A bare machine has no certificates that could be read.
+            // Skip the system's root certificates: a minimal host may have none.
             http: client_builder(DEFAULT_READ_TIMEOUT)
                 .tls_certs_only([])
                 .build()?,
@@ -76,17 +78,18 @@ impl Api {
         })
     }
 
-    /// Waits longer for an answer to begin than masters take. Comes before [`Api::tls`].
+    /// Sets the read timeout (default: 8 s), for servers that are slower to respond than masters.
+    /// Must be called before [`Api::tls`].
     ///
     /// # Errors
-    /// This machine cannot make connections.
+    /// The HTTP client cannot be initialized.
     pub fn read_timeout(mut self, timeout: Duration) -> Result<Self> {
         self.read_timeout = timeout;
         self.http = client_builder(timeout).tls_certs_only([]).build()?;
         Ok(self)
     }
 
-    /// The same, which asks this master first, at `host:port`.
+    /// Returns a copy of the client that tries `master` (`host:port`) first.
     pub fn first(&self, master: String) -> Self {
         let mut api = self.clone();
         api.masters.retain(|it| *it != master);
@@ -95,10 +98,10 @@ impl Api {
         api
     }
 
-    /// Speaks TLS, with agents as well.
+    /// Enables TLS for connections to masters and agents.
     ///
     /// # Errors
-    /// A file of certificates cannot be used.
+    /// A certificate or key file cannot be loaded.
     pub fn tls(mut self, tls: &Tls) -> Result<Self> {
         let settings = tls.settings(&["http/1.1"])?;
         self.http = client_builder(self.read_timeout)
@@ -108,7 +111,7 @@ impl Api {
         Ok(self)
     }
 
-    /// Who we are, for masters and agents that ask for accounts.
+    /// Sets the credentials for masters and agents that require authentication.
     pub fn credentials(mut self, principal: &str, secret: &str) -> Self {
         self.credentials = Some(BasicCredentials {
             principal: principal.to_owned(),
@@ -117,7 +120,7 @@ impl Api {
         self
     }
 
-    /// Sends a request with the account, if there is one.
+    /// Sends a request, with HTTP Basic authentication if credentials are set.
     async fn send(&self, request: RequestBuilder) -> reqwest::Result<Response> {
         let request = match &self.credentials {
             Some(credentials) => {
@@ -128,7 +131,7 @@ impl Api {
         request.send().await
     }
 
-    /// Turns a refusal of the account into an error.
+    /// Converts a 401 response into an error that names `host`.
     async fn check_authenticated(&self, response: Response, host: String) -> Result<Response> {
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
@@ -143,7 +146,7 @@ impl Api {
         }
     }
 
-    /// GET of a master's endpoint.
+    /// Sends a GET request to a master endpoint and returns the JSON response.
     pub async fn master(&self, path: &str, query: &[(&str, &str)]) -> Result<Value> {
         let response = self
             .send_to_masters(|master| Ok(self.http.get(self.url(master, path, query)?)))
@@ -151,8 +154,9 @@ impl Api {
         parse_json_response(response?, path).await
     }
 
-    /// The members as the leader sees them, or as somebody does who knows of none: a master that was
-    /// removed or is cut off answers as well.
+    /// Returns the cluster membership, as reported by the first master that knows a leader. If none
+    /// does, returns the view of a master without a leader: a removed or partitioned master still
+    /// responds.
     pub async fn members(&self) -> Result<Value> {
         let path = "/tepui/v1/masters";
         let mut leaderless = None;
@@ -174,14 +178,15 @@ impl Api {
         }
     }
 
-    /// Asks the masters one after the other until one answers, itself or by sending us to the
-    /// leader. During an election they wait for its end with us.
+    /// Tries the masters in turn until one responds, either itself or by a redirect to the leader.
+    /// During an election, masters hold the request until a leader is elected.
     async fn send_to_masters(
         &self,
         request: impl Fn(&str) -> Result<RequestBuilder>,
     ) -> Result<Response> {
         let mut connection_error = None;
-        // What a living master says tells more than that others do not answer.
+        // A reason given by a running master is more informative than a connection error from
+        // another.
         let mut unavailable_reason = None;
         let mut stale_response = None;
         let first = self
@@ -203,7 +208,7 @@ impl Api {
                 Ok(response) if response.status().is_redirection() => {
                     unavailable_reason.get_or_insert(format!("{host}: leader change in progress"));
                 }
-                // Another one may know who leads.
+                // Keep the stale response as a fallback: another master may know the leader.
                 Ok(response) if is_stale(&response) => {
                     stale_response.get_or_insert((response, format!("master {host}")));
                 }
@@ -235,8 +240,8 @@ impl Api {
         })
     }
 
-    /// GET of an agent's endpoint, whose answer is not JSON and may take as long as `patience`;
-    /// `agent` is `host:port`.
+    /// Sends a GET request to the agent at `agent` (`host:port`) and returns the unparsed response.
+    /// The request may take up to `timeout`.
     pub async fn agent(
         &self,
         agent: &str,
@@ -253,8 +258,8 @@ impl Api {
             .await
     }
 
-    /// GET of a master's endpoint, whose answer is taken as it comes, whatever its status. It may take as
-    /// long as `patience`; `kind` is the media type that is asked for.
+    /// Sends a GET request to a master endpoint and returns the unparsed response, even with an
+    /// error status. `media_type` is sent as `Accept`. The request may take up to `timeout`.
     pub async fn read(
         &self,
         path: &str,
@@ -269,7 +274,7 @@ impl Api {
         self.send_to_masters(request).await
     }
 
-    /// GET of what a master sends for as long as it takes.
+    /// Opens a streaming GET request to a master. The stream may last up to 24 hours.
     pub async fn stream(&self, path: &str) -> Result<Response> {
         let response = self
             .send_to_masters(|master| {
@@ -280,7 +285,7 @@ impl Api {
         error_for_status(response).await
     }
 
-    /// POST of a JSON body to a master; the answer's text on success.
+    /// Posts a JSON body to a master and returns the body of the successful response.
     pub async fn post(&self, path: &str, body: &Value) -> Result<String> {
         let request = |master: &str| {
             let request = self.http.post(self.url(master, path, &[])?);
@@ -293,11 +298,11 @@ impl Api {
         Ok(response.text().await?)
     }
 
-    /// A request of any method, with a JSON body unless that is null; the answer is null where there is
-    /// nothing to say. Not for masters alone: schedulers with an API like Marathon's are asked so, too.
+    /// Sends a request with any method, and with a JSON body unless `body` is null. Returns null
+    /// for an empty response. Also works for schedulers with a Marathon-style API.
     ///
     /// # Errors
-    /// [`Error::Refused`] with what was said, when the answer is no success.
+    /// [`Error::Refused`], with the response body, if the status is not 2xx.
     pub async fn request(
         &self,
         method: &str,
@@ -328,8 +333,8 @@ impl Api {
         })
     }
 
-    /// One of the operators' calls of `/api/v1`, such as `DRAIN_AGENT`, with what belongs to it; the
-    /// answer is null where there is nothing to say.
+    /// Sends a v1 operator API call, such as `DRAIN_AGENT`, to `/api/v1`. `body` holds the call's
+    /// arguments, or is null. Returns null for an empty response.
     pub async fn call(&self, call_type: &str, body: Value) -> Result<Value> {
         let mut call = serde_json::json!({ "type": call_type });
         if !body.is_null() {
@@ -345,7 +350,7 @@ impl Api {
         })
     }
 
-    /// All tasks that the master remembers, newest first.
+    /// Returns all tasks that the master knows, newest first.
     pub async fn tasks(&self) -> Result<Vec<Value>> {
         let response = self.master("/tasks", &[("limit", "1000000")]).await?;
         list(response, "tasks")
@@ -363,7 +368,7 @@ impl Api {
         Ok(url)
     }
 
-    /// Where an agent listens, as `host:port`.
+    /// Returns the address of an agent as `host:port`.
     pub async fn agent_address(&self, agent_id: &str) -> Result<String> {
         let agents = list(self.master("/slaves", &[]).await?, "slaves")?;
         let agent = agents
@@ -377,24 +382,25 @@ impl Api {
     }
 }
 
-/// What every connection has in common.
+/// Returns a client builder with the settings common to all connections.
 fn client_builder(timeout: Duration) -> reqwest::ClientBuilder {
     reqwest::Client::builder()
         .connect_timeout(Duration::from_secs(5))
         .read_timeout(timeout)
         .timeout(REQUEST_TIMEOUT)
         .tcp_nodelay(true)
-        // Proxies are for the way to the internet, and passwords are for masters.
+        // Ignore proxy settings: they are meant for internet access, and a proxy must not see the
+        // credentials.
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
 }
 
-/// Whether an answer is what its master had when it last knew a leader.
+/// Returns whether the response is stale: the master has no leader and served its last known state.
 pub fn is_stale(response: &Response) -> bool {
     response.headers().contains_key(STALE_HEADER)
 }
 
-/// What an answer says that is no success.
+/// Returns the trimmed body of an error response.
 async fn error_body(response: Response) -> String {
     match response.text().await {
         Ok(text) => text.trim().to_owned(),
@@ -402,10 +408,10 @@ async fn error_body(response: Response) -> String {
     }
 }
 
-/// The answer to what was taken, or the master's reason.
+/// Returns the response if its status is 2xx.
 ///
 /// # Errors
-/// The answer is no success.
+/// [`Error::Refused`], with the response body, for any other status.
 pub async fn error_for_status(response: Response) -> Result<Response> {
     let status = response.status();
     match status.is_success() {
@@ -417,7 +423,7 @@ pub async fn error_for_status(response: Response) -> Result<Response> {
     }
 }
 
-/// The `host:port` that a redirect names.
+/// Returns the `host:port` of a redirect's `Location` header.
 fn redirect_target(response: &Response) -> Option<String> {
     if !response.status().is_redirection() {
         return None;
@@ -451,7 +457,8 @@ mod tests {
         thread::{self, JoinHandle},
     };
 
-    /// A server that answers one request, and what it was asked.
+    /// Starts a server that serves one request. Returns its address and a thread that yields the
+    /// request.
     fn serve_once(response: String) -> (String, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -522,7 +529,7 @@ mod tests {
     #[tokio::test]
     async fn error_response_is_preferred_over_connection_error() {
         let (alive, _) = serve_once("HTTP/1.1 503 No\r\n\r\nan election\n".into());
-        // Nobody listens on port 1.
+        // Nothing listens on port 1.
         let api = Api::new([alive.as_str(), "127.0.0.1:1"]).unwrap();
         let error = api.tasks().await.unwrap_err().to_string();
         assert_eq!(error, format!("no leader elected: {alive}: an election"));

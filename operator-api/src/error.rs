@@ -1,82 +1,82 @@
-//! What can go wrong between an operator and the cluster.
+//! Errors of the operator client.
 
 use reqwest::StatusCode;
 
-/// Why there is no answer, or none that can be used.
+/// An error from a request to a master or agent.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A master or an agent was named in a way that no connection can be made of.
+    /// The address of a master or agent is malformed.
     #[error("invalid address {address:?}: expected host:port")]
     InvalidAddress {
-        /// As it was given.
+        /// The address as given.
         address: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: url::ParseError,
     },
-    /// None of the masters can be reached.
+    /// None of the masters is reachable.
     #[error("master {masters} is unreachable")]
     Unreachable {
-        /// All that were tried, separated by commas.
+        /// The masters that were tried, separated by commas.
         masters: String,
-        /// Why the last one could not; nothing when none was named.
+        /// The error of the last attempt, or `None` if no master was configured.
         source: Option<reqwest::Error>,
     },
-    /// Masters answer, but none of them leads.
+    /// At least one master responded, but there is no leader.
     #[error("no leader elected: {0}")]
     NoLeader(String),
-    /// A master or an agent asks for an account, and we have none.
+    /// A master or agent requires authentication, and no credentials are set.
     #[error("{0} requires authentication")]
     NoAccount(String),
-    /// A master or an agent does not know the account, or its secret is another one.
+    /// A master or agent rejected the credentials: unknown principal or wrong secret.
     #[error("{host} rejected the credentials of principal {principal:?} ({said})")]
     WrongAccount {
-        /// Who does not.
+        /// The master or agent that rejected them.
         host: String,
-        /// Our name.
+        /// The principal that was sent.
         principal: String,
-        /// Its words.
+        /// The response body.
         said: String,
     },
-    /// A question that has no answer there.
+    /// A GET request returned a status other than 200.
     #[error("{path} returned {status}: {said}")]
     Unanswered {
-        /// What was asked.
+        /// The request path.
         path: String,
-        /// Of the answer.
+        /// The response status.
         status: StatusCode,
-        /// The master's words.
+        /// The response body.
         said: String,
     },
-    /// The master does not do what it was told.
+    /// The master rejected the request.
     #[error("{said}")]
     Refused {
-        /// Of the answer.
+        /// The response status.
         status: StatusCode,
-        /// The master's words.
+        /// The response body.
         said: String,
     },
-    /// Something else answers there than a master.
+    /// The response is not JSON, so the server is probably not a master.
     #[error("{path} did not return valid JSON")]
     NotJson {
-        /// What was asked.
+        /// The request path.
         path: String,
-        /// What is wrong with the answer.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// An answer lacks a list that it should have.
+    /// The response lacks an expected array.
     #[error("the response has no {0:?} array")]
     Missing(String),
-    /// The master does not know the agent, or not any more.
+    /// The agent is not registered with the master.
     #[error("agent {0} is not registered with the master")]
     NotRegistered(String),
-    /// The master does not say where the agent listens.
+    /// The master reports no address for the agent.
     #[error("the master reports no address for agent {0}")]
     NoAddress(String),
-    /// The files of certificates cannot be used.
+    /// A certificate or key file cannot be loaded.
     #[error("invalid TLS configuration")]
     Tls(#[from] tepui_tls::Error),
-    /// It is spoken to in TLS, and does not speak it.
+    /// The client uses TLS, but the master responded in clear text.
     #[error("master {0} does not speak TLS: enable TLS on the master, or connect without TLS")]
     ClearText(String),
     /// The connection failed.
@@ -85,7 +85,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether somebody did not admit us: asking again is of no use.
+    /// Returns whether authentication failed (HTTP 401), in which case a retry cannot succeed.
     pub fn is_unauthorized(&self) -> bool {
         matches!(self, Error::NoAccount(_) | Error::WrongAccount { .. })
     }

@@ -1,12 +1,12 @@
-//! What every reader of the answers needs.
+//! Helpers for reading JSON responses.
 
 use crate::error::{Error, Result};
 use serde_json::Value;
 
-/// The array under `key`.
+/// Returns the array under `key`.
 ///
 /// # Errors
-/// There is none.
+/// [`Error::Missing`] if there is no array under `key`.
 pub fn list(mut response: Value, key: &str) -> Result<Vec<Value>> {
     match response[key].take() {
         Value::Array(items) => Ok(items),
@@ -14,12 +14,12 @@ pub fn list(mut response: Value, key: &str) -> Result<Vec<Value>> {
     }
 }
 
-/// The string under `key`, empty when there is none.
+/// Returns the string under `key`, or an empty string if there is none.
 pub fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
 
-/// Whether a task in this state has ended.
+/// Returns whether `state`, such as `TASK_FINISHED`, is a terminal task state.
 pub fn is_terminal(state: &str) -> bool {
     matches!(
         state,

@@ -1,8 +1,8 @@
-//! What programs of operators link: the HTTP endpoints of masters and agents.
+//! Client library for the operator HTTP endpoints of masters and agents.
 //!
-//! An [`Api`] knows some masters. It finds the one that leads, waits for the end of an election,
-//! and shows its account to who asks for one. Answers are the JSON that Mesos' tools read; [`list`]
-//! and [`text`] take out what every reader needs.
+//! An [`Api`] is configured with one or more masters. It finds the leader, waits for a running
+//! election to finish, and authenticates with its credentials, if it has any. Responses are
+//! Mesos-compatible JSON; [`list`] and [`text`] extract arrays and strings from it.
 //!
 //! ```no_run
 //! use tepui_operator_api::{Api, is_terminal, text};
@@ -11,7 +11,7 @@
 //! let api = Api::new(["127.0.0.1:5050"])?;
 //! for task in api.tasks().await? {
 //!     if !is_terminal(text(&task, "state")) {
-//!         println!("{} runs", text(&task, "id"));
+//!         println!("{} is active", text(&task, "id"));
 //!     }
 //! }
 //! # Ok(())
@@ -20,9 +20,9 @@
 //!
 //! # Invariants
 //!
-//! - The secret goes to the masters that were named, to the leader that one of them names, and to the
-//!   agents that the caller names: nobody else can send us, and it, elsewhere.
-//! - Errors say what a cluster did; what a person should do about it is for the program to say.
+//! - The secret is sent only to the configured masters, to the leader that one of them redirects
+//!   to, and to agents that the caller specifies. No other redirect is followed.
+//! - Errors describe what the cluster did. Suggesting a remedy is left to the calling program.
 
 mod api;
 mod error;

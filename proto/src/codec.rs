@@ -1,4 +1,4 @@
-//! How messages of our gRPC services travel: as protobuf, with small buffers.
+//! The protobuf codec of Tepui's gRPC services, tuned for small buffers.
 
 use crate::{decoded_size, descriptor::registry};
 use bytes::Buf;
@@ -9,13 +9,13 @@ use tonic::{
 };
 use tonic_prost::ProstEncoder;
 
-/// Bytes that a buffer begins with, and grows by at least. Most streams say little, and nothing for
-/// most of the time; the library would give each twice 8 KiB.
+/// Initial size and minimum growth of a buffer, in bytes. Most streams carry small messages and are
+/// usually idle; tonic's default would give each two 8 KiB buffers.
 const INITIAL_BUFFER_SIZE: usize = 256;
-/// Encoded bytes that are handed on at once at most, as with the library's own settings.
+/// Number of buffered bytes at which the encoder yields a chunk. Same as tonic's default.
 const YIELD_THRESHOLD: usize = 32 * 1024;
 
-/// Encodes `T` and decodes `U`.
+/// A gRPC codec with small initial buffers that encodes `T` and decodes `U`.
 #[derive(Debug, Clone)]
 pub struct SmallBuffers<T, U>(PhantomData<(T, U)>);
 
@@ -44,7 +44,8 @@ where
     }
 }
 
-/// What masters and agents are told has to keep to its bounds; what they tell may be large.
+/// Enforces the decoded size limit on messages that masters and agents receive. Their responses may
+/// be larger.
 fn check_request_size<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
     let is_request = matches!(U::NAME, "Call" | "AgentMessage" | "CommitRequest");
     if !is_request || bytes.len() < decoded_size::UNCHECKED_LEN {
@@ -55,18 +56,18 @@ fn check_request_size<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
     result.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// Decodes a message as [`Copying`] does, for who has found its bytes himself.
+/// Decodes a message like [`Copying`], for callers that do their own framing.
 ///
 /// # Errors
-/// They are no such message, or it would take too much memory.
+/// Fails if the bytes are not a valid `U` or would take too much memory once decoded.
 pub fn decode<U: prost::Message + prost::Name + Default>(bytes: &[u8]) -> Result<U, Status> {
     check_request_size::<U>(bytes)?;
-    // What the library's own decoder answers.
+    // Use the same status code as tonic's decoder.
     U::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Decodes `U` so that nothing of it refers to the buffer of its stream: a payload of a few bytes
-/// that is kept would keep all of the buffer, and the stream would need another one.
+/// A decoder that copies `U` out of the stream's buffer. Otherwise a retained payload of a few
+/// bytes would keep the whole buffer alive, and the stream would have to allocate another.
 #[derive(Debug, Clone, Copy)]
 pub struct Copying<U>(PhantomData<U>);
 
@@ -76,7 +77,8 @@ impl<U: prost::Message + prost::Name + Default> Decoder for Copying<U> {
 
     fn decode(&mut self, source: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let length = source.remaining();
-        // The whole message in one piece, as the library receives it; one that came in several is copied.
+        // Tonic normally provides the message in one chunk. If there are several, join them in a
+        // copy.
         let decoded = match source.chunk() {
             chunk if chunk.len() == length => {
                 let decoded = decode(chunk);

@@ -1,7 +1,7 @@
-//! How much memory a message takes once it is decoded, told before it is.
+//! Estimates the decoded size of a message before decoding it, to prevent memory amplification.
 //!
-//! An element of a list is two bytes on the wire when it is empty, and some thousand as a value: prost keeps
-//! sub-messages within those that have them. Five megabytes could so become ten gigabytes.
+//! An empty element of a repeated field is two bytes on the wire but can be thousands once decoded,
+//! because prost stores nested messages inline. 5 MB of input could take 10 GB of memory.
 
 use crate::{
     descriptor::{Field, Kind, Message, registry},
@@ -9,27 +9,29 @@ use crate::{
     wire::Error,
 };
 
-/// Bytes that any message may take.
+/// Decoded bytes that any message may take, whatever its length.
 const BASE_ALLOWANCE: usize = 16 << 20;
-/// How often its own length it may take beside them. Of ordinary tasks each takes some fifty times its length.
+/// Decoded bytes allowed per encoded byte, on top of [`BASE_ALLOWANCE`]. A typical task expands
+/// about 50 times.
 const MAX_EXPANSION: usize = 160;
-/// The same for what agents say at length.
+/// Like [`MAX_EXPANSION`], for large messages from agents.
 const MAX_EXPANSION_LARGE: usize = 16;
-/// Bytes that no message may exceed: 20,000 ordinary tasks take less.
+/// Limit on the decoded size in [`check`]. 20,000 typical tasks fit.
 const MAX_DECODED_BYTES: usize = 256 << 20;
 
-/// So few bytes are within [`BASE`] whatever message they are, so that nobody has to ask which it is.
+/// Messages shorter than this fit in [`BASE_ALLOWANCE`] whatever their type, so the descriptor
+/// lookup can be skipped.
 pub(crate) const UNCHECKED_LEN: usize = 1 << 10;
 
-/// Bytes of a vector or a text, without what is in it.
+/// Size of a `Vec` or `String`, excluding its content.
 const VEC_HEADER_BYTES: usize = 24;
 
-/// Refuses a message that would take too much; `bytes` need not be one.
+/// Rejects a message that would take too much memory once decoded. `bytes` may be malformed.
 ///
 /// # Errors
-/// With both numbers.
+/// [`Error::Large`], with the estimate and the limit.
 pub(crate) fn check(message: &Message, bytes: &[u8]) -> Result<(), Error> {
-    // No two bytes make more than the largest message.
+    // Fast path: two encoded bytes expand to at most the largest message struct.
     if bytes.len() < BASE_ALLOWANCE / (message.max_message_size / 2).max(1) {
         return Ok(());
     }
@@ -40,10 +42,11 @@ pub(crate) fn check(message: &Message, bytes: &[u8]) -> Result<(), Error> {
     )
 }
 
-/// The same for what has no bound but its length: an agent says all that it has, most of it as it was sent to it.
+/// Like [`check`], but the limit depends only on the encoded length. It is for an agent that
+/// reports its entire state, most of it in the encoding that it received.
 ///
 /// # Errors
-/// With both numbers.
+/// [`Error::Large`], with the estimate and the limit.
 pub(crate) fn check_large(message: &Message, bytes: &[u8]) -> Result<(), Error> {
     check_limit(
         message,
@@ -63,7 +66,7 @@ fn check_limit(message: &Message, bytes: &[u8], limit: usize) -> Result<(), Erro
     }
 }
 
-/// Bytes beside the message itself.
+/// Estimates the heap bytes of the decoded message, excluding its own struct.
 fn estimate_heap_size(message: &Message, bytes: &[u8], depth: usize) -> usize {
     let known = Records::new(bytes).filter_map(|it| {
         let (number, raw) = it.ok()?;
@@ -77,7 +80,7 @@ fn estimate_heap_size(message: &Message, bytes: &[u8], depth: usize) -> usize {
             let struct_bytes = if is_on_heap { inner.decoded_size } else { 0 };
             struct_bytes + estimate_heap_size(inner, payload, depth - 1)
         }
-        // Packed numbers are as many as they have bytes.
+        // A packed field (the next arm) has at most one number per byte.
         (Kind::String | Kind::Bytes, Raw::Bytes(payload)) => VEC_HEADER_BYTES + payload.len(),
         (_, Raw::Bytes(payload)) => 8 * payload.len(),
         _ if field.is_repeated() => 8,
@@ -86,12 +89,14 @@ fn estimate_heap_size(message: &Message, bytes: &[u8], depth: usize) -> usize {
     sizes.sum()
 }
 
-/// Whether the build puts a sub-message into a box of its own.
+/// Returns whether this is one of the `Resource` fields that `build.rs` boxes. Other boxed fields
+/// are counted as inline.
 fn is_boxed(message: &Message, field: &Field) -> bool {
     message.name == "mesos.v1.Resource" && matches!(&*field.name, "disk" | "reservation")
 }
 
-/// Sets the sizes of all messages, from what prost makes of each field; rather too large.
+/// Sets the `decoded_size` of every message to an upper estimate, based on the types that prost
+/// generates.
 pub(crate) fn compute_struct_sizes(messages: &mut [Message]) {
     for index in 0..messages.len() {
         let size = struct_size(messages, index, &mut Vec::new());
@@ -103,7 +108,8 @@ pub(crate) fn compute_struct_sizes(messages: &mut [Message]) {
     }
 }
 
-/// `within` are those that are being looked at: prost has a box where one is in itself.
+/// Estimates the size of a generated struct. `ancestors` are the messages being measured; prost
+/// boxes a field that refers back to one of them.
 fn struct_size(messages: &[Message], index: usize, ancestors: &mut Vec<usize>) -> usize {
     if messages[index].decoded_size > 0 {
         return messages[index].decoded_size;
@@ -181,7 +187,7 @@ mod tests {
 
     #[test]
     fn merging_split_messages_is_limited() {
-        // WAIT_CONTAINER's id, in two parts.
+        // The container ID of WAIT_CONTAINER, split into two records.
         let id = |length: usize| {
             let value = v1::ContainerId {
                 value: "x".repeat(length),

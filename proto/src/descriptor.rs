@@ -1,5 +1,5 @@
-//! The descriptors of every message, compiled once into tables for the JSON codec and for
-//! the check of required fields.
+//! Message and enum descriptors, compiled once into lookup tables for the JSON codec and the
+//! required-field check.
 
 use crate::{FILE_DESCRIPTOR_SET, decoded_size, scan::WireType};
 use prost::Message as _;
@@ -9,7 +9,7 @@ use prost_types::{
 };
 use std::{collections::HashMap, sync::LazyLock};
 
-/// Position of a message in the registry.
+/// Index of a message in the [`Registry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct MessageId(u32);
 
@@ -19,11 +19,11 @@ impl MessageId {
     }
 }
 
-/// Position of an enum in the registry.
+/// Index of an enum in the [`Registry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EnumId(u32);
 
-/// Type of a field.
+/// The protobuf type of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants are the protobuf type names")]
 pub enum Kind {
@@ -47,7 +47,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// How one value is written.
+    /// Returns the wire type of a single value.
     pub(crate) const fn wire_type(self) -> WireType {
         match self {
             Self::Double | Self::Fixed64 | Self::Sfixed64 => WireType::Fixed64,
@@ -65,12 +65,12 @@ impl Kind {
     }
 }
 
-/// How often a field occurs.
+/// The cardinality of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Label {
-    /// Once or not at all.
+    /// At most once.
     Optional,
-    /// Once, checked when a message is read.
+    /// Exactly once; checked on decoding.
     Required,
     /// Any number of times.
     Repeated,
@@ -78,28 +78,28 @@ pub enum Label {
     Map,
 }
 
-/// An explicit default.
+/// An explicit default value from a `.proto` file.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Default {
-    /// Of a floating-point field.
+    /// The default of a floating-point field.
     Double(f64),
-    /// Of a signed integer field.
+    /// The default of a signed integer field.
     Signed(i64),
-    /// Of an unsigned integer field.
+    /// The default of an unsigned integer field.
     Unsigned(u64),
-    /// Of a bool field.
+    /// The default of a bool field.
     Bool(bool),
-    /// Of a string field.
+    /// The default of a string field.
     Text(String),
-    /// Name of an enum's value.
+    /// The default of an enum field, by value name.
     Name(String),
 }
 
-/// One field of a message.
+/// The descriptor of a field.
 #[derive(Debug)]
 pub struct Field {
     pub(crate) name: String,
-    /// `"name":`
+    /// The preformatted JSON key, `"name":`.
     pub(crate) json_key: String,
     pub(crate) number: u32,
     pub(crate) kind: Kind,
@@ -108,112 +108,113 @@ pub struct Field {
     pub(crate) deprecated: bool,
     pub(crate) packed: bool,
     pub(crate) oneof: Option<u16>,
-    /// Position among the required fields of its message.
+    /// This field's bit in the message's `required_mask`, if it is required.
     pub(crate) required_bit: Option<u8>,
 }
 
 impl Field {
-    /// Name in the `.proto` file, which is the key in JSON.
+    /// Returns the name in the `.proto` file, which is also the JSON key.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Number on the wire.
+    /// Returns the field number.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.number
     }
 
-    /// Type of one value.
+    /// Returns the type of a single value.
     #[must_use]
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// How often it occurs.
+    /// Returns the cardinality.
     #[must_use]
     pub fn label(&self) -> Label {
         self.label
     }
 
-    /// The default that the `.proto` file gives.
+    /// Returns the default declared in the `.proto` file.
     #[must_use]
     pub fn default(&self) -> Option<&Default> {
         self.default.as_ref()
     }
 
-    /// Whether the `.proto` file marks it so.
+    /// Returns whether the field is marked deprecated.
     #[must_use]
     pub fn is_deprecated(&self) -> bool {
         self.deprecated
     }
 
-    /// Which of its message's oneofs it belongs to.
+    /// Returns the index of the oneof that contains the field.
     #[must_use]
     pub fn oneof(&self) -> Option<u16> {
         self.oneof
     }
 
-    /// The default that JSON shows when the field is unset: deprecated fields show none.
+    /// Returns the default that JSON output includes for an unset field. Deprecated fields have
+    /// none.
     pub(crate) fn json_default(&self) -> Option<&Default> {
         self.default.as_ref().filter(|_| !self.deprecated)
     }
 
-    /// Whether the wire may carry it several times without the last replacing the others.
+    /// Returns whether multiple occurrences accumulate instead of replacing each other.
     pub(crate) fn is_repeated(&self) -> bool {
         matches!(self.label, Label::Repeated | Label::Map)
     }
 }
 
-/// Field numbers below this are found by index.
+/// Field numbers below this are looked up by direct indexing.
 const DENSE_LIMIT: u32 = 64;
-/// Not a field.
+/// Marks an unused field number in `Message::dense`.
 const NO_FIELD: u16 = u16::MAX;
 
-/// One message.
+/// The descriptor of a message.
 #[derive(Debug)]
 pub struct Message {
     pub(crate) name: String,
-    /// As declared.
+    /// In declaration order.
     pub(crate) fields: Vec<Field>,
-    /// Positions, sorted by name.
+    /// Field indexes, sorted by name.
     by_name: Vec<u16>,
-    /// Positions, sorted by number.
+    /// Field indexes, sorted by number.
     by_number: Vec<u16>,
-    /// Number to position.
+    /// Maps a field number below [`DENSE_LIMIT`] to its index.
     dense: Vec<u16>,
     /// One bit per required field.
     pub(crate) required_mask: u64,
-    /// Whether it, or a message that can be inside of it, has a required field.
+    /// Whether this message, or any message nested in it, has a required field.
     pub(crate) has_required_fields: bool,
-    /// Bytes of a value, without what it points to; rather too many.
+    /// Upper estimate of the generated struct's size in bytes, excluding heap allocations.
     pub(crate) decoded_size: usize,
-    /// The largest of any message.
+    /// The largest `decoded_size` of any message in the registry.
     pub(crate) max_message_size: usize,
 }
 
 impl Message {
-    /// Full name, as `mesos.v1.scheduler.Call.Accept`.
+    /// Returns the full name, such as `mesos.v1.scheduler.Call.Accept`.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The fields as declared.
+    /// Returns the fields in declaration order.
     #[must_use]
     pub fn fields(&self) -> &[Field] {
         &self.fields
     }
 
-    /// The field of that name.
+    /// Looks up a field by name.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&Field> {
         self.position_of(name)
             .map(|index| &self.fields[usize::from(index)])
     }
 
-    /// Position of the field of that number.
+    /// Returns the index of the field with this number.
     pub(crate) fn position(&self, number: u32) -> Option<u16> {
         if number < DENSE_LIMIT {
             return self
@@ -227,7 +228,7 @@ impl Message {
         found.ok().map(|index| self.by_number[index])
     }
 
-    /// Position of the field of that name.
+    /// Returns the index of the field with this name.
     pub(crate) fn position_of(&self, name: &str) -> Option<u16> {
         let name_at = |index: &u16| self.fields[usize::from(*index)].name.as_str();
         let found = self
@@ -270,30 +271,30 @@ impl Message {
     }
 }
 
-/// One enum.
+/// The descriptor of an enum.
 #[derive(Debug)]
 pub struct Enum {
     pub(crate) name: String,
-    /// As declared.
+    /// In declaration order.
     values: Vec<(String, i32)>,
     by_name: Vec<u16>,
     by_number: Vec<u16>,
 }
 
 impl Enum {
-    /// Full name.
+    /// Returns the full name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Names and numbers as declared.
+    /// Returns the names and numbers in declaration order.
     #[must_use]
     pub fn values(&self) -> &[(String, i32)] {
         &self.values
     }
 
-    /// Name of a number; of several, the one that is declared first.
+    /// Returns the name of a value. If it has aliases, returns the one declared first.
     #[must_use]
     pub fn name_of(&self, number: i32) -> Option<&str> {
         let number_at = |index: &u16| self.values[usize::from(*index)].1;
@@ -302,7 +303,7 @@ impl Enum {
         Some(&self.values[index].0)
     }
 
-    /// Number of a name.
+    /// Returns the number of the value with this name.
     #[must_use]
     pub fn number_of(&self, name: &str) -> Option<i32> {
         let name_at = |index: &u16| self.values[usize::from(*index)].0.as_str();
@@ -328,7 +329,7 @@ impl Enum {
     }
 }
 
-/// Every message and enum of the descriptor set.
+/// All messages and enums of the descriptor set.
 #[derive(Debug)]
 pub struct Registry {
     messages: Vec<Message>,
@@ -337,11 +338,10 @@ pub struct Registry {
     enum_names: HashMap<String, EnumId>,
 }
 
-/// The registry of this build's [`FILE_DESCRIPTOR_SET`], compiled at first use.
+/// Returns the registry of this build's [`FILE_DESCRIPTOR_SET`], compiled on first use.
 ///
 /// # Panics
-/// When the descriptor set that was compiled into this binary contradicts itself, which no
-/// input can bring about.
+/// If the built-in descriptor set is inconsistent. No input can cause this.
 #[must_use]
 pub fn registry() -> &'static Registry {
     static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
@@ -351,44 +351,44 @@ pub fn registry() -> &'static Registry {
 }
 
 impl Registry {
-    /// The message of that full name.
+    /// Looks up a message by its full name.
     #[must_use]
     pub fn message(&self, name: &str) -> Option<&Message> {
         self.names.get(name).map(|id| self.message_at(*id))
     }
 
-    /// The message that a field's [`Kind`] names.
+    /// Returns the message that a field's [`Kind`] refers to.
     #[must_use]
     pub fn message_at(&self, id: MessageId) -> &Message {
         &self.messages[id.0 as usize]
     }
 
-    /// The enum of that full name.
+    /// Looks up an enum by its full name.
     #[must_use]
     pub fn enumeration(&self, name: &str) -> Option<&Enum> {
         self.enum_names.get(name).map(|id| self.enum_at(*id))
     }
 
-    /// The enum that a field's [`Kind`] names.
+    /// Returns the enum that a field's [`Kind`] refers to.
     #[must_use]
     pub fn enum_at(&self, id: EnumId) -> &Enum {
         &self.enums[id.0 as usize]
     }
 
-    /// Every message, sub-messages and the entries of maps included.
+    /// Returns all messages, including nested messages and map entries.
     #[must_use]
     pub fn messages(&self) -> &[Message] {
         &self.messages
     }
 
-    /// Every enum.
+    /// Returns all enums.
     #[must_use]
     pub fn enums(&self) -> &[Enum] {
         &self.enums
     }
 
-    /// `None` when a type is named that is not there or a message has too many required
-    /// fields for its mask.
+    /// Builds the registry. Returns `None` if a field refers to an unknown type or a message has
+    /// more than 64 required fields.
     fn compile(encoded: &[u8]) -> Option<Self> {
         let set = FileDescriptorSet::decode(encoded).ok()?;
         let mut source = FlatDescriptorSet::default();
@@ -437,7 +437,7 @@ impl Registry {
     }
 }
 
-/// Spreads `checked` from a message to those that can contain it.
+/// Propagates `has_required_fields` to every message that can contain a message that has it.
 fn propagate_required_fields(messages: &mut [Message]) {
     loop {
         let newly_marked: Vec<usize> = (messages.iter().enumerate())
@@ -459,7 +459,7 @@ fn propagate_required_fields(messages: &mut [Message]) {
     }
 }
 
-/// The descriptor set, flattened.
+/// The descriptor set, with nested types flattened into lists.
 #[derive(Default)]
 struct FlatDescriptorSet<'a> {
     messages: Vec<FlatMessage<'a>>,
@@ -532,7 +532,7 @@ impl FlatMessage<'_> {
             ProtoType::Bytes => Kind::Bytes,
             ProtoType::Enum => Kind::Enum(*enum_names.get(type_name)?),
             ProtoType::Message => Kind::Message(*names.get(type_name)?),
-            // No file of ours has one.
+            // None of the `.proto` files uses groups.
             ProtoType::Group => return None,
         };
         let is_map = match kind {
@@ -571,7 +571,8 @@ impl FlatMessage<'_> {
     }
 }
 
-/// Defaults stand in the descriptor as text. Bytes fields with one do not exist here.
+/// Parses a default, which the descriptor stores as a string. No `bytes` field in this crate has
+/// one.
 fn parse_default(kind: Kind, text: &str) -> Option<Default> {
     Some(match kind {
         Kind::Double | Kind::Float => Default::Double(text.parse().ok()?),

@@ -1,11 +1,11 @@
-//! What the fuzz targets and the test of their corpora do with an input. Not part of the
-//! interface.
+//! Entry points shared by the fuzz targets and their corpus tests. Not part of the public API.
 
 use crate::{json, recordio, wire};
 use bytes::Bytes;
 use std::{fs, path::Path};
 
-/// What clients send and read, and some with maps, oneofs, defaults and recursion.
+/// The message types to fuzz: those that clients send and receive, and some with maps, oneofs,
+/// defaults and recursion.
 pub const MESSAGES: [&str; 12] = [
     "mesos.v1.scheduler.Call",
     "mesos.v1.scheduler.Event",
@@ -21,17 +21,17 @@ pub const MESSAGES: [&str; 12] = [
     "mesos.v1.ContainerID",
 ];
 
-/// Puts every input of a target's corpus through its check: what found a fault once is not forgotten.
+/// Runs `check` on every input in the corpus of a fuzz target, as a regression test.
 ///
 /// # Panics
-/// The check fails, or there is no corpus.
+/// If the check fails or the corpus is missing.
 pub fn replay(target: &str, check: impl Fn(&[u8])) {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     let dir = corpus.join(target);
     let mut count = 0;
     for entry in fs::read_dir(&dir).expect("the corpus is committed") {
         let path = entry.expect("readable").path();
-        // A panic in the check should say which input it was.
+        // Print the path so that a panic can be traced to its input.
         println!("{}", path.display());
         check(&fs::read(&path).expect("readable"));
         count += 1;
@@ -39,15 +39,15 @@ pub fn replay(target: &str, check: impl Fn(&[u8])) {
     assert!(count >= 3, "{target}: {count}");
 }
 
-/// The first byte chooses the message.
+/// Selects a message type by the first byte, and returns it with the remaining bytes.
 fn select_message(data: &[u8]) -> Option<(&'static str, &[u8])> {
     let (first, rest) = data.split_first()?;
     let name = MESSAGES[usize::from(*first) % MESSAGES.len()];
     Some((name, rest))
 }
 
-/// Reads JSON; what is accepted has to be whole, to be writable, and to read back as what
-/// was written.
+/// Decodes JSON. Accepted input must have all required fields and must survive an encode and decode
+/// round trip.
 pub fn json(data: &[u8]) {
     let Some((name, text)) = select_message(data) else {
         return;
@@ -65,7 +65,7 @@ pub fn json(data: &[u8]) {
     assert_eq!(written, rewritten);
 }
 
-/// Reads protobuf; what is accepted can be written as JSON that parses.
+/// Decodes protobuf. Accepted input must convert to valid JSON.
 pub fn protobuf(data: &[u8]) {
     let Some((name, bytes)) = select_message(data) else {
         return;
@@ -77,7 +77,8 @@ pub fn protobuf(data: &[u8]) {
         let tree = json::wire_to_value(name, bytes)
             .expect("value conversion succeeds if text conversion does");
         assert_eq!(value, tree);
-        // Numbers without a name are written but not read; everything else reads back.
+        // Unknown enum numbers are encoded but rejected on decoding. Everything else must
+        // round-trip.
         if is_valid && let Err(error) = json::decode_wire(name, written.as_bytes()) {
             let text = error.to_string();
             assert!(text.contains("a name of"), "{text}: {written}");
@@ -93,8 +94,8 @@ pub fn protobuf(data: &[u8]) {
     let _ = wire::decode::<crate::mesos::v1::scheduler::Call>(shared);
 }
 
-/// Reads RecordIO twice, in pieces of another size: the records are the same, and framing
-/// them again gives what was consumed.
+/// Decodes a RecordIO stream with two different chunk sizes. Both must yield the same records, and
+/// those must survive an encode and decode round trip.
 pub fn recordio(data: &[u8]) {
     let Some((first, stream)) = data.split_first() else {
         return;

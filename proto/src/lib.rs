@@ -1,13 +1,13 @@
-//! Bytes to messages and back: the Mesos v1 API and the protocols of our own.
+//! Protobuf types and codecs for the Mesos v1 API and Tepui's own protocols.
 //!
 //! # Invariants
 //!
-//! - Field numbers and enum values equal Mesos'.
-//! - No logic: what a message means is decided elsewhere.
-//! - Nothing that a client sends makes this crate panic, recurse without bound or
-//!   allocate more than a small multiple of what was sent.
-//! - JSON and protobuf of the same message are accepted or refused alike: required
-//!   fields are checked in both, and the error names the first path that is missing.
+//! - Field numbers and enum values are the same as in Mesos.
+//! - The crate only encodes and decodes; semantic validation is done elsewhere.
+//! - No client input makes this crate panic, recurse without limit or allocate more than a small
+//!   multiple of the input size.
+//! - A message is accepted or rejected alike as JSON and as protobuf: both check required fields,
+//!   and the error names the path of the first missing one.
 
 pub mod codec;
 mod decoded_size;
@@ -22,7 +22,7 @@ pub mod recordio;
 mod scan;
 pub mod wire;
 
-/// Generated from `proto/`, module for package.
+/// Code generated from `proto/`, with one module per package.
 #[allow(missing_docs, clippy::all, deprecated)]
 mod generated {
     include!(concat!(env!("OUT_DIR"), "/packages.rs"));
@@ -30,10 +30,11 @@ mod generated {
 
 pub use generated::{mesos, tepui};
 
-/// The fields of any message, read where they lie.
+/// Zero-copy iteration over the fields of any encoded message.
 pub mod records {
     pub use crate::scan::{Malformed, Raw, Records};
 }
 
-/// Every message and service with its comments, for reflection and for the JSON codec.
+/// The encoded descriptors of all messages and services, with comments, for gRPC reflection and the
+/// JSON codec.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

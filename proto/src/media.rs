@@ -1,6 +1,6 @@
-//! Media types of requests and answers, compared and negotiated as Mesos does it.
+//! Media types of requests and responses, with Mesos-compatible content negotiation.
 
-/// What a body is.
+/// The media type of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ContentType {
     /// `application/json`
@@ -11,7 +11,7 @@ pub enum ContentType {
     RecordIo,
 }
 
-/// Nothing in the `Accept` header is something that can be answered with: 406.
+/// The `Accept` header allows no supported response type (406).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expecting 'Accept' to allow application/json or application/x-protobuf, but it allows neither"
@@ -19,7 +19,7 @@ pub enum ContentType {
 pub struct NotAcceptable;
 
 impl ContentType {
-    /// As it stands in a header.
+    /// Returns the header value.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -29,8 +29,8 @@ impl ContentType {
         }
     }
 
-    /// The type that a `Content-Type` header names. Compared as an exact string, as Mesos
-    /// does: another case or any parameter, a charset too, is not recognised (415).
+    /// Parses a `Content-Type` header. As in Mesos, the string must match exactly: a different case
+    /// or any parameter, even a charset, is not recognized (415).
     #[must_use]
     pub fn from_header(value: &str) -> Option<Self> {
         [Self::Json, Self::Protobuf, Self::RecordIo]
@@ -45,12 +45,12 @@ impl std::fmt::Display for ContentType {
     }
 }
 
-/// What to answer with: JSON if the `Accept` header allows it, else protobuf. The order in
-/// the header and the size of its q values do not count, only whether they are zero. A
-/// missing header allows everything. Several headers are joined by commas beforehand.
+/// Chooses the response type: JSON if the `Accept` header allows it, otherwise protobuf. Order and
+/// q values are ignored, except that `q=0` excludes a type. A missing header allows every type. The
+/// caller joins multiple headers with commas.
 ///
 /// # Errors
-/// When the header allows neither.
+/// Fails if the header allows neither type.
 pub fn negotiate(accept: Option<&str>) -> Result<ContentType, NotAcceptable> {
     [ContentType::Json, ContentType::Protobuf]
         .into_iter()
@@ -58,8 +58,8 @@ pub fn negotiate(accept: Option<&str>) -> Result<ContentType, NotAcceptable> {
         .ok_or(NotAcceptable)
 }
 
-/// Whether an `Accept` (or `Message-Accept`) header allows `content`. The most specific
-/// range that matches decides: `application/json;q=0, */*` does not allow JSON.
+/// Returns whether an `Accept` (or `Message-Accept`) header allows `content`. The most specific
+/// matching range decides: `application/json;q=0, */*` does not allow JSON.
 #[must_use]
 pub fn accepts(accept: Option<&str>, content: ContentType) -> bool {
     let Some(accept) = accept else { return true };
@@ -80,7 +80,8 @@ pub fn accepts(accept: Option<&str>, content: ContentType) -> bool {
     best.is_some_and(|(_, allowed)| allowed)
 }
 
-/// Whether a parameter is `q=0` in one of its spellings. A malformed q does not forbid.
+/// Returns whether a parameter is `q=0`, in any spelling. A malformed q value does not exclude the
+/// type.
 fn is_zero_quality(parameter: &str) -> bool {
     let Some((name, value)) = parameter.split_once('=') else {
         return false;

@@ -1,5 +1,5 @@
-//! Texts that are not UTF-8. Mesos takes them, as protobuf's second version does: a program may have written them, or
-//! somebody has cut them in the middle of a letter.
+//! Repairs strings that are not valid UTF-8. Mesos accepts them, as proto2 does. They may come from
+//! a program's output, or from truncation in the middle of a character.
 
 use crate::{
     descriptor::{Kind, Message, registry},
@@ -7,14 +7,16 @@ use crate::{
 };
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-/// The same message with readable texts; `None` when it has no others, or is none of that name.
+/// Returns a copy of the message with invalid UTF-8 replaced by U+FFFD. Returns `None` if there is
+/// nothing to replace, the message type `name` is unknown or the bytes are malformed.
 pub fn replace_invalid_utf8(name: &str, bytes: &[u8]) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity(bytes.len() + 64);
     let has_changed = copy_message(registry().message(name)?, bytes, &mut output, MAX_DEPTH)?;
     has_changed.then_some(output)
 }
 
-/// Copies a message; whether a text is another one now. `depth` is how many levels may follow.
+/// Copies a message and returns whether any string changed. `depth` is the number of further
+/// nesting levels allowed.
 fn copy_message(
     message: &Message,
     bytes: &[u8],

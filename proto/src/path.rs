@@ -1,7 +1,7 @@
-//! Paths of errors, put together from the inside out while an error travels up, so that
-//! nothing is paid for when there is no error.
+//! Field paths for error messages. A path is built from the inside out as the error propagates, so
+//! it costs nothing on success.
 
-/// Puts the name of a field in front of `path`.
+/// Prepends a field name to `path`.
 pub(crate) fn prepend_field(path: &mut String, field: &str) {
     if !path.is_empty() && !path.starts_with('[') {
         path.insert(0, '.');
@@ -9,12 +9,12 @@ pub(crate) fn prepend_field(path: &mut String, field: &str) {
     path.insert_str(0, field);
 }
 
-/// Puts the index of an element in front of `path`.
+/// Prepends a list index to `path`.
 pub(crate) fn prepend_index(path: &mut String, index: usize) {
     prepend_field(path, &format!("[{index}]"));
 }
 
-/// Puts the key of a map's entry in front of `path`.
+/// Prepends a map key to `path`.
 pub(crate) fn prepend_key(path: &mut String, key: &str) {
     prepend_field(path, &format!("[{key:?}]"));
 }

@@ -1,35 +1,35 @@
-//! RecordIO: how Mesos frames the messages of a stream.
+//! RecordIO, the framing that Mesos uses for message streams.
 //!
 //! A record is its length in decimal digits, a newline, and exactly that many bytes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Digits of the longest length: `u64::MAX` has twenty.
+/// Maximum number of digits in a length: `u64::MAX` has 20.
 const MAX_DIGITS: usize = 20;
 
-/// Why a stream is not RecordIO. After one of these a stream cannot be read any further.
+/// A RecordIO framing error. The stream cannot be read any further.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Something other than a digit where a length was due.
+    /// The length contains a byte that is not a digit.
     #[error("the record length must be decimal digits followed by a newline, found byte {0:#04x}")]
     NotADigit(u8),
-    /// A newline without a digit before it.
+    /// The header is a newline without any digit.
     #[error("the record length is empty")]
     Empty,
-    /// More digits than any length has.
+    /// The length has more than 20 digits.
     #[error("the record length has more than {MAX_DIGITS} digits")]
     TooManyDigits,
-    /// The sender announces more than the receiver takes.
+    /// The record is longer than the decoder's limit.
     #[error("a record of {length} bytes exceeds the limit of {maximum} bytes")]
     TooLong {
-        /// As announced, in bytes.
+        /// The length in the record's header, in bytes.
         length: u64,
-        /// As configured, in bytes.
+        /// The decoder's limit, in bytes.
         maximum: usize,
     },
 }
 
-/// One record as one chunk, ready to be sent.
+/// Encodes `payload` as one record in a single buffer.
 #[must_use]
 pub fn encode(payload: &[u8]) -> Bytes {
     let mut record = BytesMut::with_capacity(payload.len() + MAX_DIGITS + 1);
@@ -39,7 +39,7 @@ pub fn encode(payload: &[u8]) -> Bytes {
     record.freeze()
 }
 
-/// Cuts a stream that arrives in arbitrary pieces into its records.
+/// Incremental decoder that splits a stream of arbitrary chunks into records.
 ///
 /// ```
 /// # use tepui_proto::recordio::{Decoder, Error};
@@ -54,14 +54,14 @@ pub fn encode(payload: &[u8]) -> Bytes {
 #[derive(Debug)]
 pub struct Decoder {
     buffer: BytesMut,
-    /// Length of the record being collected; `None` while its header is.
+    /// Length of the current record; `None` until its header is complete.
     pending_len: Option<usize>,
     max_len: usize,
     error: Option<Error>,
 }
 
 impl Decoder {
-    /// A decoder that refuses records longer than `maximum` bytes.
+    /// Creates a decoder that rejects records longer than `maximum` bytes.
     #[must_use]
     pub fn new(max_len: usize) -> Self {
         Self {
@@ -72,19 +72,20 @@ impl Decoder {
         }
     }
 
-    /// Takes the next piece of the stream. Call [`next_record`](Self::next_record) until
-    /// it answers `None` before pushing more: what is buffered is then never more than
-    /// one record and one piece.
+    /// Appends the next chunk of the stream. Call [`next_record`](Self::next_record) until it
+    /// returns `None` before pushing more; the buffer then never holds more than one record and one
+    /// chunk.
     pub fn push(&mut self, chunk: &[u8]) {
         if self.error.is_none() {
             self.buffer.extend_from_slice(chunk);
         }
     }
 
-    /// The next whole record, `None` when more has to be pushed first.
+    /// Returns the next complete record, or `None` if more input is needed.
     ///
     /// # Errors
-    /// When the stream is not RecordIO or a record is too long; from then on always.
+    /// Fails if the stream is not RecordIO or a record is too long. All later calls return the same
+    /// error.
     pub fn next_record(&mut self) -> Result<Option<Bytes>, Error> {
         if let Some(error) = &self.error {
             return Err(error.clone());
@@ -95,7 +96,7 @@ impl Decoder {
         })
     }
 
-    /// Whether the stream may end here: no record has begun.
+    /// Returns whether the stream may end here, that is, no record is partially received.
     #[must_use]
     pub fn is_between_records(&self) -> bool {
         self.pending_len.is_none() && self.buffer.is_empty() && self.error.is_none()
@@ -117,7 +118,7 @@ impl Decoder {
         Ok(Some(self.buffer.split_to(record_len).freeze()))
     }
 
-    /// Takes a whole header off the buffer.
+    /// Consumes a header and returns the record length, or `None` if the header is incomplete.
     fn parse_header(&mut self) -> Result<Option<usize>, Error> {
         let mut length: u64 = 0;
         for (index, &byte) in self.buffer.iter().enumerate() {
@@ -134,7 +135,7 @@ impl Decoder {
                     return Ok(Some(record_len));
                 }
                 _ if index == MAX_DIGITS => return Err(Error::TooManyDigits),
-                // Saturated is too long, whatever the maximum.
+                // Saturate instead of overflowing: such a length exceeds any limit.
                 b'0'..=b'9' => {
                     length = length
                         .saturating_mul(10)

@@ -1,63 +1,64 @@
-//! The protobuf wire format, read without knowing Rust types: records one by one, or
-//! those of one message put into the order of its declaration.
+//! Low-level reader for the protobuf wire format, independent of the generated types. Yields
+//! records one by one, or collects those of a message in declaration order.
 
 use crate::descriptor::{Field, Kind, Message};
 
-/// Deepest nesting of messages that is read; the same bound that prost has.
+/// Maximum nesting depth of messages; the same limit as in prost.
 pub(crate) const MAX_DEPTH: usize = 100;
 
-/// Bytes of a sub-message that comes in several parts: each level has a copy.
+/// Maximum total size of a nested message that is split over several records. Merging copies it
+/// once per nesting level.
 pub(crate) const MAX_MERGED_BYTES: usize = 1 << 20;
 
-/// Why bytes are not protobuf.
+/// A violation of the protobuf wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// The end comes inside a record.
+    /// The input ends inside a record.
     #[error("unexpected end of input inside a field")]
     Truncated,
-    /// More than 64 bits.
+    /// A varint has more than 64 bits.
     #[error("a varint is longer than 64 bits")]
     Varint,
-    /// Field number 0 or too large, or a wire type that does not exist.
+    /// The field number is 0 or too large, or the wire type does not exist.
     #[error("invalid field number or wire type")]
     Key,
-    /// An end without a beginning, or the other way round.
+    /// Start-group and end-group markers do not match.
     #[error("unmatched start or end of a group")]
     Group,
-    /// The field's type is written in another way.
+    /// The wire type does not match the declared type of the field.
     #[error("the wire type does not match the field type")]
     WireType,
-    /// A string that is not UTF-8.
+    /// A string is not valid UTF-8.
     #[error("a string is not valid UTF-8")]
     Utf8,
-    /// Parts of one message that come apart are put together in a copy.
+    /// A message that is split over several records is too large to merge.
     #[error(
         "a non-repeated field is split into several parts that total more than \
          {MAX_MERGED_BYTES} bytes"
     )]
     Parts,
-    /// Nesting beyond what is read.
+    /// Messages or groups are nested too deeply.
     #[error("nested deeper than {MAX_DEPTH} levels")]
     Depth,
 }
 
-/// The value of one record.
+/// The undecoded value of a record.
 #[derive(Debug, Clone, Copy)]
 pub enum Raw<'a> {
     /// Integers, booleans and enums.
     Varint(u64),
-    /// `double` and the fixed integers of that size.
+    /// `double`, `fixed64` and `sfixed64`.
     Fixed64(u64),
-    /// `float` and the fixed integers of that size.
+    /// `float`, `fixed32` and `sfixed32`.
     Fixed32(u32),
-    /// Texts, bytes, messages and packed numbers.
+    /// Strings, bytes, messages and packed numbers.
     Bytes(&'a [u8]),
-    /// An unknown field; no message of ours has groups.
+    /// A skipped group. It is always an unknown field, because no message in this crate has groups.
     Group,
 }
 
 impl<'a> Raw<'a> {
-    /// Whether `kind` is written like this, packed or not.
+    /// Returns whether this value has the wire type of a single, unpacked `kind`.
     fn matches_kind(self, kind: Kind) -> bool {
         matches!(
             (self, kind.wire_type()),
@@ -68,7 +69,7 @@ impl<'a> Raw<'a> {
         )
     }
 
-    /// The bytes of a record that [`fits`](Self::fits) a type written with its length.
+    /// Returns the payload of a length-delimited record, or an empty slice for any other.
     pub(crate) fn bytes(self) -> &'a [u8] {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -76,7 +77,7 @@ impl<'a> Raw<'a> {
         }
     }
 
-    /// The bits of a number.
+    /// Returns the bits of a numeric record, or 0 for any other.
     pub(crate) fn bits(self) -> u64 {
         match self {
             Self::Varint(bits) | Self::Fixed64(bits) => bits,
@@ -86,7 +87,7 @@ impl<'a> Raw<'a> {
     }
 }
 
-/// How a type is written.
+/// A protobuf wire type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WireType {
     Varint = 0,
@@ -95,20 +96,21 @@ pub(crate) enum WireType {
     Fixed32 = 5,
 }
 
-/// Iterator over the records of one message, each with the number of its field. Fuses after an error.
+/// Iterator over the records of an encoded message, as pairs of field number and value. Ends after
+/// the first error.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Records<'a> {
-    /// Those of the message that `bytes` hold.
+    /// Creates an iterator over the encoded message `bytes`.
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
-    /// Bytes that were not read yet.
+    /// Returns the number of unread bytes.
     #[inline]
     pub fn left(&self) -> usize {
         self.rest.len()
@@ -126,7 +128,7 @@ impl<'a> Records<'a> {
     fn read_long_varint(&mut self) -> Result<u64, Malformed> {
         let mut value = 0;
         for (index, byte) in self.rest.iter().take(10).enumerate() {
-            // The tenth byte carries the 64th bit and nothing else.
+            // The tenth byte may contain only the 64th bit.
             if index == 9 && *byte > 1 {
                 return Err(Malformed::Varint);
             }
@@ -188,7 +190,7 @@ impl<'a> Records<'a> {
         })
     }
 
-    /// Skips to behind the end of the group `number`, without recursion.
+    /// Skips past the end of the group `number`, without recursion.
     fn skip_group(&mut self, number: u32) -> Result<(), Malformed> {
         let mut open_groups = vec![number];
         while let Some(&innermost) = open_groups.last() {
@@ -206,7 +208,7 @@ impl<'a> Records<'a> {
         Ok(())
     }
 
-    /// The elements of a packed field.
+    /// Reads the next element of a packed field.
     fn read_packed_element(&mut self, wire_type: WireType) -> Result<Raw<'a>, Malformed> {
         self.read_value(0, wire_type as u8)
     }
@@ -230,19 +232,19 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// One record of a message whose field is known.
+/// A record of a known field.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FieldRecord<'a> {
-    /// Position in the declaration of the message.
+    /// Index of the field in declaration order.
     pub(crate) field: u16,
     pub(crate) raw: Raw<'a>,
 }
 
-/// Pushes the known records of a message onto `spans`, in the order of the declaration,
-/// those of one field in the order of the wire, with packed fields unpacked and with only
-/// the last member of each oneof. Unknown fields are left out.
+/// Pushes the records of a message's known fields onto `records`, in declaration order. Records of
+/// the same field stay in wire order. Packed fields are unpacked, only the last member of each
+/// oneof is kept, and unknown fields are skipped.
 ///
-/// The vector is a stack: what was on it stays, the caller truncates it afterwards.
+/// `records` is used as a stack: existing entries are kept, and the caller truncates it afterwards.
 pub(crate) fn collect_records<'a>(
     message: &Message,
     bytes: &'a [u8],
@@ -297,16 +299,16 @@ fn unpack<'a>(
     Ok(())
 }
 
-/// A later member of a oneof unsets an earlier one.
+/// Removes the records of oneof members that a later member replaces.
 fn drop_replaced_oneof_members(message: &Message, base: usize, records: &mut Vec<FieldRecord<'_>>) {
     struct OneofState {
         oneof: u16,
         member: u16,
-        /// Another member was met: everything before it is unset.
+        /// Whether the backward scan has met another member, which unsets all earlier records.
         is_superseded: bool,
     }
     let mut oneofs: Vec<OneofState> = Vec::new();
-    // What is below belongs to others, and may be much.
+    // Entries below `base` belong to the enclosing messages and may be many, so leave them alone.
     let mut message_records = records.split_off(base);
     let mut keep = vec![true; message_records.len()];
     for (index, record) in message_records.iter().enumerate().rev() {
@@ -330,8 +332,7 @@ fn drop_replaced_oneof_members(message: &Message, base: usize, records: &mut Vec
     records.append(&mut message_records);
 }
 
-/// The payload of a singular message field: one record as it is, several put behind each
-/// other, which is how protobuf merges them.
+/// Concatenates the records of a singular message field, which is how protobuf merges them.
 pub(crate) fn merge_parts(records: &[FieldRecord<'_>]) -> Vec<u8> {
     let parts: Vec<&[u8]> = records.iter().map(|record| record.raw.bytes()).collect();
     parts.concat()
@@ -352,7 +353,8 @@ mod tests {
 
     #[test]
     fn records_are_sorted_by_declaration_order() {
-        // Value.Range { begin = 1; end = 2 }, an unknown field 9 and a group 3 between.
+        // `Value.Range { begin = 1; end = 2 }` in reverse order, with an unknown field 9 and a
+        // group 3 in between.
         let bytes = [0x10, 7, 0x48, 1, 0x1b, 0x08, 1, 0x1c, 0x08, 5];
         let found = decode_values("mesos.v1.Value.Range", &bytes).unwrap();
         assert_eq!(found, [("begin".to_owned(), 5), ("end".to_owned(), 7)]);

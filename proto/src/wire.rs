@@ -1,5 +1,5 @@
-//! Protobuf messages from clients: read with their required fields checked, and cut into
-//! parts without being read.
+//! Decodes protobuf from clients with a check of required fields, and extracts fields without
+//! decoding.
 
 pub use crate::scan::Malformed;
 use crate::{
@@ -11,38 +11,38 @@ use crate::{
 use bytes::{Buf, Bytes};
 use prost::{Message, Name};
 
-/// Why bytes are not a message.
+/// An error in decoding a protobuf message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A field without which the message means nothing.
+    /// A required field is missing.
     #[error("{path}: required field is missing")]
     Missing {
-        /// As `accept.offer_ids[2].value`.
+        /// Path of the field, such as `accept.offer_ids[2].value`.
         path: String,
     },
-    /// Not protobuf, or of another message.
+    /// The bytes are not protobuf, or encode a different message type.
     #[error("invalid protobuf{}: {cause}", AtPath(path))]
     Malformed {
-        /// Where, as far as it could be told.
+        /// Path of the field, as far as it is known.
         path: String,
-        /// What is wrong.
+        /// The violation of the wire format.
         cause: Malformed,
     },
-    /// Many small parts, each of which takes much memory.
+    /// The decoded message would take too much memory, typically because of many small elements.
     #[error(
         "the message would take {needed} bytes of memory; the limit for its encoded length is \
          {most}"
     )]
     Large {
-        /// About.
+        /// Estimated decoded size, in bytes.
         needed: usize,
-        /// Depends on the length.
+        /// The limit in bytes, which depends on the encoded length.
         most: usize,
     },
-    /// Refused by the decoder after the bytes had passed the check.
+    /// Prost rejected the bytes after they had passed [`check`].
     #[error("invalid protobuf: {0}")]
     Decode(prost::DecodeError),
-    /// The message has no descriptor in this crate.
+    /// The message type has no descriptor in this crate.
     #[error("unknown message type {0:?}")]
     UnknownMessage(String),
 }
@@ -67,7 +67,7 @@ impl Error {
         }
     }
 
-    /// Puts a segment in front of the path.
+    /// Prepends a segment to the error's path.
     pub(crate) fn prepend_path(mut self, segment: impl FnOnce(&mut String)) -> Self {
         if let Self::Missing { path } | Self::Malformed { path, .. } = &mut self {
             segment(path);
@@ -76,24 +76,25 @@ impl Error {
     }
 }
 
-/// The message that `bytes` hold, every required field of it and of its sub-messages
-/// present. Prost itself would make a missing one an empty one. An enum's number that is
-/// not known counts as absent in a required field; in an optional one it stays the number.
+/// Decodes a message and checks that all required fields are present, at any depth. Prost alone
+/// would give missing ones their default. An unknown enum number counts as missing in a required
+/// field, and is kept in an optional one.
 ///
-/// With [`Bytes`] the `bytes` fields of the message share the input's memory.
+/// If the input is [`Bytes`], the message's `bytes` fields share its memory.
 ///
 /// # Errors
-/// When the bytes are malformed or a required field is missing, with the first path.
+/// Fails if the bytes are malformed or a required field is missing. The error names the first such
+/// path.
 pub fn decode<M: Message + Name + Default>(bytes: impl AsRef<[u8]> + Buf) -> Result<M, Error> {
     check(&M::full_name(), bytes.as_ref())?;
     M::decode(bytes).map_err(Error::Decode)
 }
 
-/// Whether every required field of the message `name` is present in `bytes`, and they do not take much more memory
-/// than their length.
+/// Checks that `bytes` has all required fields of the message type `name`, and that its decoded
+/// size is within the limit for its length.
 ///
 /// # Errors
-/// As [`decode`]. Malformed parts that cannot contain a required field pass.
+/// See [`decode`]. Malformed nested messages that cannot contain a required field are not detected.
 pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
     let message = registry()
         .message(name)
@@ -105,7 +106,7 @@ pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
     check_message(message, bytes, MAX_DEPTH, &mut Vec::with_capacity(32))
 }
 
-/// Whether a message that may be as long as it likes takes no more than some times its length once it is decoded.
+/// Checks that a message of unlimited length decodes to at most a fixed multiple of that length.
 ///
 /// # Errors
 /// [`Error::Large`].
@@ -114,7 +115,7 @@ pub fn check_decoded_size<M: Name>(bytes: &[u8]) -> Result<(), Error> {
     message.map_or(Ok(()), |it| decoded_size::check_large(it, bytes))
 }
 
-/// `depth` is how many levels more may follow.
+/// Checks required fields recursively. `depth` is the number of further nesting levels allowed.
 fn check_message<'a>(
     message: &Descriptor,
     bytes: &'a [u8],
@@ -154,7 +155,7 @@ fn check_message<'a>(
     })
 }
 
-/// Checks the sub-messages of one field.
+/// Checks the nested messages of one field.
 fn check_field<'a>(
     field: &Field,
     range: std::ops::Range<usize>,
@@ -199,7 +200,8 @@ fn check_field<'a>(
     Ok(())
 }
 
-/// An entry of a map without a value means an empty one, which has to be whole too.
+/// Checks a map entry without a value. It stands for an empty message, which must not lack required
+/// fields either.
 fn check_absent_value(entry: &Descriptor, bytes: &[u8]) -> Result<(), Error> {
     match entry.fields.as_slice() {
         [_, value] if fields(bytes, value.number).next().is_none() => match value.kind {
@@ -211,7 +213,7 @@ fn check_absent_value(entry: &Descriptor, bytes: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// Whether a value is one; only enums have numbers that are none.
+/// Returns `false` for an unknown enum number, and `true` for any other value.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "protobuf truncates enum values in the same way"
@@ -223,9 +225,9 @@ fn is_known_value(field: &Field, raw: Raw<'_>) -> bool {
     }
 }
 
-/// The length-delimited records of field `number`, in their order: sub-messages, strings
-/// and bytes exactly as they came, with fields that nobody here knows. Ends where the
-/// bytes are malformed.
+/// Returns the payloads of the length-delimited records of field `number`, in wire order. Nested
+/// messages, strings and bytes are returned verbatim, including unknown fields. Stops at the first
+/// malformed record.
 pub fn fields(bytes: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     Records::new(bytes).filter_map(move |record| match record {
         Ok((found, Raw::Bytes(payload))) if found == number => Some(payload),
@@ -233,15 +235,14 @@ pub fn fields(bytes: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// As [`fields`], with slices that share the memory of `bytes`.
+/// Like [`fields`], but returns slices that share the memory of `bytes`.
 pub fn shared_fields(bytes: &Bytes, number: u32) -> impl Iterator<Item = Bytes> {
     fields(bytes, number).map(|payload| bytes.slice_ref(payload))
 }
 
-/// The sub-message at the end of a path of field numbers, none of them repeated. A field
-/// that occurs several times all the same is put together, as a decoder would merge it, so
-/// that the answer never means anything else than the decoded message. `None` when one on
-/// the way is absent.
+/// Returns the nested message at a path of field numbers, none of which may be a repeated field. If
+/// a field occurs several times anyway, its records are merged as a decoder would, so the result
+/// always agrees with the decoded message. Returns `None` if a field on the path is absent.
 #[must_use]
 pub fn path(bytes: &Bytes, numbers: &[u32]) -> Option<Bytes> {
     let mut current = bytes.clone();

@@ -1,4 +1,4 @@
-//! The rules of JSON and of required fields, one by one.
+//! Tests of the individual rules of the JSON codec and the required-field check.
 
 use bytes::Bytes;
 use prost::Message;
@@ -184,7 +184,7 @@ fn defaults_are_encoded_unless_deprecated() {
     assert_eq!(json::encode(&uri), text);
     let value: serde_json::Value = serde_json::from_str(text).expect("JSON");
     assert_eq!(json::to_value(&uri), value);
-    // `role` of a resource has the deprecated default "*".
+    // `Resource.role` has the default "*" but is deprecated.
     let resource = v1::Resource {
         name: "cpus".into(),
         r#type: v1::value::Type::Scalar.into(),
@@ -216,7 +216,7 @@ fn nesting_depth_is_limited() {
     assert_eq!(wire::decode::<v1::ContainerId>(&bytes[..]), Ok(id.clone()));
     assert!(json::decode::<v1::ContainerId>(nested(101).as_bytes()).is_err());
     assert!(json::decode::<v1::ContainerId>(nested(100_000).as_bytes()).is_err());
-    // Deeper ones of our own are written, those of others refused.
+    // Deeper messages are encoded if they were built in memory, but rejected as input.
     let deeper = v1::ContainerId {
         value: "a".into(),
         parent: Some(Box::new(id)),
@@ -271,7 +271,7 @@ fn unknown_required_enum_value_counts_as_missing() {
 
 #[test]
 fn extracted_fields_keep_unknown_fields() {
-    // A task with a field that nobody knows.
+    // A task with an unknown field.
     let mut task = v1::TaskInfo {
         name: "a".into(),
         ..Default::default()
@@ -288,7 +288,7 @@ fn extracted_fields_keep_unknown_fields() {
 
     let found = wire::path(&operation, &[2]).expect("set");
     assert_eq!(found, launch);
-    // No copy was made.
+    // The result shares the input's memory.
     assert!(operation.as_ptr_range().contains(&found.as_ptr()));
     let tasks: Vec<Bytes> = wire::shared_fields(&found, 1).collect();
     assert_eq!(tasks, [task.clone(), task]);
@@ -296,7 +296,7 @@ fn extracted_fields_keep_unknown_fields() {
     assert_eq!(wire::path(&operation, &[2, 2]), None);
     assert_eq!(wire::fields(&operation, 1).count(), 0);
 
-    // A field that comes in two parts means both of them together.
+    // A field that is split into two records is merged.
     let twice = Bytes::from([&operation[..], &operation[..]].concat());
     let found = wire::path(&twice, &[2]).expect("set");
     assert_eq!(wire::fields(&found, 1).count(), 4);
@@ -326,7 +326,7 @@ fn map_values_are_checked_for_required_fields() {
     let name = "mesos.v1.OfferFilters.ResourceQuantities";
     let two = [&[0x09][..], &2.0f64.to_le_bytes()].concat();
     let with_value = [&[0x0a, 1, b'b', 0x12, 9][..], &two].concat();
-    // The value in two parts, the first of them empty.
+    // The value is split into two records, the first of them empty.
     let in_parts = [&[0x0a, 1, b'a', 0x12, 0, 0x12, 9][..], &two].concat();
     let bytes = quantities(&[&with_value, &in_parts, &with_value]);
     assert_eq!(wire::check(name, &bytes), Ok(()));
@@ -336,7 +336,7 @@ fn map_values_are_checked_for_required_fields() {
         text,
         r#"{"quantities":{"a":{"value":2.0},"b":{"value":2.0}}}"#
     );
-    // Without a value it is an empty message, which misses a field.
+    // An entry without a value stands for an empty message, which lacks a required field.
     let error = wire::check(name, &quantities(&[&with_value, &[0x0a, 1, b'c']]));
     assert_eq!(
         error.unwrap_err().to_string(),

@@ -1,4 +1,4 @@
-//! Every input of the fuzzers' corpora, through what the fuzz targets do.
+//! Replays the corpora of the fuzz targets as regression tests.
 
 use tepui_proto::fuzzing::{self, replay};
 

@@ -1,5 +1,6 @@
-//! JSON that a real Mesos read and wrote: what it accepted decodes, what it refused does
-//! not, and what it wrote comes out again, key for key in the same order.
+//! Golden tests against JSON recorded from a real Mesos. Calls that Mesos accepted decode,
+//! malformed ones that it rejected do not, and its output round-trips with the same keys in the
+//! same order.
 
 use serde::{
     Deserialize,
@@ -9,7 +10,7 @@ use serde_json::Value;
 use std::{collections::BTreeSet, fmt};
 use tepui_proto::json;
 
-/// JSON that remembers the order of its keys.
+/// A JSON value that preserves key order.
 #[derive(Debug, Clone, PartialEq)]
 enum OrderedJson {
     Object(Vec<(String, OrderedJson)>),
@@ -44,7 +45,8 @@ impl OrderedJson {
         }
     }
 
-    /// Empty lists, which Mesos prints for GET_STATE and its parts only, are no contract.
+    /// Removes empty lists. Mesos prints them only for GET_STATE and its parts, so they are not
+    /// part of the contract.
     fn without_empty_lists(&self) -> Self {
         match self {
             Self::Object(entries) => Self::Object(
@@ -116,7 +118,7 @@ impl<'de> Deserialize<'de> for OrderedJson {
     }
 }
 
-/// Every line of every file, with the file's name.
+/// Returns every line of every golden file, with the file's name.
 fn golden_lines() -> Vec<(String, OrderedJson)> {
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
     let entries = std::fs::read_dir(dir).expect(dir);
@@ -136,14 +138,14 @@ fn golden_lines() -> Vec<(String, OrderedJson)> {
     lines
 }
 
-/// What is sent to a path of the v1 API, and what comes back: one answer, or events.
+/// The message types of a v1 API endpoint: its call, its response and its stream events.
 struct MessageTypes {
     call: &'static str,
     response: &'static str,
     event: &'static str,
 }
 
-/// `None` for paths that are not of the v1 API.
+/// Returns the message types of a recorded exchange, or `None` if its path is not in the v1 API.
 fn message_types(file: &str, exchange: &OrderedJson) -> Option<MessageTypes> {
     let request = exchange.get("request")?;
     let path = request.get_str("path")?.split('?').next()?;
@@ -180,7 +182,7 @@ fn message_types(file: &str, exchange: &OrderedJson) -> Option<MessageTypes> {
     })
 }
 
-/// To wire bytes and back.
+/// Converts JSON to wire bytes and back.
 fn round_trip(message: &str, text: &str) -> Result<OrderedJson, json::Error> {
     let bytes = json::decode_wire(message, text.as_bytes())?;
     let mut written = String::new();
@@ -188,7 +190,7 @@ fn round_trip(message: &str, text: &str) -> Result<OrderedJson, json::Error> {
     Ok(serde_json::from_str(&written).expect("the encoder writes valid JSON"))
 }
 
-/// Where two texts differ, order of keys included.
+/// Collects the differences between two JSON values, including those in key order.
 fn collect_differences(
     path: &str,
     recorded: &OrderedJson,
@@ -236,7 +238,7 @@ fn collect_differences(
     }
 }
 
-/// Compares what Mesos wrote with what we make of it.
+/// Compares the output of Mesos with the result of a round trip.
 fn check_round_trip(message: &str, recorded: &OrderedJson, differences: &mut Vec<String>) {
     let recorded = recorded.without_empty_lists();
     match round_trip(message, &recorded_text(&recorded)) {
@@ -277,7 +279,7 @@ fn mesos_output_round_trips() {
         };
         for record in records {
             let event = record.get("body").unwrap_or(record);
-            // One recording is of protobuf records.
+            // One recording has protobuf records; skip those.
             if matches!(event, OrderedJson::Object(_)) {
                 check_round_trip(messages.event, event, &mut differences);
                 checked += 1;
@@ -289,11 +291,12 @@ fn mesos_output_round_trips() {
     assert!(checked > 200, "{checked}");
 }
 
-/// Where Mesos writes what its v1 messages cannot say.
+/// Returns whether a difference is expected, because the v1 messages cannot represent the output of
+/// Mesos.
 fn is_known_difference(difference: &str) -> bool {
-    // Left over from the v0 message that the answer was made from.
+    // Left over from the v0 message that Mesos converted the response from.
     difference.ends_with("agent_info.checkpoint: lost")
-        // The entries of a map come in the order of a hash there, sorted here.
+        // Mesos writes map entries in hash order; Tepui sorts them.
         || difference.contains(".limits: order")
 }
 
@@ -338,7 +341,7 @@ fn decoder_accepts_and_rejects_the_same_calls_as_mesos() {
         }
     }
     assert!(accepted > 200, "{accepted}");
-    // All the others that Mesos refused are refused for what they mean, not for their form.
+    // Mesos rejected all other calls in semantic validation, not in parsing.
     let rejected: Vec<&str> = rejected.iter().map(String::as_str).collect();
     assert_eq!(
         rejected,

@@ -1,7 +1,8 @@
-//! The compiled descriptors beside the tables of the wire, row by row, both ways.
+//! Compares the compiled descriptors with the tables of the Mesos v1 wire schema, in both
+//! directions.
 //!
-//! `extensions.tsv` has what we added to messages of Mesos: fields and enum values with numbers
-//! that Mesos will never give out.
+//! `extensions.tsv` lists Tepui's additions to Mesos messages: fields and enum values with numbers
+//! that Mesos will never assign.
 
 use prost::Message;
 use prost_types::{
@@ -10,8 +11,8 @@ use prost_types::{
 };
 use std::collections::BTreeSet;
 
-/// A row of `wire-v1.tsv`: message, field, number, label, type, default, and the flags
-/// that the wire knows (deprecated, map and oneof; comments are not part of it).
+/// A row of `wire-v1.tsv`: message, field, number, label, type, default, and the flags that are
+/// part of the schema (deprecated, map and oneof, but not comments).
 type FieldRow = (String, String, String, String, String, String, String);
 
 fn descriptor_set() -> FileDescriptorSet {
@@ -29,7 +30,8 @@ fn read_table(name: &str) -> Vec<Vec<String>> {
     rows.collect()
 }
 
-/// The rows of a table of Mesos, and of what we added to it: fields have a label, values none.
+/// Returns the rows of a Mesos table and Tepui's extensions to it. In `extensions.tsv`, fields have
+/// a label and enum values do not.
 fn with_extensions(name: &str, want_fields: bool) -> Vec<Vec<String>> {
     let extensions = read_table("extensions.tsv");
     assert!(!extensions.is_empty());
@@ -43,7 +45,7 @@ fn with_extensions(name: &str, want_fields: bool) -> Vec<Vec<String>> {
     read_table(name).into_iter().chain(extensions).collect()
 }
 
-/// The message and those inside of it, with their full names.
+/// Collects a message and its nested messages, with their full names.
 fn collect_messages(
     scope: &str,
     message: &DescriptorProto,

@@ -1,5 +1,5 @@
-//! Properties over random messages, made from the descriptors, with prost-reflect as the
-//! oracle where its rules are ours.
+//! Property tests on random messages generated from the descriptors. prost-reflect is the oracle
+//! wherever its JSON mapping agrees with that of Mesos.
 
 use proptest::prelude::*;
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -15,8 +15,8 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(tepui_proto::FILE_DESCRIPTOR_SET).expect("the descriptor set is valid")
 });
 
-/// Random choices; all of them are 0, which makes nothing, once the bytes are used up.
-/// Shrinking the bytes shrinks the message.
+/// Random choices drawn from a byte string. Once the bytes run out, every choice is 0, which
+/// generates nothing, so shrinking the bytes shrinks the message.
 struct Entropy<'a>(std::slice::Iter<'a, u8>);
 
 impl Entropy<'_> {
@@ -34,12 +34,12 @@ impl Entropy<'_> {
 
     fn next_u64(&mut self) -> u64 {
         let bits = (0..8).fold(0, |word, _| word << 8 | u64::from(self.next_byte()));
-        // Short ones more often than long ones.
+        // Favor small values.
         bits >> (self.next_below(8) * 8)
     }
 }
 
-/// A message before it is written.
+/// A generated message, before encoding.
 #[derive(Clone)]
 struct MessageTree {
     fields: Vec<(&'static Field, Vec<FieldValue>)>,
@@ -54,12 +54,12 @@ enum FieldValue {
     Message(MessageTree),
 }
 
-/// How messages are made.
+/// Generates random messages.
 struct MessageGenerator<'a> {
     rng: Entropy<'a>,
-    /// How many required fields are made before one is left out.
+    /// Number of required fields to generate before omitting one.
     omit: Option<usize>,
-    /// Path of the field that was left out.
+    /// Path of the omitted field.
     omitted: Option<String>,
 }
 
@@ -83,7 +83,8 @@ impl MessageGenerator<'_> {
             };
             let count = match field.label() {
                 Label::Required => match self.omit {
-                    // One with a default shows it in JSON and so is not missing there.
+                    // A field with a default appears in JSON anyway, so it would not be missing
+                    // there.
                     Some(0) if self.omitted.is_none() && field.default().is_none() => {
                         self.omitted = Some(path);
                         continue;
@@ -94,14 +95,14 @@ impl MessageGenerator<'_> {
                     }
                     None => 1,
                 },
-                // The oracle prints no defaults, so none of these is left out.
+                // The oracle does not print defaults, so always set fields that have one.
                 Label::Optional if field.default().is_some() => 1,
                 Label::Optional => self.rng.next_below(3) / 2,
                 Label::Repeated | Label::Map => self.rng.next_below(7).saturating_sub(3),
             };
             if let Kind::Message(id) = field.kind() {
                 let nested = registry().message_at(id);
-                // The oracle writes Google's well-known types in another way.
+                // The oracle has a special JSON mapping for Google's well-known types.
                 let is_well_known = nested.name().starts_with("google.");
                 if is_well_known || (depth == 0 && field.label() != Label::Required) {
                     continue;
@@ -142,7 +143,7 @@ impl MessageGenerator<'_> {
         }
     }
 
-    /// Keys are told apart by their number.
+    /// Generates a map entry whose key is made unique by `index`.
     fn generate_map_entry(
         &mut self,
         entry: &'static Message,
@@ -211,7 +212,7 @@ impl MessageGenerator<'_> {
     }
 }
 
-/// A random message of a random type, without the required field number `omit`.
+/// Generates a message of a random type, omitting the required field with index `omit`.
 fn generate(
     entropy: &[u8],
     omit: Option<usize>,
@@ -231,7 +232,7 @@ fn generate(
     (message, node, generator.omitted)
 }
 
-/// A random message of the type that the fuzz targets choose by `first`.
+/// Generates a message of the type that the fuzz targets select by the byte `first`.
 fn generate_for_fuzzing(entropy: &[u8], first: u8) -> (&'static Message, MessageTree) {
     let name = fuzzing::MESSAGES[usize::from(first) % fuzzing::MESSAGES.len()];
     let message = registry().message(name).expect("known");
@@ -273,7 +274,7 @@ fn encode_record(
     out
 }
 
-/// As prost would write it.
+/// Encodes a message as prost would.
 fn encode_canonical(node: &MessageTree) -> Vec<u8> {
     let mut records: Vec<(u32, Vec<u8>)> = Vec::new();
     for (field, parts) in &node.fields {
@@ -288,8 +289,8 @@ fn encode_canonical(node: &MessageTree) -> Vec<u8> {
     records.into_iter().flat_map(|it| it.1).collect()
 }
 
-/// The same message written as strangely as protobuf allows: fields in any order, replaced
-/// values before the valid ones, sub-messages in two parts, unknown fields in between.
+/// Encodes a message as unusually as protobuf allows: fields in any order, overwritten values
+/// before the final ones, nested messages split in two, and unknown fields in between.
 fn encode_noisy(node: &MessageTree, rng: &mut Entropy<'_>) -> Vec<u8> {
     let mut queues: Vec<Vec<Vec<u8>>> = Vec::new();
     for (field, parts) in &node.fields {
@@ -364,7 +365,7 @@ fn oracle(message: &Message, bytes: &[u8]) -> DynamicMessage {
     DynamicMessage::decode(descriptor, bytes).expect("the message is valid")
 }
 
-/// `first` and then `bytes` with some of them replaced.
+/// Returns `first` followed by `bytes`, with some of the bytes replaced.
 fn corrupt(first: u8, bytes: &[u8], mutations: &[(prop::sample::Index, u8)]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for (at, byte) in mutations {
@@ -377,7 +378,7 @@ fn corrupt(first: u8, bytes: &[u8], mutations: &[(prop::sample::Index, u8)]) -> 
     bytes
 }
 
-/// Enough for large messages now and then.
+/// Generates random bytes, sometimes enough for large messages.
 fn entropy() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         prop::collection::vec(any::<u8>(), 0..60),
@@ -386,7 +387,7 @@ fn entropy() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    // Failures are printed whole; files beside the sources help nobody.
+    // Failing inputs are printed in full, so do not write regression files into the source tree.
     #![proptest_config(ProptestConfig {
         failure_persistence: None,
         ..ProptestConfig::default()
@@ -439,7 +440,7 @@ proptest! {
         prop_assert_eq!(error.to_string(), expected.clone());
         let text = to_json(message, &bytes);
         let error = json::decode_wire(message.name(), text.as_bytes()).unwrap_err();
-        // An entry of a map has its number on the wire and its key in JSON.
+        // Paths identify a map entry by index in protobuf and by key in JSON.
         let found = error.to_string();
         if found.contains("[\"") {
             prop_assert!(found.ends_with("required field is missing"));

@@ -1,11 +1,12 @@
-//! What a commit of a single writer costs over a bare append and fdatasync of the same bytes.
+//! Benchmarks the commit latency of a single writer against a plain append and fdatasync of the
+//! same bytes.
 //!
 //! ```text
-//! cargo run --release -p tepui-replication --example commit_latency [folder] [bytes]
+//! cargo run --release -p tepui-replication --example commit_latency [directory] [bytes]
 //! ```
 //!
-//! Rounds of both alternate in one folder, since disks are moody. Then many proposals at once:
-//! what one fsync for many entries is worth.
+//! Rounds of the two alternate in one directory, because disk latency drifts over time. A final
+//! burst of proposals measures the throughput of group commit (one fsync for many entries).
 
 use std::{
     fs::File,
@@ -31,7 +32,7 @@ enum ListenerEvent {
     Committed(u64),
 }
 
-/// Keeps nothing but the newest entry.
+/// A listener that stores only the latest entry.
 struct BenchListener {
     last_entry: Option<CommittedEntry>,
     events: SyncSender<ListenerEvent>,
@@ -67,7 +68,7 @@ fn main() -> Result<(), BoxError> {
 
     let identity = StoreIdentity::for_first_member("bench", "bench");
     let options = ReplicaOptions::new(dir.path().join("store"), identity);
-    // As many as can be on their way: the raft thread must not wait for this one.
+    // Large enough for every in-flight proposal, so that the Raft thread never blocks on this one.
     let (events, incoming) = sync_channel(1 << 20);
     let listener = BenchListener {
         last_entry: None,
@@ -117,7 +118,7 @@ fn main() -> Result<(), BoxError> {
             match handle.propose(term, entry.clone()) {
                 Ok(position) => break position.sequence,
                 Err(ProposeError::Full) => {
-                    // Room is made by commits: wait for one.
+                    // Backpressure: wait for a commit to free capacity.
                     incoming.recv()?;
                 }
                 Err(error) => return Err(error.into()),
@@ -145,7 +146,7 @@ fn await_commit(incoming: &Receiver<ListenerEvent>, sequence: u64) -> Result<(),
     }
 }
 
-// Prints percentiles in microseconds and returns the median.
+// Prints p50, p90 and p99 in microseconds and returns the median.
 fn print_percentiles(label: &str, latencies: &mut [Duration]) -> f64 {
     latencies.sort();
     let percentile =

@@ -1,4 +1,5 @@
-//! Says that the library is missing before minutes of compiling, and not as the linker would after.
+//! Checks that RocksDB can be linked, so that a missing library fails the build early with a clear
+//! message instead of a linker error after minutes of compiling.
 
 use std::{env, fs, path::PathBuf};
 

@@ -1,49 +1,49 @@
-//! What a replica does not survive.
+//! Fatal errors of a replica.
 
 use std::any::Any;
 
 use crate::{listener::BoxError, rocks::RocksDbError};
 use tepui_replication_node::StepError;
 
-/// Why this process must end: to go on would mean to acknowledge what may be lost, or to differ
-/// from the other masters.
+/// An error that must terminate the process. Continuing could acknowledge data that may be lost, or
+/// diverge from the other masters.
 #[derive(Debug, thiserror::Error)]
 pub enum FatalReplicaError {
-    /// A write or an fsync failed. What the disk holds now is unknown until it is opened anew.
+    /// A write or fsync failed. The contents of the disk are unknown until the store is reopened.
     #[error("replicated log: disk write failed; no further entries can be acknowledged")]
     Disk(#[from] RocksDbError),
     /// A committed entry could not be applied.
     #[error("replicated log: cannot apply committed entry {index}")]
     Apply {
-        /// Its index.
+        /// Index of the entry.
         index: u64,
-        /// What the listener said.
+        /// The error returned by the listener.
         #[source]
         source: BoxError,
     },
-    /// Rows of another master could not be swapped in.
+    /// The store could not be switched to a snapshot from another master.
     #[error("replicated log: cannot install the snapshot fetched from another master")]
     InstallSnapshot(#[source] std::io::Error),
-    /// Rows of another master cannot be used.
+    /// The state could not be loaded from another master's snapshot.
     #[error("replicated log: cannot load the state from the snapshot fetched from another master")]
     LoadSnapshot(#[source] BoxError),
-    /// Others count on what this master does not have any more.
+    /// This master has lost entries that it acknowledged to the leader.
     #[error(
         "replicated log: {0}; move the store directory away and let this master rejoin the cluster"
     )]
     LogRolledBack(StepError),
-    /// A mistake in the program, or a log that cannot be read back.
+    /// A thread panicked, because of a bug or an unreadable log.
     #[error("replicated log: thread {thread} panicked: {message}")]
     Panicked {
-        /// The thread.
+        /// Name of the thread.
         thread: &'static str,
-        /// What it said.
+        /// The panic message.
         message: String,
     },
 }
 
 impl FatalReplicaError {
-    /// Of what a thread panicked with.
+    /// Creates the error from a thread's panic payload.
     pub(crate) fn from_panic(
         thread: &'static str,
         payload: &(dyn Any + Send),
@@ -57,7 +57,8 @@ impl FatalReplicaError {
     }
 }
 
-/// What is done about it unless [`crate::Options::on_fatal`] says otherwise.
+/// Logs the error and aborts the process. This is the default for
+/// [`crate::ReplicaOptions::on_fatal`].
 pub(crate) fn abort(fatal: &FatalReplicaError) {
     tracing::error!("{}", tepui_errors::chain(fatal));
     std::process::abort();

@@ -1,28 +1,34 @@
-//! The replicated log of a master, on its disk and its threads.
+//! A master's replicated Raft log, with its RocksDB storage and its threads.
 //!
-//! [`Store::open`] finds what the last process left: rows as of an applied index, and the
-//! log. [`Replica::start`] runs the pure driver of the node (`tepui-replication-node`) over it:
+//! [`RaftStore::open`] recovers the log and the state database, which holds the records as of an
+//! applied index and is the source of snapshots. [`Replica::start`] runs the pure Raft driver
+//! (`tepui-replication-node`) on top of them:
 //!
 //! ```text
-//!  machine ── Handle::propose ──►  raft thread  ── batches ──►  log thread (one fsync for many)
-//!                                   │  ▲  │ └────── wake ◄──────────┘
-//!           Listener::on_committed ◄┘  │  └── dirty rows, every second or 64 MiB ──► rows thread
-//!                              peers' messages                                        │
-//!                                   ▲──────────── applied index is durable ───────────┘
+//!  state machine ── propose ──► Raft thread ── batches ──► log thread (group commit)
+//!                                │  ▲  │ └──────── wake ◄───────┘
+//!                 on_committed ◄─┘  │  └── dirty records, every 1 s or 64 MiB ──► state DB thread
+//!                             peer messages                                           │
+//!                                   ▲─────────── applied index is durable ────────────┘
 //! ```
 //!
-//! The raft thread is that of a small runtime, which the owner gives and which also reads and
-//! writes the links to the peers; the other two are plain threads. A [`Listener`] lives on the raft
-//! thread: it owns the committed state, receives every committed entry and hands out dirty rows.
+//! The Raft thread belongs to a small runtime that the application provides and that also serves
+//! the peer connections. The other two are plain OS threads. A [`ReplicaListener`] runs on the Raft
+//! thread: it owns the committed state, receives every committed entry and supplies the dirty
+//! records.
+//!
+//! Leader election and log compaction are implemented in the `leader_election`, `log_compaction`
+//! and `node` modules of `tepui-replication-node`. [`ReplicaOptions`] holds their settings.
 //!
 //! # Invariants
-//! - What [`Listener::on_committed`] receives is durable here and on a quorum; after a crash it
-//!   is there again. Each entry is received once, in order, after the rows' applied index.
-//! - Rows and their applied index are written as one; the log is cut behind it only once it is
-//!   durable.
-//! - After a failed write or fsync nothing more is acknowledged: the process ends
-//!   ([`Options::on_fatal`]).
-//! - All of RocksDB is in `rocks.rs`.
+//! - An entry passed to [`ReplicaListener::on_committed`] is durable on this master and on a
+//!   quorum, and survives a crash. Each entry after the stored applied index is delivered once, in
+//!   order.
+//! - Records and their applied index are written atomically. The log is compacted only up to an
+//!   applied index that is durable.
+//! - After a failed write or fsync, nothing more is acknowledged and the process terminates
+//!   ([`ReplicaOptions::on_fatal`]).
+//! - Only `rocks.rs` uses RocksDB.
 
 mod fatal;
 mod listener;

@@ -1,4 +1,4 @@
-//! What a replica tells its owner.
+//! Callbacks from a replica to the application.
 
 use bytes::Bytes;
 use tepui_replication_node::{
@@ -7,53 +7,57 @@ use tepui_replication_node::{
 
 use crate::snapshot_transfer::PreparedState;
 
-/// An error of whatever the listener does.
+/// An arbitrary error returned by a listener.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A row that changed: its key, and its bytes or `None` when it is gone.
+/// A changed record: its key, and its new value or `None` if it was deleted.
 pub type RecordChange = (Bytes, Option<Bytes>);
 
-/// Rows that changed, to be encoded on the thread that writes them.
+/// A closure that encodes the dirty records. It runs on the thread that writes them.
 pub type DirtyRecords = Box<dyn FnOnce() -> Vec<RecordChange> + Send>;
 
-/// The owner of the committed state. Called on the raft thread alone, one call at a time; a call
-/// that takes long delays commits and heartbeats, so it hands on what it can.
+/// The owner of the committed state. Its methods are called one at a time on the Raft thread. A
+/// slow call delays commits and heartbeats, so implementations should offload what they can.
 pub trait ReplicaListener: Send {
-    /// An entry has been committed: apply it. Every entry after the rows' applied index comes
-    /// once, in order.
+    /// Applies a committed entry. Every entry after the stored applied index is delivered once, in
+    /// order.
     ///
     /// # Errors
-    /// The entry cannot be applied; the process must end ([`crate::Fatal::Apply`]).
+    /// The entry cannot be applied, and the process must terminate
+    /// ([`crate::FatalReplicaError::Apply`]).
     fn on_committed(&mut self, entry: CommittedEntry) -> Result<(), BoxError>;
 
-    /// The rows that changed since the last call. They are as of everything received by
-    /// [`Listener::on_committed`] so far and will be written with its index as one. Encoding
-    /// them is left to the thread that writes.
+    /// Returns the records that changed since the last call. They reflect every entry passed to
+    /// [`ReplicaListener::on_committed`] so far and are written atomically with the index of the
+    /// last one. The writer thread encodes them.
     fn take_dirty_records(&mut self) -> DirtyRecords;
 
-    /// This master leads `term` from now on, and has applied everything from before. It may
-    /// propose ([`crate::Handle::propose`]) until the next [`Listener::on_follower`].
+    /// Called when this master has become the leader of `term` and has applied all earlier entries.
+    /// It may propose ([`crate::RaftHandle::propose`]) until the next
+    /// [`ReplicaListener::on_follower`].
     fn on_leader(&mut self, term: u64);
 
-    /// This master does not lead (any more). `leader` is who does, when known. Proposals that
-    /// were not received yet may still be committed, or never.
+    /// Called when this master is not the leader. `leader` is the current leader, if known.
+    /// Outstanding proposals may or may not be committed later.
     fn on_follower(&mut self, leader: Option<NodeId>);
 
-    /// This master still led after [`crate::Handle::confirm`] was called with `round` or a
-    /// later one, and has applied everything that was committed then.
+    /// Confirms that this master was still the leader after
+    /// [`crate::RaftHandle::confirm_leadership`] was called with `round`, which also covers all
+    /// earlier rounds. Every entry committed by then is applied.
     fn on_leadership_confirmed(&mut self, round: u64);
 
-    /// The newest term seen has risen.
+    /// Called when the current term has increased.
     fn on_term_changed(&mut self, term: u64) {
         let _ = term;
     }
 
-    /// The committed state is that of rows fetched from another master
-    /// ([`crate::Handle::restore`]) from now on; every entry after `origin` comes next. `prepared`
-    /// is what the owner made of them before, where there was time for it.
+    /// Replaces the committed state with a snapshot fetched from another master
+    /// ([`crate::RaftHandle::install_snapshot`]). Delivery resumes with the entry after `origin`.
+    /// `prepared` is the state that the application built from the snapshot in advance, if any.
     ///
     /// # Errors
-    /// The rows cannot be used; the process must end ([`crate::Fatal::Restore`]).
+    /// The snapshot cannot be used, and the process must terminate
+    /// ([`crate::FatalReplicaError::LoadSnapshot`]).
     fn on_snapshot_installed(
         &mut self,
         origin: &SnapshotOrigin,
@@ -63,13 +67,13 @@ pub trait ReplicaListener: Send {
         Err("this listener does not support installing snapshots".into())
     }
 
-    /// A message for a peer. Losing it does no harm; a ticket's fate must be reported. A group
-    /// of one never sends.
+    /// Sends a message to a peer. Losing it is harmless, but the outcome of a snapshot message must
+    /// be reported. Never called in a single-node group.
     fn on_send(&mut self, message: OutgoingMessage) {
         let _ = message;
     }
 
-    /// The members have changed.
+    /// Called when the membership has changed.
     fn on_membership_changed(&mut self, members: &RaftMembership) {
         let _ = members;
     }

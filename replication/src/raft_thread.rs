@@ -1,10 +1,10 @@
-//! The loop that owns the listener and carries out what the driver of the node says.
+//! The Raft event loop: owns the listener and executes the driver's effects.
 //!
-//! It waits for a command, a writer's progress or the next tick, tells the driver everything that
-//! has come, and does what it answers. In which order is decided there
-//! ([`tepui_replication_node::Driver`]). It is a task of its owner's runtime, whose one thread also
-//! reads and writes the links to the peers: a message of a peer and the answer to it wake nobody
-//! else, and the two never work at the same time anyway.
+//! It waits for a command, a writer's progress or the next tick, passes all inputs to the driver,
+//! and executes the effects in the order that [`tepui_replication_node::RaftDriver`] returns them.
+//! The loop is a task on the application's single-threaded runtime, which also serves the peer
+//! connections. A peer's message and its response therefore need no cross-thread wakeup, and the
+//! two kinds of work never overlap anyway.
 
 use std::{
     collections::BTreeMap,
@@ -33,12 +33,12 @@ use crate::{
     writer_threads::{StateDbTask, WriterProgress},
 };
 
-/// Called with what became of something, on the raft thread; must not wait.
+/// Receives the result of a command. Runs on the Raft thread and must not block.
 pub(crate) type ReplyCallback<T> = Box<dyn FnOnce(T) + Send>;
 
-/// What the raft thread is told.
+/// A command for the Raft thread.
 pub(crate) enum RaftCommand {
-    /// A writer has come further.
+    /// Wakes the loop to check shared state, such as the writers' progress.
     Wake,
     Propose {
         term: u64,
@@ -82,11 +82,11 @@ pub(crate) enum RaftCommand {
     },
 }
 
-/// Commands taken before the node is asked what to do: enough for one batch, few enough that ticks
-/// are not late.
+/// Maximum commands processed per driver step: enough to fill a batch, and few enough not to delay
+/// ticks.
 const MAX_COMMANDS_PER_STEP: usize = 256;
 
-/// Who waits for rows at a time, this thread among them.
+/// Maximum snapshot reads that may be queued for the state database thread.
 const MAX_QUEUED_SNAPSHOT_READERS: usize = 5;
 
 pub(crate) struct RaftThread {
@@ -96,18 +96,18 @@ pub(crate) struct RaftThread {
     log_writer: (SyncSender<LogWrite>, WriterProgress),
     state_writer: (SyncSender<StateDbTask>, WriterProgress),
     fatal_reporter: FatalErrorReporter,
-    // What has come since the last step, and what limits the messages among it.
+    // Inputs received since the last step, and the backpressure permits of the messages among them.
     inputs: Vec<DriverInput>,
     permits: Vec<DeliveryPermit>,
-    // Rows that a ticket waits for to be swapped in, and who wants to know.
+    // A fetched snapshot that is waiting to be installed, and its reply callback.
     pending_snapshot: Option<(FetchedSnapshot, ReplyCallback<bool>)>,
-    // The store's.
+    // Directory of the store.
     dir: PathBuf,
-    // Whoever reads all rows holds one.
+    // Reference count of queued snapshot reads. Each holds one clone.
     snapshot_readers: Arc<()>,
-    // The driver's time counts from here.
+    // Zero point of the driver's clock.
     started_at: Instant,
-    // A tick that is later than this is worth a word.
+    // A tick that is later than this is logged as a warning.
     late_tick_threshold: Duration,
     slow_ops: SlowOps,
 }
@@ -147,17 +147,18 @@ impl RaftThread {
         }
     }
 
-    /// Until told to stop, or until something fails.
+    /// Runs the loop until it is stopped or a fatal error occurs.
     pub(crate) async fn run(mut self, mut incoming: Receiver<RaftCommand>) {
         let mut stop = None;
         let members = self.driver.node().members().clone();
         self.listener.on_membership_changed(&members);
-        // What the node wants before anything has happened: its first record, its campaign.
+        // The first step needs no input: it writes the initial state and starts a sole voter's
+        // election.
         let mut result = self.step();
         while stop.is_none()
             && let Ok(has_more) = result
         {
-            // What was sent leaves, and what has come is read, before more is taken in.
+            // Let the connection tasks send and receive before more commands are processed.
             tokio::task::yield_now().await;
             if !has_more {
                 let wait = self
@@ -184,7 +185,7 @@ impl RaftThread {
         match result {
             Err(fatal) => self.fatal_reporter.report(&fatal),
             Ok(_) if stop == Some(true) => {
-                // Waits for a flush under way; the writer ends when the queue is empty.
+                // Queued after any flush in progress. The writer exits once its queue is empty.
                 if let Some(flush) = self.driver.final_flush() {
                     self.flush_state(flush);
                 }
@@ -254,10 +255,11 @@ impl RaftThread {
         }
     }
 
-    // Rows as of now or later: what is dirty is written first.
+    // Flushes the dirty records first, so that the snapshot is at least as recent as the request.
     fn send_snapshot(&mut self, min_index: u64, mut sink: SnapshotSink) {
         if Arc::strong_count(&self.snapshot_readers) > MAX_QUEUED_SNAPSHOT_READERS {
-            // The thread of rows may wait for its disk, and this one waits for nobody.
+            // Reject instead of queueing: the state database thread may be blocked on its disk, and
+            // this thread must never block.
             sink(SnapshotChunk::Failed(
                 "too many snapshot transfers are pending; retry later".to_owned(),
             ));
@@ -266,7 +268,8 @@ impl RaftThread {
         match self.driver.flush_for_snapshot(min_index) {
             Ok(flush) => {
                 self.flush_state(flush);
-                // Fails when the rows' thread has ended, which has told why.
+                // Fails only if the state database thread has exited, which has already reported
+                // why.
                 let _ = self.state_writer.0.send(StateDbTask::SendSnapshot {
                     sink,
                     reader: self.snapshot_readers.clone(),
@@ -288,7 +291,7 @@ impl RaftThread {
         reply: ReplyCallback<bool>,
     ) {
         if self.pending_snapshot.is_some() {
-            // Whoever fetches waits for the answer before it begins again.
+            // Unexpected: the fetcher waits for the reply before it starts another transfer.
             tracing::warn!("received a snapshot while another one is being installed");
             return reply(false);
         }
@@ -297,7 +300,7 @@ impl RaftThread {
         self.pending_snapshot = Some((snapshot, reply));
     }
 
-    // One step, and what it wants done. Whether there is more to do.
+    // Runs one driver step and executes its effects. Returns whether more work is pending.
     fn step(&mut self) -> Result<bool, FatalReplicaError> {
         let now = Instant::now();
         let elapsed = now - self.started_at;
@@ -341,7 +344,7 @@ impl RaftThread {
         match effect {
             DriverEffect::Send(message) => self.listener.on_send(message),
             DriverEffect::WriteLog(log_write) => {
-                // Fails when the log's thread has ended, which has told why.
+                // Fails only if the log thread has exited, which has already reported why.
                 let _ = self.log_writer.0.send(log_write);
             }
             DriverEffect::InstallSnapshot(snapshot_meta) => self.install_snapshot(snapshot_meta)?,
@@ -379,8 +382,8 @@ impl RaftThread {
         Ok(())
     }
 
-    // Rows of another master take the place of ours. Its leader and we agree that the log begins
-    // behind them.
+    // Replaces the local records with the fetched snapshot. This node and the leader agree that the
+    // log restarts after it.
     fn install_snapshot(&mut self, snapshot_meta: SnapshotMeta) -> Result<(), FatalReplicaError> {
         let Some((mut snapshot, reply)) = self.pending_snapshot.take() else {
             return Err(FatalReplicaError::LoadSnapshot(
@@ -407,7 +410,7 @@ impl RaftThread {
             .is_err()
             || done_rx.recv().is_err()
         {
-            // It has told why, which was heard first.
+            // The thread has already reported the real cause, and only the first report counts.
             return Err(FatalReplicaError::LoadSnapshot(
                 "the state database thread has exited".into(),
             ));
@@ -434,7 +437,7 @@ impl RaftThread {
                 from_snapshot,
             },
         };
-        // Fails when the rows' thread has ended, which has told why.
+        // Fails only if the state database thread has exited, which has already reported why.
         let _ = self.state_writer.0.send(task);
     }
 
@@ -449,7 +452,8 @@ impl RaftThread {
                 tracing::info!(%error, term, "a proposal was rejected; stepping down as leader");
             }
             RaftEvent::MessageDropped(error @ StepError::LogRolledBack { .. }) => {
-                // It must not vote, for a leader without what it has confirmed.
+                // This node must never vote again: it could elect a leader that lacks entries it
+                // has acknowledged.
                 if let Err(error) = store::mark_unusable(&self.dir, &error.to_string()) {
                     tracing::error!(%error, "cannot mark the store as unusable");
                 }
@@ -462,7 +466,8 @@ impl RaftThread {
         }
     }
 
-    // The one line that says why there is an election, while it can still be known.
+    // Logs the cause of a leader election with the recent worst-case latencies, while they are
+    // still known.
     fn log_leader_election(&mut self, cause: LeaderElectionCause) {
         self.shared.count_leader_election(cause);
         let report = self.slow_ops.report(Instant::now());

@@ -1,4 +1,5 @@
-//! A running replica: its owner's end and the machine's.
+//! A running replica: [`Replica`] owns the threads, and [`RaftHandle`] is the state machine's
+//! interface to them.
 
 use std::{
     collections::BTreeMap,
@@ -32,38 +33,39 @@ use crate::{
     writer_threads::{self, WriterProgress},
 };
 
-/// Commands waiting for the raft thread. Full means that it is busy for longer than a thousand
-/// proposals take, so who proposes had better wait.
+/// Capacity of the Raft thread's command queue. A full queue means that the thread is a thousand
+/// proposals behind, so proposers should back off.
 const COMMAND_QUEUE_CAPACITY: usize = 1024;
 
-/// Batches waiting for the log's thread. The raft thread must not wait for a slow disk, or its
-/// heartbeats would: a leader's machine stops at 512 entries that are not committed, a follower is
-/// sent 256 messages ahead of what it has acknowledged, and either may come as a batch each.
+/// Capacity of the log thread's queue, in batches. The Raft thread must not block on a slow disk,
+/// which would delay heartbeats. A leader's state machine stops at 512 uncommitted entries, and a
+/// follower is sent at most 256 unacknowledged messages. Each of these may be a separate batch.
 const LOG_QUEUE_CAPACITY: usize = 1024;
 
-/// One flush of rows is asked for at a time, since the next one coalesces what changes meanwhile;
-/// the rest is for rows that go to other masters or come from them, which are few.
+/// Capacity of the state database thread's queue. Only one flush is pending at a time, because the
+/// next one coalesces the changes made meanwhile. The rest is for snapshot transfers, which are
+/// rare.
 const STATE_QUEUE_CAPACITY: usize = 16;
-/// The thread that nobody waits for.
+/// Name of the state database thread. Commits do not wait for it, so it keeps the default priority.
 const STATE_THREAD_NAME: &str = "raft-rows";
 
-/// Names a proposal: [`crate::Committed`] has the same term and sequence.
+/// Identifies a proposal. Its [`crate::CommittedEntry`] has the same term and sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ProposalId {
-    /// The term of the leadership.
+    /// The leader term.
     pub term: u64,
-    /// 1 for the first proposal of the term, rising by one.
+    /// Sequence number within the term, starting at 1.
     pub sequence: u64,
 }
 
-/// Why a proposal was not taken.
+/// The reason a proposal was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// Too much is under way: try again when something has been committed.
+    /// Too many proposals are in flight. Retry after the next commit.
     #[error("too many proposals are waiting to be committed")]
     Full,
-    /// This master does not lead the term named. [`Listener::on_follower`] has been or will be
-    /// called.
+    /// This master is not the leader of the given term. [`ReplicaListener::on_follower`] has been
+    /// or will be called.
     #[error("this master is not the leader of term {term}")]
     NotLeader {
         /// The term of the proposal.
@@ -74,42 +76,42 @@ pub enum ProposeError {
     Stopped,
 }
 
-/// How a replica stands.
+/// The Raft status of a replica.
 #[derive(Clone, Debug)]
 pub struct ReplicaStatus {
-    /// What it is.
+    /// The current role.
     pub role: RaftRole,
-    /// The newest term seen.
+    /// The current term.
     pub term: u64,
-    /// Last entry applied.
+    /// Index of the last applied entry.
     pub applied: u64,
-    /// Last entry of the log.
+    /// Index of the last log entry.
     pub last_index: u64,
-    /// Last entry that is not in the log any more.
+    /// Index of the last entry removed by log compaction.
     pub compacted_index: u64,
-    /// The members.
+    /// The current membership.
     pub members: RaftMembership,
-    /// On a leader: everybody's progress.
+    /// Replication progress of all members. Empty unless this master is the leader.
     pub peers: Vec<PeerProgress>,
-    /// Leadership is being handed over.
+    /// Whether a leadership transfer is in progress.
     pub is_transferring_leadership: bool,
 }
 
-/// What the log's thread has written since the start.
+/// Totals of the log thread's writes since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogWriteStats {
-    /// Writes, each with one fsync unless nothing in it had to be durable.
+    /// Number of writes. Each has one fsync, unless none of its data had to be durable.
     pub writes: u64,
-    /// Entries in them.
+    /// Number of entries written.
     pub entries: u64,
-    /// Bytes of these entries.
+    /// Total size of those entries.
     pub bytes: u64,
 }
 
-/// Held while messages wait; see [`Handle::deliver`].
+/// A backpressure permit that is held while messages are queued. See [`RaftHandle::deliver`].
 pub type DeliveryPermit = Box<dyn std::any::Any + Send>;
 
-/// Why a command was not taken: too many are waiting, or the replica has stopped.
+/// Error for a command that was not queued, because the queue is full or the replica has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the replicated log has stopped or its command queue is full")]
 pub struct CommandQueueFull;
@@ -117,7 +119,7 @@ pub struct CommandQueueFull;
 #[derive(Debug, Default)]
 pub(crate) struct SharedReplicaState {
     proposal_guard: Mutex<ProposalGuard>,
-    /// The replica is to stop, with whether to write the rows.
+    /// Set when the replica must stop. The value says whether to flush the records first.
     pub(crate) stop: OnceLock<bool>,
     pub(crate) log_write_counters: writer_threads::LogWriteCounters,
     leader_election_counts: [AtomicU64; LeaderElectionCause::ALL.len()],
@@ -129,14 +131,15 @@ impl SharedReplicaState {
     }
 
     pub(crate) fn proposal_guard(&self) -> MutexGuard<'_, ProposalGuard> {
-        // Some numbers, which no panic can leave half-changed.
+        // Poisoning is harmless: the guard holds only numbers, which a panic cannot leave
+        // inconsistent.
         self.proposal_guard
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Tells, once, that the process must end.
+/// Reports the first fatal error and ignores later ones.
 #[derive(Clone)]
 pub(crate) struct FatalErrorReporter {
     on_fatal: Arc<dyn Fn(&FatalReplicaError) + Send + Sync>,
@@ -157,7 +160,7 @@ impl FatalErrorReporter {
     }
 }
 
-/// The machine's end of a replica. Clones share it.
+/// The state machine's interface to a replica. Clones refer to the same replica.
 #[derive(Clone)]
 pub struct RaftHandle {
     commands: Sender<RaftCommand>,
@@ -174,12 +177,13 @@ impl std::fmt::Debug for RaftHandle {
 }
 
 impl RaftHandle {
-    /// What was written to the log so far.
+    /// Returns the totals of log writes so far.
     pub fn log_write_stats(&self) -> LogWriteStats {
         self.shared.log_write_counters.get()
     }
 
-    /// Elections that began here, and leaderships that ended here, by cause, since the start.
+    /// Returns how many leader elections this master has started and leaderships it has lost since
+    /// startup, by cause.
     pub fn leader_election_counts(
         &self,
     ) -> [(LeaderElectionCause, u64); LeaderElectionCause::ALL.len()] {
@@ -187,14 +191,15 @@ impl RaftHandle {
         LeaderElectionCause::ALL.map(|it| (it, counts[it as usize].load(Ordering::Relaxed)))
     }
 
-    /// Proposes one entry, decided in `term`; never waits. It comes back through
-    /// [`Listener::on_committed`] with the same term and sequence, or the leadership ends.
+    /// Proposes an entry for leader term `term`, without blocking. Either
+    /// [`ReplicaListener::on_committed`] receives it with the same term and sequence number, or the
+    /// leadership ends.
     ///
     /// # Errors
-    /// It was not taken, and will not be committed; see [`ProposeError`].
+    /// The entry was rejected and will not be committed; see [`ProposeError`].
     pub fn propose(&self, term: u64, entry: Bytes) -> Result<ProposalId, ProposeError> {
-        // Held while the command is queued, so that sequences are queued in order. Nobody waits
-        // for anything while holding it.
+        // Hold the lock while queueing the command, so that sequence numbers are queued in order.
+        // No holder of the lock ever blocks.
         let mut guard = self.shared.proposal_guard();
         let bytes = entry.len();
         let sequence = guard.next_sequence(term, bytes, self.max_bytes_in_flight);
@@ -215,38 +220,40 @@ impl RaftHandle {
         Ok(ProposalId { term, sequence })
     }
 
-    /// Bytes proposed and not yet committed.
+    /// Returns the bytes proposed but not yet committed.
     pub fn bytes_in_flight(&self) -> usize {
         self.shared.proposal_guard().bytes_in_flight()
     }
 
-    /// The term that this master leads, if it does.
+    /// Returns the leader term, or `None` if this master is not the leader.
     pub fn leader_term(&self) -> Option<u64> {
         self.shared.proposal_guard().term()
     }
 
-    /// Asks whether this master still leads `term`; [`Listener::on_confirmed`] answers with
-    /// `round` or a later one, or never when it does not. Cannot be lost.
+    /// Requests confirmation that this master is still the leader of `term`. If it is,
+    /// [`ReplicaListener::on_leadership_confirmed`] is called with `round` or a later one. A full
+    /// queue does not lose the request.
     pub fn confirm_leadership(&self, term: u64, round: u64) {
         self.shared
             .proposal_guard()
             .request_confirmation(term, round);
-        // When the queue is full the raft thread is awake, and looks before it sleeps.
+        // If the queue is full, the Raft thread is awake and checks the guard before it sleeps.
         let _ = self.commands.try_send(RaftCommand::Wake);
     }
 
-    /// Ends the leadership of `term`: what was decided in it cannot be proposed. Cannot be lost.
+    /// Steps down as the leader of `term`, because one of its entries could not be proposed. A full
+    /// queue does not lose the request.
     pub fn end_leader_term(&self, term: u64) {
         self.shared.proposal_guard().request_step_down(term);
-        // As above.
+        // If the queue is full, the Raft thread is awake and checks the guard before it sleeps.
         let _ = self.commands.try_send(RaftCommand::Wake);
     }
 
-    /// Messages of a peer, as its [`Listener::on_send`] gave them out, but for tickets. `permit` is
-    /// dropped when they have been taken in: who limits permits limits what waits here.
+    /// Delivers messages from a peer's [`ReplicaListener::on_send`], except snapshot messages.
+    /// `permit` is dropped once they are processed, so limiting permits limits the queued messages.
     ///
     /// # Errors
-    /// Not taken: given back, unless the replica has stopped.
+    /// Returns the messages and permit if the queue is full, or `None` if the replica has stopped.
     pub fn deliver(
         &self,
         messages: Vec<Bytes>,
@@ -261,12 +268,14 @@ impl RaftHandle {
         })
     }
 
-    /// A peer's ticket, with rows of committed state: they take the place of this master's, unless
-    /// they turn out not to be needed. [`Listener::on_restored`] tells, and then `answer` whether
-    /// they are in place; on the raft thread, where it must not wait.
+    /// Delivers a peer's snapshot message with the fetched snapshot, which replaces this master's
+    /// records unless it turns out not to be needed.
+    ///
+    /// On installation, [`ReplicaListener::on_snapshot_installed`] is called. `reply` then receives
+    /// whether the snapshot was installed. It runs on the Raft thread and must not block.
     ///
     /// # Errors
-    /// Not taken: both are given back, unless the replica has stopped.
+    /// Returns the message and snapshot if the queue is full, or `None` if the replica has stopped.
     pub fn install_snapshot(
         &self,
         message: Bytes,
@@ -286,11 +295,11 @@ impl RaftHandle {
         })
     }
 
-    /// Reads all rows, as of now and at least of `min_index`, into `sink`, which is called on a
-    /// thread of its own.
+    /// Streams a current snapshot that includes at least `min_index` into `sink`, which is called
+    /// on a separate thread.
     ///
     /// # Errors
-    /// Not taken.
+    /// The queue is full or the replica has stopped.
     pub fn send_snapshot(
         &self,
         min_index: u64,
@@ -299,18 +308,19 @@ impl RaftHandle {
         self.send(RaftCommand::SendSnapshot { min_index, sink })
     }
 
-    /// The connection on which a peer sends has broken: if it leads, others may.
+    /// Reports that the inbound connection from a peer was closed. If the peer is the leader, this
+    /// triggers an early leader election.
     ///
     /// # Errors
-    /// Not taken.
+    /// The queue is full or the replica has stopped.
     pub fn report_disconnected(&self, peer: NodeId) -> Result<(), CommandQueueFull> {
         self.send(RaftCommand::PeerDisconnected { peer })
     }
 
-    /// How it stands; `answer` is called on the raft thread and must not wait.
+    /// Requests the Raft status. `reply` runs on the Raft thread and must not block.
     ///
     /// # Errors
-    /// Not taken.
+    /// The queue is full or the replica has stopped.
     pub fn status(
         &self,
         reply: impl FnOnce(ReplicaStatus) + Send + 'static,
@@ -319,44 +329,45 @@ impl RaftHandle {
         self.send(RaftCommand::Status { reply })
     }
 
-    /// A peer could not be reached.
+    /// Reports that a peer is unreachable.
     ///
     /// # Errors
-    /// Not taken; report it again.
+    /// The queue is full or the replica has stopped. Retry the report.
     pub fn report_unreachable(&self, peer: NodeId) -> Result<(), CommandQueueFull> {
         self.send(RaftCommand::PeerUnreachable { peer })
     }
 
-    /// A peer has got, or failed to get, the rows that a ticket promised.
+    /// Reports whether a snapshot was delivered to a peer.
     ///
     /// # Errors
-    /// Not taken; report it again, or the peer gets nothing any more.
+    /// The queue is full or the replica has stopped. Retry the report, or replication to the peer
+    /// stays paused.
     pub fn report_snapshot(&self, peer: NodeId, delivered: bool) -> Result<(), CommandQueueFull> {
         self.send(RaftCommand::SnapshotSent { peer, delivered })
     }
 
-    /// Asks for votes at once: the leader's connection broke.
+    /// Starts a leader election immediately, for example after the leader has disconnected.
     ///
     /// # Errors
-    /// Not taken.
+    /// The queue is full or the replica has stopped.
     pub fn start_leader_election(&self) -> Result<(), CommandQueueFull> {
         self.send(RaftCommand::StartLeaderElection)
     }
 
-    /// Gives up the leadership, or hands it to a voter.
+    /// Steps down as leader, or transfers leadership to the voter `to`.
     ///
     /// # Errors
-    /// Not taken.
+    /// The queue is full or the replica has stopped.
     pub fn step_down(&self, to: Option<NodeId>) -> Result<(), CommandQueueFull> {
         self.send(RaftCommand::StepDown { to })
     }
 
-    /// Changes the members, and notes what is to be known of some; `answer` has the place of the
-    /// entry, or why there is none, and is called on the raft thread, where it must not wait.
-    /// [`Listener::on_members`] tells when it is done.
+    /// Proposes a membership change, with new metadata for some members. `reply` receives the log
+    /// position of the entry or the reason for the rejection. It runs on the Raft thread and must
+    /// not block. [`ReplicaListener::on_membership_changed`] reports completion.
     ///
     /// # Errors
-    /// Not taken.
+    /// The queue is full or the replica has stopped.
     pub fn change_members(
         &self,
         changes: Vec<MemberChange>,
@@ -378,8 +389,8 @@ impl RaftHandle {
     }
 }
 
-/// A running replica. Dropping it stops it at once, as a crash would, without writing rows: the log
-/// holds everything. Not to be dropped on the runtime's own thread, which then waits for itself.
+/// A running replica. Dropping it stops it immediately without flushing the records, like a crash;
+/// the log holds all data. Dropping it on the runtime's own thread deadlocks.
 #[derive(Debug)]
 pub struct Replica {
     handle: RaftHandle,
@@ -387,12 +398,12 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Starts it: its loop on `runtime`, which reads and writes the links to the peers as well and
-    /// has one thread, and the threads that write. A group of one has a leader as soon as its log
-    /// is written.
+    /// Starts the writer threads and spawns the Raft loop on `runtime`, which must have one thread
+    /// and also serves the peer connections. A single-node group has a leader as soon as its log is
+    /// written.
     ///
     /// # Errors
-    /// The store's parts contradict each other, or no thread could be made.
+    /// The store is inconsistent, or a thread cannot be spawned.
     pub fn start(
         store: RaftStore,
         options: &ReplicaOptions,
@@ -487,24 +498,24 @@ impl Replica {
         Ok(replica)
     }
 
-    /// The machine's end.
+    /// Returns a handle for the state machine.
     pub fn handle(&self) -> RaftHandle {
         self.handle.clone()
     }
 
-    /// Stops after writing the rows, so that the next start has little to do.
+    /// Flushes the records and stops, so that the next start has few entries to replay.
     pub fn stop(mut self) {
         self.shut_down(true);
     }
 
     fn shut_down(&mut self, flush: bool) {
-        // Dropped after it was stopped, it has nothing more to say.
+        // The first call wins, so the drop after `stop` does not cancel the flush.
         let _ = self.handle.shared.stop.set(flush);
-        // When the queue is full the raft thread is awake, and looks before it sleeps; when it is
-        // gone there is nothing to stop. The writers end after it.
+        // If the queue is full, the Raft thread is awake and checks `stop` before it sleeps. If the
+        // queue is closed, it has already exited. The writers exit after it.
         let _ = self.handle.commands.try_send(RaftCommand::Wake);
         for thread in self.threads.drain(..) {
-            // Panics are caught inside.
+            // Each thread catches its own panics.
             let _ = thread.join();
         }
     }

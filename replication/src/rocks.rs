@@ -1,7 +1,8 @@
-//! Everything that knows RocksDB: two instances, one for the log and one for rows.
+//! RocksDB storage: one instance for the Raft log and one for the records (the state database).
 //!
-//! Keys begin with a tag: `0x00` the store's identity, `0x01` the record beside the entries
-//! or rows, `0x10` an entry (with its index as 64 bits, big-endian) or a row (with its key).
+//! Keys begin with a tag: `0x00` for the store identity, `0x01` for the metadata (Raft state or
+//! applied position), and `0x10` for an entry (followed by its 64-bit big-endian index) or a record
+//! (followed by its key).
 
 use std::{path::Path, sync::Arc};
 
@@ -19,7 +20,7 @@ const META_KEY: &[u8] = &[0x01];
 const ITEM_TAG: u8 = 0x10;
 const ITEMS_UPPER_BOUND: [u8; 1] = [ITEM_TAG + 1];
 
-/// What RocksDB said.
+/// An error reported by RocksDB.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct RocksDbError(String);
@@ -30,7 +31,7 @@ impl From<rocksdb::Error> for RocksDbError {
     }
 }
 
-/// Why an instance cannot be opened.
+/// Error from opening a RocksDB instance.
 #[derive(Debug)]
 pub(crate) enum DbOpenError {
     Locked,
@@ -42,18 +43,19 @@ fn open(path: &Path, create: bool) -> Result<Arc<DB>, DbOpenError> {
     let mut options = Options::default();
     options.create_if_missing(create);
     options.set_paranoid_checks(true);
-    // A record that a crash cut short was never acknowledged; damage anywhere else is an error,
-    // where other modes would silently drop everything after it.
+    // A torn last WAL record was never acknowledged and can be dropped. Corruption anywhere else is
+    // an error; other modes would silently drop everything after it.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-    // What a start has to replay.
+    // Limits the WAL that is replayed at startup.
     options.set_max_total_wal_size(64 << 20);
     options.set_write_buffer_size(16 << 20);
     options.set_max_background_jobs(2);
-    // The newest that RocksDB 6.27 reads: whoever goes back to an older build finds his state.
+    // The newest table format that RocksDB 6.27 reads, so that a downgrade can still open the
+    // store.
     let mut tables = BlockBasedOptions::default();
     tables.set_format_version(5);
     options.set_block_based_table_factory(&tables);
-    // Its own text log, of which nothing is needed.
+    // RocksDB's own info log is not needed, so keep it small.
     options.set_log_level(rocksdb::LogLevel::Warn);
     options.set_keep_log_file_num(2);
     let result = DB::open(&options, path).map(Arc::new);
@@ -64,7 +66,7 @@ fn open(path: &Path, create: bool) -> Result<Arc<DB>, DbOpenError> {
         match kind {
             rocksdb::ErrorKind::IOError if locked => DbOpenError::Locked,
             rocksdb::ErrorKind::Corruption => DbOpenError::Corrupted(RocksDbError(message)),
-            // A file that others name is gone.
+            // A file that the database refers to is missing.
             rocksdb::ErrorKind::IOError if message.contains("No such file") => {
                 DbOpenError::Corrupted(RocksDbError(message))
             }
@@ -97,7 +99,7 @@ fn entry_index(key: &[u8]) -> Option<u64> {
     (tag == ITEM_TAG).then(|| u64::from_be_bytes(index))
 }
 
-/// The log's instance. Clones share it.
+/// The RocksDB instance of the Raft log. Clones share it.
 #[derive(Clone)]
 pub(crate) struct LogDb(Arc<DB>);
 
@@ -114,12 +116,12 @@ impl LogDb {
         put_synced(&self.0, IDENTITY_KEY, identity)
     }
 
-    /// The record beside the entries.
+    /// Returns the encoded persistent Raft state.
     pub(crate) fn state(&self) -> Result<Option<Bytes>, RocksDbError> {
         Ok(self.0.get(META_KEY)?.map(Bytes::from))
     }
 
-    /// Reads everything, which finds damaged blocks.
+    /// Reads the whole instance to detect corrupted blocks.
     pub(crate) fn verify(&self) -> Result<(), RocksDbError> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -129,7 +131,7 @@ impl LogDb {
         Ok(())
     }
 
-    /// Index of the last entry; 0 when there is none.
+    /// Returns the index of the last entry, or 0 if the log is empty.
     pub(crate) fn last_index(&self) -> Result<u64, RocksDbError> {
         let mode = IteratorMode::From(&ITEMS_UPPER_BOUND, Direction::Reverse);
         match self.0.iterator(mode).next() {
@@ -138,7 +140,7 @@ impl LogDb {
         }
     }
 
-    /// Writes batches in order, as one, with one fsync when any of them asks for it.
+    /// Writes the batches in order as one atomic write, with one fsync if any of them requires it.
     pub(crate) fn write<'a>(
         &self,
         batches: impl IntoIterator<Item = &'a LogBatch>,
@@ -183,13 +185,13 @@ impl LogReader for LogDb {
     }
 }
 
-/// What [`RowsDb::read_groups`] hands out.
+/// An item produced by [`StateDb::read_snapshot`].
 pub(crate) enum SnapshotItem {
     Meta(Option<Vec<u8>>),
     Records(Vec<(Bytes, Bytes)>),
 }
 
-/// The rows' instance. Clones share it.
+/// The RocksDB instance of the records. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct StateDb(Arc<DB>);
 
@@ -198,8 +200,8 @@ impl StateDb {
         open(path, create).map(StateDb)
     }
 
-    /// Closes it and removes its folder, unless somebody else uses it, who is given back. What
-    /// cannot be removed is tried again at the next start.
+    /// Closes the instance and removes its directory, or returns it if a clone is still in use. A
+    /// failed removal is retried at the next start.
     pub(crate) fn remove_if_unused(self) -> Option<StateDb> {
         match Arc::try_unwrap(self.0) {
             Ok(db) => {
@@ -226,12 +228,12 @@ impl StateDb {
         put_synced(&self.0, META_KEY, meta)
     }
 
-    /// The record beside the rows.
+    /// Returns the encoded metadata, which holds the applied position.
     pub(crate) fn meta(&self) -> Result<Option<Vec<u8>>, RocksDbError> {
         Ok(self.0.get(META_KEY)?)
     }
 
-    /// Every row, by key.
+    /// Returns all records in key order.
     pub(crate) fn records(
         &self,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), RocksDbError>> + use<'_> {
@@ -244,8 +246,8 @@ impl StateDb {
         })
     }
 
-    /// Hands what is there to `take`, all as of one moment: the record first, then rows in groups
-    /// of about `bytes`; until `take` returns false.
+    /// Passes a point-in-time snapshot to `consume`: first the metadata, then the records in chunks
+    /// of about `chunk_bytes`. Stops when `consume` returns false.
     pub(crate) fn read_snapshot(
         &self,
         chunk_bytes: usize,
@@ -257,7 +259,7 @@ impl StateDb {
         }
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(ITEMS_UPPER_BOUND);
-        // Read once, by somebody who is in no hurry: others' blocks stay in the cache.
+        // This is a one-off background scan, so do not evict other blocks from the cache.
         options.fill_cache(false);
         let mode = IteratorMode::From(&[ITEM_TAG], Direction::Forward);
         let (mut chunk, mut size) = (Vec::new(), 0);
@@ -278,7 +280,7 @@ impl StateDb {
         Ok(())
     }
 
-    /// Puts rows that are worth nothing until [`RowsDb::seal`].
+    /// Writes records without the WAL. They are not durable or valid until [`StateDb::seal`].
     pub(crate) fn put_unsynced(&self, records: &[(Bytes, Bytes)]) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         let mut key = Vec::new();
@@ -293,7 +295,7 @@ impl StateDb {
         Ok(self.0.write_opt(write, &options)?)
     }
 
-    /// Writes the record and the identity beside rows that were put, and makes all durable.
+    /// Writes the metadata and identity, and makes them and all earlier records durable.
     pub(crate) fn seal(&self, identity: &[u8], meta: &[u8]) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         write.put(META_KEY, meta);
@@ -304,7 +306,7 @@ impl StateDb {
         Ok(self.0.flush()?)
     }
 
-    /// Writes rows and their record as one and makes them durable.
+    /// Writes records and their metadata atomically and syncs them.
     pub(crate) fn write(&self, records: &[RecordChange], meta: &[u8]) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         let mut key = Vec::new();

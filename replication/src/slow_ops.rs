@@ -1,20 +1,19 @@
-//! What went slowly of late: for the line that says what began an election.
+//! Recent worst-case latencies, for the log line that gives the cause of a leader election.
 //!
-//! An election without a fault has its reason in the machine, and that has passed when somebody
-//! looks. So the raft thread remembers, for some seconds, the worst of what it saw.
+//! A spurious election is caused by a stall on the host, which is over by the time an operator
+//! investigates. The Raft thread therefore keeps the worst latencies of the last few seconds.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// How long the worst is remembered, at least; at most twice as long.
+/// Minimum time for which a maximum is kept. It is kept at most twice as long.
 const WINDOW: Duration = Duration::from_secs(5);
 
-/// Two clocks that differ by less say nothing: one of them was read a little later.
+/// Smaller differences between the two clocks are noise from reading one slightly after the other.
 const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_millis(20);
 
-/// The worst of a span that ends now.
+/// The maximum of the samples in the current and the previous window.
 #[derive(Clone, Copy, Debug)]
 struct WindowedMax {
-    // Since then, and in the span before.
     window_start: Instant,
     current: Duration,
     previous: Duration,
@@ -52,28 +51,29 @@ impl WindowedMax {
     }
 }
 
-/// See the module's documentation.
+/// Tracks the worst recent timer delay, write latency and clock jump.
 #[derive(Debug)]
 pub(crate) struct SlowOps {
-    // When a message of a leader was taken last, if one ever was.
+    // When the last message from a leader was processed, if any.
     last_leader_message: Option<Instant>,
     timer_delay: WindowedMax,
     write_latency: WindowedMax,
     clock_jump: WindowedMax,
-    // Both clocks, when they were read together last.
+    // The last paired reading of the monotonic clock and the wall clock.
     last_clock_reading: (Instant, SystemTime),
 }
 
-/// What [`Strain`] says of the last seconds, in milliseconds.
+/// The measurements of [`SlowOps`] for the last few seconds, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SlowOpsReport {
-    /// Since the last message of a leader; none ever came otherwise.
+    /// Time since the last message from a leader, or `None` if there was none.
     pub(crate) leader_message_age_ms: Option<u128>,
-    /// How late this thread's own timers ran at worst.
+    /// Longest delay of the Raft thread's timer.
     pub(crate) timer_delay_ms: u128,
-    /// The longest write of the log, the one under way included.
+    /// Longest log write, including one in progress.
     pub(crate) write_latency_ms: u128,
-    /// The most by which the wall clock left the steady one: set, or asleep.
+    /// Largest jump of the wall clock against the monotonic clock, caused by setting the clock or
+    /// suspending the host.
     pub(crate) clock_jump_ms: u128,
 }
 
@@ -88,12 +88,12 @@ impl SlowOps {
         }
     }
 
-    /// A message of the leader was taken.
+    /// Records that a message from the leader was processed.
     pub(crate) fn record_leader_message(&mut self, now: Instant) {
         self.last_leader_message = Some(now);
     }
 
-    /// The thread's timer was to ring `late` ago, and the clocks show this.
+    /// Records a tick that fired `delay` late, and checks the clock readings for a jump.
     pub(crate) fn record_tick(&mut self, now: Instant, wall: SystemTime, delay: Duration) {
         self.timer_delay.add(now, delay);
         let (before, wall_before) = std::mem::replace(&mut self.last_clock_reading, (now, wall));
@@ -107,7 +107,7 @@ impl SlowOps {
         }
     }
 
-    /// A write of the log took so long, or does by now.
+    /// Records the latency of a completed log write, or the elapsed time of one in progress.
     pub(crate) fn record_write(&mut self, now: Instant, latency: Duration) {
         self.write_latency.add(now, latency);
     }

@@ -1,9 +1,8 @@
-//! Rows on their way from one master to another.
+//! Snapshot transfer: streams all records from one master to another.
 //!
-//! The sender reads them from a snapshot of its store, in groups, on a thread of its own; the
-//! receiver writes them into a new folder beside its rows. Count and checksum are compared
-//! before they are worth anything. Neither side holds more than a group in memory, and
-//! neither's raft thread waits.
+//! The sender reads them in chunks from a RocksDB snapshot, on a separate thread. The receiver
+//! writes them into a new directory next to its state database, and verifies the count and checksum
+//! before using them. Neither side holds more than one chunk in memory or blocks its Raft thread.
 
 use std::path::{Path, PathBuf};
 
@@ -15,40 +14,41 @@ use crate::{
     store::{RawRecord, StateDbMeta, set_current_state_db_dir},
 };
 
-/// Bytes of rows in one group, about.
+/// Approximate size of the records in one chunk.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// One part of a transfer, in this order: one `Begin`, any number of `Rows`, one `End`.
+/// One part of a snapshot stream. The order is one `Begin`, any number of `Records`, and one `End`.
 #[derive(Debug)]
 pub enum SnapshotChunk {
-    /// What the rows stand for.
+    /// The log position of the snapshot.
     Begin(SnapshotOrigin),
-    /// Some rows, in order of their keys.
+    /// A chunk of records in key order.
     Records(Vec<RawRecord>),
-    /// There are no more.
+    /// The end of the snapshot.
     End {
-        /// How many there were.
+        /// The total number of records.
         count: u64,
-        /// [`Checksum`] of all.
+        /// The [`SnapshotChecksum`] of all records.
         checksum: Vec<u8>,
     },
-    /// They cannot be had; why.
+    /// The snapshot is unavailable, for the given reason.
     Failed(String),
 }
 
-/// Takes the parts of a transfer, on a thread of its own; may wait. False ends it.
+/// Receives the chunks of a snapshot. It runs on a separate thread and may block. Returning false
+/// ends the transfer.
 pub type SnapshotSink = Box<dyn FnMut(SnapshotChunk) -> bool + Send>;
 
-/// SHA-256 over every key and row with their lengths.
+/// SHA-256 over every key and value, each prefixed with its length.
 pub struct SnapshotChecksum(Context, u64);
 
 impl SnapshotChecksum {
-    /// Of nothing.
+    /// Creates an empty checksum.
     pub fn new() -> SnapshotChecksum {
         SnapshotChecksum(Context::new(&SHA256), 0)
     }
 
-    /// Adds rows.
+    /// Adds records to the checksum.
     pub fn add(&mut self, records: &[RawRecord]) {
         for (key, value) in records {
             for part in [key, value] {
@@ -59,7 +59,7 @@ impl SnapshotChecksum {
         self.1 += records.len() as u64;
     }
 
-    /// How many rows, and the sum.
+    /// Returns the record count and the digest.
     pub fn finish(self) -> (u64, Vec<u8>) {
         (self.1, self.0.finish().as_ref().to_vec())
     }
@@ -77,7 +77,8 @@ impl std::fmt::Debug for SnapshotChecksum {
     }
 }
 
-/// Reads all rows as of one moment into `sink`; `begun` is called when the moment has come.
+/// Streams a point-in-time snapshot into `sink`. Calls `on_started` once the point in time is
+/// fixed.
 pub(crate) fn send_snapshot(db: &StateDb, on_started: impl FnOnce(), mut sink: SnapshotSink) {
     let mut on_started = Some(on_started);
     let mut checksum = SnapshotChecksum::new();
@@ -90,7 +91,7 @@ pub(crate) fn send_snapshot(db: &StateDb, on_started: impl FnOnce(), mut sink: S
                 }
                 match meta.and_then(|it| StateDbMeta::decode(&it)) {
                     Some(StateDbMeta::WithOrigin { origin, .. }) => SnapshotChunk::Begin(origin),
-                    // What was flushed a moment ago is of the newer form.
+                    // The flush that precedes a transfer always writes the current metadata format.
                     _ => SnapshotChunk::Failed("no snapshot is available yet".to_owned()),
                 }
             }
@@ -116,20 +117,20 @@ pub(crate) fn send_snapshot(db: &StateDb, on_started: impl FnOnce(), mut sink: S
     }
 }
 
-/// Why fetched rows are of no use.
+/// Error from receiving a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotFetchError {
-    /// They cannot be written.
+    /// The snapshot cannot be written to disk.
     #[error("cannot write the received snapshot: {0}")]
     Disk(String),
-    /// They are not what was sent.
+    /// The received records differ from the ones sent.
     #[error(
         "the received snapshot is corrupted: checksum mismatch, got {count} of {expected} records"
     )]
     ChecksumMismatch {
-        /// How many came.
+        /// The number of records received.
         count: u64,
-        /// How many were sent.
+        /// The number of records sent.
         expected: u64,
     },
 }
@@ -146,7 +147,8 @@ impl From<std::io::Error> for SnapshotFetchError {
     }
 }
 
-/// Rows that arrive. Dropped before [`RowsWriter::finish`], it takes what it wrote along.
+/// Writes an incoming snapshot. Dropping it before [`SnapshotWriter::finish`] deletes the partial
+/// data.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     dir: SnapshotDir,
@@ -156,10 +158,10 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Begins a new folder in that of a store.
+    /// Creates a new snapshot directory inside the store directory.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The directory or its database cannot be created.
     pub fn begin(
         store: &Path,
         origin: SnapshotOrigin,
@@ -189,20 +191,20 @@ impl SnapshotWriter {
         })
     }
 
-    /// Writes some.
+    /// Writes a chunk of records.
     ///
     /// # Errors
-    /// The disk refuses; the transfer is over.
+    /// The write failed, and the transfer must be aborted.
     pub fn put(&mut self, records: &[RawRecord]) -> Result<(), SnapshotFetchError> {
         self.checksum.add(records);
         Ok(self.db.put_unsynced(records)?)
     }
 
-    /// Compares with what the sender says, and makes all durable, for the store with this
-    /// identity.
+    /// Verifies the sender's count and checksum, and makes the snapshot durable for the store with
+    /// `identity`.
     ///
     /// # Errors
-    /// Rows are missing or damaged, or the disk refuses.
+    /// Records are missing or corrupted, or the write failed.
     pub fn finish(
         self,
         identity: &crate::StoreIdentity,
@@ -228,45 +230,47 @@ impl SnapshotWriter {
     }
 }
 
-/// Whole and durable rows of another master, not in use yet. Dropped unused, they are removed.
+/// A complete, durable snapshot from another master that is not installed yet. Dropping it deletes
+/// it.
 #[derive(Debug)]
 pub struct FetchedSnapshot {
     dir: SnapshotDir,
     pub(crate) db: StateDb,
-    /// What they stand for.
+    /// The log position of the snapshot.
     pub origin: SnapshotOrigin,
-    /// What the owner has made of them already, for [`crate::Listener::on_restored`].
+    /// State that the application has already built from the snapshot, for
+    /// [`crate::ReplicaListener::on_snapshot_installed`].
     pub prepared: PreparedState,
 }
 
-/// See [`FetchedRows::prepared`].
+/// Opaque application state; see [`FetchedSnapshot::prepared`].
 pub type PreparedState = Option<Box<dyn std::any::Any + Send>>;
 
 impl FetchedSnapshot {
-    /// Every row, by key.
+    /// Returns all records in key order.
     ///
     /// # Errors
-    /// Each item: the row cannot be read.
+    /// An item is an error if the record cannot be read.
     pub fn records(&self) -> impl Iterator<Item = Result<RawRecord, RocksDbError>> + use<'_> {
         self.db.records()
     }
 
-    // As a part of a store that is being made.
+    // Keeps the directory as part of a store that is being created, and returns its name.
     pub(crate) fn keep_dir(mut self) -> String {
         self.dir.keep = true;
         self.dir.name.clone()
     }
 
-    /// Puts them in place of the rows of the store that they lie in, which nobody uses: see
-    /// [`crate::Store::salvage`].
+    /// Replaces the state database of the enclosing store, which must not be open. See
+    /// [`crate::RaftStore::salvage`].
     ///
     /// # Errors
-    /// The disk refuses.
+    /// An I/O operation failed.
     pub fn replace_state_db(self) -> Result<(), SnapshotFetchError> {
         Ok(self.activate().map(drop)?)
     }
 
-    /// Makes them the rows of the store that they lie in.
+    /// Makes the snapshot the current state database of the enclosing store.
     pub(crate) fn activate(mut self) -> std::io::Result<StateDb> {
         set_current_state_db_dir(&self.dir.store, &self.dir.name)?;
         self.dir.keep = true;
@@ -274,7 +278,7 @@ impl FetchedSnapshot {
     }
 }
 
-/// A folder that vanishes unless it is kept.
+/// A snapshot directory that is deleted on drop unless `keep` is set.
 #[derive(Debug)]
 struct SnapshotDir {
     store: PathBuf,
@@ -291,7 +295,7 @@ impl SnapshotDir {
 impl Drop for SnapshotDir {
     fn drop(&mut self) {
         if !self.keep {
-            // What stays is removed at the next start.
+            // If this fails, the next start removes the directory.
             let _ = std::fs::remove_dir_all(self.path());
         }
     }
@@ -345,7 +349,7 @@ mod tests {
         let fetched = writer_with_records(dir.path(), &all).finish(&identity, count, &sum);
         let fetched = fetched.expect("a complete snapshot");
 
-        // And go on from there, to the next master.
+        // Send the received snapshot on, as if to another master.
         let (sender, chunks) = std::sync::mpsc::channel();
         let mut started = false;
         let sink: SnapshotSink = Box::new(move |chunk| sender.send(chunk).is_ok());

@@ -1,4 +1,5 @@
-//! What a process finds on its disk.
+//! The on-disk store of a master: opening, creating and recovering the Raft log and the state
+//! database.
 
 use std::path::{Path, PathBuf};
 
@@ -14,31 +15,32 @@ use crate::{
     snapshot_transfer::FetchedSnapshot,
 };
 
-/// Bytes of entries in one message to a peer: what a link sends before a heartbeat gets its turn.
+/// Maximum bytes of entries per message to a peer. It limits how long a heartbeat can wait behind
+/// an append on the connection.
 const MAX_MESSAGE_BYTES: u64 = 512 << 10;
-/// Messages with entries on their way to one peer: 32 MiB with the above, which fill a fast
-/// network and do not fill the memory for a slow peer.
+/// Maximum unacknowledged append messages per peer. That is 32 MiB at [`MAX_MESSAGE_BYTES`]: enough
+/// to saturate a fast network without exhausting memory on a slow peer.
 const MAX_INFLIGHT_MESSAGES: usize = 64;
 
-/// A key and a row's bytes.
+/// The key and encoded value of a record.
 pub type RawRecord = (Bytes, Bytes);
 
-/// Which store this is.
+/// Identifies a store and the cluster member that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreIdentity {
-    /// Drawn when the store is made: a master with a wiped disk is another one.
+    /// Generated when the store is created, so a master with a wiped disk has a new one.
     pub store_id: String,
-    /// Drawn when the cluster is founded.
+    /// Generated when the cluster is bootstrapped.
     pub cluster_id: String,
-    /// Which member this is; not 0.
+    /// Raft ID of this member. Never 0.
     pub node_id: NodeId,
-    /// 1, and one more whenever the cluster is restored from a backup or recovered without its
-    /// quorum: members of different incarnations do not speak to each other.
+    /// Starts at 1 and increases whenever the cluster is restored from a backup or recovered after
+    /// losing its quorum. Members of different incarnations do not communicate.
     pub incarnation: u64,
 }
 
 impl StoreIdentity {
-    /// Of the first member of a new cluster.
+    /// Returns the identity of the first member of a new cluster.
     pub fn for_first_member(
         store_id: impl Into<String>,
         cluster_id: impl Into<String>,
@@ -52,43 +54,43 @@ impl StoreIdentity {
     }
 }
 
-/// What is left of a store without its rows.
+/// The data recovered from the log of a store whose state database is lost.
 #[derive(Clone, Debug)]
 pub struct SalvagedStore {
-    /// Which store it is.
+    /// The identity of the store.
     pub identity: StoreIdentity,
-    /// The members, as of the last entry that was applied.
+    /// The membership as of the last applied entry.
     pub members: RaftMembership,
-    /// Last entry that is not in the log any more: rows from before do not go with it.
+    /// Index of the last compacted entry. A replacement snapshot must not be older.
     pub compacted_index: u64,
 }
 
-/// Why a store cannot be used.
+/// Error from opening or creating a store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreOpenError {
-    /// Another process uses it.
+    /// Another process holds the lock on the store.
     #[error(
         "store {} is in use by another process; stop that process or use a different --work_dir",
         dir.display()
     )]
     Locked {
-        /// The folder.
+        /// The store directory.
         dir: PathBuf,
     },
-    /// RocksDB finds damage.
+    /// RocksDB detected corruption.
     #[error(
         "store {} is corrupted: {source}. Restore it from a backup, or, if other masters have \
          the data, move the directory away and let this master rejoin the cluster",
         dir.display()
     )]
     Corrupted {
-        /// The folder.
+        /// The store directory.
         dir: PathBuf,
-        /// What RocksDB said.
+        /// The RocksDB error.
         #[source]
         source: RocksDbError,
     },
-    /// Its rows can be read and make no state, or only a part of them can be read.
+    /// The records are only partly readable or do not form a valid state.
     #[error(
         "the state database of store {} is corrupted: {reason}. Restore it from a backup, or, if \
          other masters have the data, move the directory away and let this master rejoin the \
@@ -96,50 +98,50 @@ pub enum StoreOpenError {
         dir.display()
     )]
     StateDbCorrupted {
-        /// The folder.
+        /// The store directory.
         dir: PathBuf,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
-    /// Its log is there and its rows are not.
+    /// The log exists but the state database does not.
     #[error("store {} cannot be used: its `rows` directory (the state database) is missing or empty", dir.display())]
     StateDbMissing {
-        /// The folder.
+        /// The store directory.
         dir: PathBuf,
     },
-    /// Its parts do not belong together, or contradict each other.
+    /// The log and the state database belong to different stores or contradict each other.
     #[error("store {} cannot be used: {reason}", dir.display())]
     Inconsistent {
-        /// The folder.
+        /// The store directory.
         dir: PathBuf,
-        /// What is wrong.
+        /// A description of the inconsistency.
         reason: String,
     },
-    /// It holds another cluster.
+    /// The store belongs to another cluster.
     #[error(
         "store {} belongs to cluster {found}, not to cluster {expected}; set --work_dir to the \
          directory of this cluster, or to a new directory",
         dir.display()
     )]
     WrongCluster {
-        /// The folder.
+        /// The store directory.
         dir: PathBuf,
-        /// The cluster of the store.
+        /// The cluster ID in the store.
         found: String,
-        /// The cluster asked for.
+        /// The expected cluster ID.
         expected: String,
     },
-    /// The folder cannot be made, or a file cannot be read or written.
+    /// The directory cannot be created, or a file cannot be read or written.
     #[error("cannot open store {}: {reason}", dir.display())]
     Io {
-        /// The folder.
+        /// The store directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The operating system's error message.
         reason: String,
     },
 }
 
-/// An opened store. Nobody else can open it until this and the replica made of it are gone.
+/// An open store. It stays locked until this value and any replica started from it are dropped.
 pub struct RaftStore {
     pub(crate) log: LogDb,
     pub(crate) state_db: StateDb,
@@ -150,10 +152,11 @@ pub struct RaftStore {
 }
 
 impl RaftStore {
-    /// Opens the store in `options.dir`, or makes a new one there.
+    /// Opens the store in `options.dir`, or creates a new one there.
     ///
     /// # Errors
-    /// It is in use, damaged, incomplete, or another cluster's; see [`OpenError`].
+    /// The store is locked, corrupted, incomplete or belongs to another cluster; see
+    /// [`StoreOpenError`].
     pub fn open(options: &ReplicaOptions) -> Result<RaftStore, StoreOpenError> {
         let dir = options.dir.clone();
         let io_error = |reason: String| {
@@ -178,17 +181,18 @@ impl RaftStore {
             }
         };
         let state_db_dir = current_state_db_dir(&dir).map_err(|it| io_error(it.to_string()))?;
-        // Rows are made first: a log without rows has lost them, rows of nothing without a log
-        // are a store whose making was interrupted.
+        // The state database is created first. A log without one therefore means data loss, while
+        // an empty state database without a log means that creation was interrupted.
         let state_db = StateDb::open(&dir.join(&state_db_dir), true).map_err(open_error)?;
         let log = LogDb::open(&dir.join("log"), true).map_err(open_error)?;
-        // Blocks are checked when they are read: now, while nothing rests on them, and not when a
-        // peer asks for old entries. The log is cut, so this is quick.
+        // RocksDB verifies blocks only when it reads them. Read the log now, before anything
+        // depends on it, rather than when a peer needs old entries. Log compaction keeps this fast.
         log.verify().map_err(|source| StoreOpenError::Corrupted {
             dir: dir.clone(),
             source,
         })?;
-        // What interrupted transfers left, and what finished ones replaced.
+        // Remove the leftovers of interrupted snapshot transfers and the databases that snapshots
+        // replaced.
         remove_stale_state_dbs(&dir, &state_db_dir).map_err(|it| io_error(it.to_string()))?;
         let corrupted = |it: RocksDbError| StoreOpenError::Corrupted {
             dir: dir.clone(),
@@ -266,17 +270,17 @@ impl RaftStore {
         })
     }
 
-    /// Whether there is a store in the folder.
+    /// Returns whether `dir` contains a store.
     pub fn exists(dir: &Path) -> bool {
         dir.join("log").exists() || dir.join("rows").exists()
     }
 
-    /// Makes the store of a member that knows its group before it has heard of it: a founder, or,
-    /// with `rows` that it has fetched into the folder of [`Store::nursery`], one who joins. The
-    /// whole of it is there or nothing.
+    /// Atomically creates the store of a member whose membership is known in advance: a bootstrap
+    /// member, or a joining member that has fetched a snapshot (`records`) into
+    /// [`RaftStore::staging_dir`].
     ///
     /// # Errors
-    /// There is a store already, or the disk refuses.
+    /// A store already exists, or an I/O operation failed.
     pub fn create(
         dir: &Path,
         identity: &StoreIdentity,
@@ -292,7 +296,8 @@ impl RaftStore {
         }
         let staging_dir = RaftStore::staging_dir(dir);
         if records.is_none() {
-            // What else is there is the caller's, who may have told others the name of this store.
+            // Other files in the directory belong to the caller, which may already have announced
+            // this store's ID to peers.
             remove_partial_store(&staging_dir).map_err(|it| io_error(it.to_string()))?;
         }
         ensure_private_dir(&staging_dir).map_err(|it| io_error(it.to_string()))?;
@@ -325,7 +330,7 @@ impl RaftStore {
         log.write([&batch]).map_err(|it| io_error(it.to_string()))?;
         drop(log);
         sync_dir_and_parent(&staging_dir).map_err(|it| io_error(it.to_string()))?;
-        // An empty folder may be in the way, and is no store.
+        // An empty directory may exist at the target. It is not a store, so remove it.
         match std::fs::remove_dir(dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(io_error(error.to_string()));
@@ -336,19 +341,20 @@ impl RaftStore {
         sync_dir_and_parent(dir).map_err(|it| io_error(it.to_string()))
     }
 
-    /// Where the store of `dir` grows before it is whole.
+    /// Returns the directory in which the store for `dir` is assembled before it is renamed into
+    /// place.
     pub fn staging_dir(dir: &Path) -> PathBuf {
         let mut name = dir.file_name().unwrap_or_default().to_owned();
         name.push(".new");
         dir.with_file_name(name)
     }
 
-    /// What a store whose rows are damaged or missing still says, as long as its log is whole: with
-    /// rows of another master ([`FetchedRows::replace`]) it is as good as before, and it has
-    /// forgotten neither votes nor entries.
+    /// Reads the identity and membership from the intact log of a store whose state database is
+    /// corrupted or missing. A snapshot from another master ([`FetchedSnapshot::replace_state_db`])
+    /// fully repairs such a store, because no votes or entries were lost.
     ///
     /// # Errors
-    /// The log is damaged too, in use, or of nothing.
+    /// The log is also corrupted, is locked, or was never initialized.
     pub fn salvage(dir: &Path) -> Result<SalvagedStore, StoreOpenError> {
         let inconsistent = |reason: String| StoreOpenError::Inconsistent {
             dir: dir.to_owned(),
@@ -374,7 +380,7 @@ impl RaftStore {
                 "its log has no identity or Raft state".to_owned(),
             ));
         };
-        // Every entry must be readable: the log is what the rest rests on.
+        // Every entry must be readable, because the repair relies on the log.
         log.verify().map_err(read_error)?;
         let members = tepui_replication_node::decode_membership(&state)
             .map_err(|it| inconsistent(it.to_string()))?;
@@ -387,12 +393,13 @@ impl RaftStore {
         })
     }
 
-    /// Makes this member the only voter, of an `incarnation` larger than its own: the way back for a cluster that
-    /// has lost its quorum for good. The log stays whole, committed or not: what is uncertain is
-    /// kept. `note` is what the members will know of this one.
+    /// Makes this member the only voter, to recover a cluster that has permanently lost its quorum.
+    ///
+    /// `incarnation` must be greater than the current one. The whole log is kept, including entries
+    /// that may not have been committed. `metadata` becomes this member's entry in the membership.
     ///
     /// # Errors
-    /// The record of the log is damaged, or the disk refuses.
+    /// The persistent Raft state is corrupted, or an I/O operation failed.
     pub fn force_single_voter(
         &mut self,
         metadata: Bytes,
@@ -407,7 +414,7 @@ impl RaftStore {
         let state = state.ok_or_else(|| io_error("it has no stored membership".to_owned()))?;
         let last_index = self.log.last_index().map_err(error)?;
         let id = self.identity.node_id;
-        // Rows that were fetched may be ahead of the log.
+        // An installed snapshot may be ahead of the log.
         let last_index = last_index.max(self.applied());
         let state =
             tepui_replication_node::force_single_voter_state(&state, id, metadata, last_index)
@@ -427,7 +434,8 @@ impl RaftStore {
         if let Some(meta) = &self.meta {
             self.state_db.put_meta(&meta.encode()).map_err(error)?;
         }
-        // Last: interrupted before, the old members are there and refuse the new incarnation.
+        // Write the membership last. After an earlier interruption the old members remain in it,
+        // and they reject the new incarnation.
         let batch = LogBatch {
             state: Some(state),
             must_sync: true,
@@ -438,25 +446,27 @@ impl RaftStore {
         Ok(())
     }
 
-    /// The ids it was made with.
+    /// Returns the identity of the store.
     pub fn identity(&self) -> &StoreIdentity {
         &self.identity
     }
 
-    /// Whether this process made it.
+    /// Returns whether this process created the store.
     pub fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// The entry as of which the rows are; later ones come as committed.
+    /// Returns the index of the last entry included in the stored records. Later entries are
+    /// replayed as committed.
     pub fn applied(&self) -> u64 {
         self.meta.as_ref().map_or(0, StateDbMeta::applied)
     }
 
-    /// The members that the log's record names; `None` before there is one.
+    /// Returns the membership in the persistent Raft state, or `None` if no state has been written
+    /// yet.
     ///
     /// # Errors
-    /// The record cannot be read.
+    /// The state cannot be read.
     pub fn members(&self) -> Result<Option<RaftMembership>, StoreOpenError> {
         let inconsistent = |reason: String| StoreOpenError::Inconsistent {
             dir: self.dir.clone(),
@@ -472,15 +482,15 @@ impl RaftStore {
             .map_err(|it| inconsistent(it.to_string()))
     }
 
-    /// Every row, by key.
+    /// Returns all records in key order.
     ///
     /// # Errors
-    /// Each item: the row cannot be read.
+    /// An item is an error if the record cannot be read.
     pub fn records(&self) -> impl Iterator<Item = Result<RawRecord, RocksDbError>> + use<'_> {
         self.state_db.records()
     }
 
-    /// Starts the node over the log.
+    /// Creates the Raft node from the stored log.
     pub(crate) fn start_node(
         &self,
         options: &ReplicaOptions,
@@ -530,7 +540,7 @@ impl std::fmt::Debug for RaftStore {
     }
 }
 
-// New folders are durable once those that name them are.
+// A new directory is durable only once its parent directory is synced.
 fn sync_dir_and_parent(dir: &Path) -> std::io::Result<()> {
     std::fs::File::open(dir)?.sync_all()?;
     match dir.parent() {
@@ -539,15 +549,16 @@ fn sync_dir_and_parent(dir: &Path) -> std::io::Result<()> {
     }
 }
 
-/// The record beside the rows: the entry as of which they are.
+/// Metadata of the state database: the log position that its records correspond to.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum StateDbMeta {
-    /// Of a release that wrote nothing else.
+    /// The legacy format, which holds only the applied index.
     LegacyIndex(u64),
-    /// With what a log that begins behind them needs.
+    /// The full origin, from which a log can be restarted.
     WithOrigin {
         origin: SnapshotOrigin,
-        // They came from another master, and nothing later is stored.
+        // Whether the records came from another master's snapshot and nothing newer has been
+        // flushed.
         from_snapshot: bool,
     },
 }
@@ -567,7 +578,7 @@ impl StateDbMeta {
                 origin,
                 from_snapshot,
             } => {
-                // No index begins with this byte.
+                // The tag distinguishes the formats: no big-endian index begins with this byte.
                 let mut bytes = vec![0xa0 | u8::from(*from_snapshot)];
                 bytes.extend_from_slice(&origin.encode());
                 bytes
@@ -588,20 +599,20 @@ impl StateDbMeta {
     }
 }
 
-// Names the folder of the rows; without it they are in `rows`.
+// File that names the directory of the current state database. Without it, the directory is `rows`.
 const CURRENT_DB_FILE: &str = "ROWS";
 
-/// The file that says why a store must not be opened any more.
+/// Marker file that contains the reason why the store must not be opened again.
 const UNUSABLE_MARKER_FILE: &str = "CONDEMNED";
 
-/// No process opens this store again.
+/// Durably marks the store so that no process opens it again.
 pub(crate) fn mark_unusable(dir: &Path, reason: &str) -> std::io::Result<()> {
     std::fs::write(dir.join(UNUSABLE_MARKER_FILE), reason)?;
     std::fs::File::open(dir.join(UNUSABLE_MARKER_FILE))?.sync_all()?;
     sync_dir_and_parent(dir)
 }
 
-/// Deletes what an interrupted making of a store has left.
+/// Deletes the leftovers of an interrupted store creation.
 fn remove_partial_store(staging_dir: &Path) -> std::io::Result<()> {
     let entries = match std::fs::read_dir(staging_dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -628,7 +639,7 @@ fn current_state_db_dir(dir: &Path) -> std::io::Result<String> {
     }
 }
 
-/// From here on the rows are those in `folder`: one rename, durable when this returns.
+/// Makes `db_dir` the current state database with one atomic rename, which is durable on return.
 pub(crate) fn set_current_state_db_dir(dir: &Path, db_dir: &str) -> std::io::Result<()> {
     use std::io::Write;
     let new = dir.join("ROWS.new");
@@ -650,8 +661,8 @@ fn remove_stale_state_dbs(dir: &Path, current: &str) -> std::io::Result<()> {
     Ok(())
 }
 
-// A line each: ids have no line breaks, or they would not be read back the same. The last two
-// are missing in stores of the first release, which had one member.
+// Encodes one field per line, so IDs must not contain line breaks. Stores of the first release,
+// which had a single member, lack the last two lines.
 pub(crate) fn encode_identity(identity: &StoreIdentity) -> Vec<u8> {
     let StoreIdentity {
         store_id,
@@ -672,7 +683,8 @@ fn decode_identity(bytes: &[u8]) -> Option<StoreIdentity> {
     lines.next().is_none().then_some(identity)
 }
 
-// Whether the log has got its next incarnation and the rows have not.
+// Returns whether `force_single_voter` was interrupted after updating the incarnation in the log
+// but not in the state database.
 fn is_incarnation_update_incomplete(state_db: &[u8], log: &[u8]) -> bool {
     match (decode_identity(state_db), decode_identity(log)) {
         (Some(state_db), Some(log)) => {

@@ -1,23 +1,23 @@
-//! The priority of threads that others wait for.
+//! Scheduling priority of the Raft threads.
 //!
-//! A master whose clients and agents use every core must still answer its peers within an election
-//! time-out, or it is taken for dead. What Raft's threads do is short and bounded by what is
-//! proposed, so they may go first.
+//! Even when clients and agents saturate every core, a master must respond to its peers within the
+//! election timeout, or they consider it dead. The work of the Raft threads is short and bounded by
+//! the proposals, so a higher priority is safe.
 
-/// Nice value of the threads of Raft: four to nine times the share of an ordinary thread, and
-/// woken at once.
+/// Amount by which the nice value is lowered. It gives a Raft thread four to nine times the CPU
+/// share of an ordinary thread, and immediate wakeups.
 const NICE_DECREMENT: i32 = 10;
-/// The most that Linux knows.
+/// The lowest nice value (highest priority) on Linux.
 const MIN_NICE: i32 = -20;
 
-/// Lets the calling thread go before others of this machine.
+/// Raises the scheduling priority of the calling thread.
 ///
-/// Needs `CAP_SYS_NICE` (root has it; in systemd `LimitNICE=-10`, in Docker `cap_add: SYS_NICE`).
-/// Without it nothing changes, and elections without a fault are likelier on a machine whose cores
-/// are all busy.
+/// Requires `CAP_SYS_NICE` (root has it; in systemd use `LimitNICE=-10`, in Docker
+/// `cap_add: SYS_NICE`). Without it the priority is unchanged, and spurious leader elections are
+/// more likely when all cores of the host are busy.
 pub fn raise_thread_priority() {
-    // To Linux "this process" is the calling thread. Whoever started the master with another
-    // priority gave it to the other threads too.
+    // On Linux these calls apply to the calling thread, not the process. The change is relative,
+    // because all other threads inherit the nice value that the master was started with.
     let current_nice = rustix::process::getpriority_process(None).unwrap_or(0);
     let target_nice = (current_nice - NICE_DECREMENT).max(MIN_NICE);
     if let Err(error) = rustix::process::setpriority_process(None, target_nice) {

@@ -1,5 +1,5 @@
-//! The two threads that write: the log's, which makes many batches durable by one fsync, and the
-//! rows', which never makes the log wait.
+//! The two writer threads. The log thread uses group commit (one fsync for many batches). The state
+//! database thread flushes records without ever blocking the log.
 
 use std::{
     path::PathBuf,
@@ -24,7 +24,7 @@ use crate::{
     store::StateDbMeta,
 };
 
-/// How far a writer has come, and how the raft thread learns of it.
+/// Publishes a writer's progress and wakes the Raft thread when it advances.
 #[derive(Clone)]
 pub(crate) struct WriterProgress {
     done: Arc<AtomicU64>,
@@ -32,7 +32,7 @@ pub(crate) struct WriterProgress {
 }
 
 impl WriterProgress {
-    /// Of a writer that has done everything up to `done` in an earlier life.
+    /// Creates the progress of a writer that completed everything up to `done` before this start.
     pub(crate) fn new(done: u64, wake: Sender<RaftCommand>) -> WriterProgress {
         WriterProgress {
             done: Arc::new(AtomicU64::new(done)),
@@ -46,18 +46,18 @@ impl WriterProgress {
 
     fn set(&self, done: u64) {
         self.done.store(done, Ordering::Release);
-        // When the queue is full the raft thread is awake, and looks at `done` before it sleeps.
+        // If the queue is full, the Raft thread is awake and checks `done` before it sleeps.
         let _ = self.wake.try_send(RaftCommand::Wake);
     }
 }
 
-/// What was written to the log.
+/// Counters of log writes.
 #[derive(Debug, Default)]
 pub(crate) struct LogWriteCounters {
     writes: AtomicU64,
     entries: AtomicU64,
     bytes: AtomicU64,
-    // Nanoseconds of the longest write since somebody asked.
+    // The longest write since the last call to `take_max_latency`.
     max_latency_nanos: AtomicU64,
 }
 
@@ -67,7 +67,7 @@ impl LogWriteCounters {
         self.max_latency_nanos.fetch_max(nanos, Ordering::Relaxed);
     }
 
-    /// The longest write since this was called last.
+    /// Returns the longest write latency since the last call.
     pub(crate) fn take_max_latency(&self) -> Duration {
         Duration::from_nanos(self.max_latency_nanos.swap(0, Ordering::Relaxed))
     }
@@ -90,30 +90,30 @@ impl LogWriteCounters {
     }
 }
 
-/// What the rows' thread is asked for, in order.
+/// A task for the state database thread. Tasks run in order.
 pub(crate) enum StateDbTask {
-    /// To write what changed.
+    /// Writes the dirty records.
     Flush {
         records: DirtyRecords,
         meta: StateDbMeta,
     },
-    /// To read everything, as of now, on a thread of its own.
+    /// Streams a snapshot of the current records on a separate thread.
     SendSnapshot {
         sink: SnapshotSink,
-        /// Until it is begun.
+        /// Counts this task as queued until it starts.
         reader: Arc<()>,
     },
-    /// To go on with rows that came from another master; says when that is durable.
+    /// Switches to a snapshot from another master, and signals `done` once that is durable.
     InstallSnapshot {
         snapshot: FetchedSnapshot,
         done: SyncSender<()>,
     },
 }
 
-// Batches of one fsync, at most: what queues up while the one before is under way.
+// Maximum batches per fsync. A group consists of the batches queued during the previous write.
 const MAX_GROUP_COMMIT_BATCHES: usize = 256;
 
-/// Until the raft thread is gone.
+/// Writes log batches with group commit until the Raft thread exits.
 pub(crate) fn run_log_writer(
     db: &LogDb,
     work: &Receiver<LogWrite>,
@@ -142,16 +142,15 @@ pub(crate) fn run_log_writer(
     }
 }
 
-/// Says in time that the disk fills up. The library that writes to it may end the process by an
-/// assertion when a file that could not be written is written to again, and then says nothing
-/// that an operator could use.
+/// Warns before the disk fills up. RocksDB may abort on an assertion when it writes again to a file
+/// after a failed write, and leaves no message that an operator could use.
 #[derive(Debug)]
 pub(crate) struct DiskSpaceMonitor {
     dir: PathBuf,
     warned: bool,
 }
 
-// A write-ahead log and a flush of it, twice.
+// Twice the size of a write-ahead log and its flush.
 const LOW_DISK_SPACE_BYTES: u64 = 128 << 20;
 
 impl DiskSpaceMonitor {
@@ -160,7 +159,7 @@ impl DiskSpaceMonitor {
     }
 
     fn check(&mut self) {
-        // A file system that does not say is one that does not fill up.
+        // If the file system reports no statistics, assume that it has space.
         let Ok(stats) = rustix::fs::statvfs(&self.dir) else {
             return;
         };
@@ -178,7 +177,7 @@ impl DiskSpaceMonitor {
     }
 }
 
-/// Until the raft thread is gone.
+/// Runs state database tasks until the Raft thread exits.
 pub(crate) fn run_state_db_writer(
     mut db: StateDb,
     mut disk_space: DiskSpaceMonitor,
@@ -186,7 +185,7 @@ pub(crate) fn run_state_db_writer(
     progress: &WriterProgress,
     fatal_reporter: &FatalErrorReporter,
 ) {
-    // Rows before a swap, which may still be read.
+    // Databases replaced by a snapshot, which a snapshot sender may still be reading.
     let mut replaced: Vec<StateDb> = Vec::new();
     while let Ok(task) = tasks.recv() {
         replaced = replaced
@@ -217,19 +216,19 @@ pub(crate) fn run_state_db_writer(
                     }
                 }
                 progress.set(applied);
-                // Fails when the raft thread is gone.
+                // Fails only if the Raft thread has exited.
                 let _ = done.send(());
             }
         }
     }
 }
 
-// Returns when the moment as of which rows are sent has come.
+// Spawns a thread that streams a snapshot. Returns once the snapshot's point in time is fixed.
 fn spawn_snapshot_sender(db: StateDb, sink: SnapshotSink) {
     let (on_started, started_rx) = std::sync::mpsc::sync_channel::<()>(1);
     let body = move || {
         let on_started = || {
-            // Nobody listens when the thread is gone, which is as good.
+            // Fails only if the waiting thread has exited, which is harmless.
             let _ = on_started.send(());
         };
         send_snapshot(&db, on_started, sink);
@@ -238,7 +237,7 @@ fn spawn_snapshot_sender(db: StateDb, sink: SnapshotSink) {
         .name("raft-send-rows".to_owned())
         .spawn(body);
     match spawned {
-        // Ends with an error when the thread ended before.
+        // `recv` fails if the sender exited before it took the snapshot.
         Ok(_) => drop(started_rx.recv()),
         Err(error) => tracing::warn!(%error, "cannot spawn a thread to send a snapshot"),
     }

@@ -1,4 +1,4 @@
-//! Several instances of a program, of which one leads.
+//! Leader election among several instances of a program.
 //!
 //! ```text
 //! cargo run --example elect -- 127.0.0.1:5050,127.0.0.1:5150 one &
@@ -6,9 +6,9 @@
 //! cargo run --example elect -- 127.0.0.1:5050,127.0.0.1:5150 three &
 //! ```
 //!
-//! Each says when it leads and when it does not any more. While it leads it counts in a
-//! variable, each time on the condition that nobody else did, so that what it prints would
-//! betray two leaders. Kill the one that leads: another goes on from where it was.
+//! Each instance prints when it gains and loses leadership. The leader increments a counter
+//! variable with compare-and-swap, so the output would reveal two concurrent leaders. Kill the
+//! leader, and another instance continues from its last value.
 
 use std::time::Duration;
 use tepui_scheduler_api::{
@@ -16,7 +16,7 @@ use tepui_scheduler_api::{
     state::{Elected, Expect, State, Written, elect},
 };
 
-/// Time until another leads after the leader died without a word.
+/// Lease TTL: the time until another instance takes over from a crashed leader.
 const TTL: Duration = Duration::from_secs(3);
 
 #[tokio::main]
@@ -39,7 +39,7 @@ async fn main() -> Result<()> {
     }
 }
 
-/// What a leader does, until it finds that it is none.
+/// Increments the counter until this instance loses leadership.
 async fn increment_while_leader(state: &State, name: &str, elected: &Elected) -> Result<()> {
     while elected.is_leader() {
         let count = state.get("example/count").await?;
@@ -50,7 +50,7 @@ async fn increment_while_leader(state: &State, name: &str, elected: &Elected) ->
         let expect = Expect::from_read(&count);
         match state.set("example/count", next.to_string(), expect).await? {
             Written::Done(_) => println!("{name} counts {next}"),
-            // Of one that did not know yet that it was none.
+            // The other writer is a former leader that had not yet noticed its loss of leadership.
             Written::Conflict(_) => println!("{name} had a write conflict"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -10,7 +10,7 @@ use tepui_scheduler_api::{Event, Options, Result, Session, task, v1};
 const CPUS: f64 = 0.1;
 const MEM_MB: f64 = 32.0;
 
-/// What is known of one command.
+/// The progress of one command.
 struct CommandState {
     line: String,
     launched: bool,
@@ -77,7 +77,7 @@ async fn main() -> Result<()> {
     driver.teardown().await
 }
 
-/// Tasks for the commands that still wait, as many as the offer has room for.
+/// Builds tasks for as many pending commands as fit into the offer, and marks those as launched.
 fn tasks_for_offer(
     offer: &v1::Offer,
     commands: &mut BTreeMap<String, CommandState>,

@@ -1,9 +1,9 @@
-//! The machines' time: nanoseconds of this process.
+//! The monotonic clock that drives the state machines.
 
 use std::future::Future;
 use tepui_scheduler_machine::Instant;
 
-/// A clock, from when it was started.
+/// A clock that counts nanoseconds since it was started.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock(tokio::time::Instant);
 
@@ -16,12 +16,12 @@ impl Clock {
         Instant::ZERO + self.0.elapsed()
     }
 
-    /// When tokio's clock shows this time.
+    /// Converts a time of this clock to a tokio instant.
     pub(crate) fn to_tokio_instant(&self, instant: Instant) -> tokio::time::Instant {
         self.0 + (instant - Instant::ZERO)
     }
 
-    /// Waits until then, or for ever.
+    /// Sleeps until `deadline`, or forever if it is `None`.
     pub(crate) fn sleep_until(
         &self,
         deadline: Option<Instant>,

@@ -1,14 +1,15 @@
-//! The crate that framework authors link.
+//! Client library for writing frameworks.
 //!
-//! A framework subscribes at the masters, receives [`Event`]s - offers of resources,
-//! states of its tasks - and answers with calls through a [`Driver`]. [`Session`] does
-//! what every framework needs and few get right: it finds the leader, reconnects with
-//! the same framework id, watches heartbeats, acknowledges status updates and reconciles
-//! after a break. Messages are those of the Mesos v1 API ([`v1`]).
+//! A framework subscribes to the leading master, receives [`Event`]s such as resource offers and
+//! task status updates, and sends calls through a [`Driver`]. [`Session`] handles the protocol
+//! details that every framework needs: it finds the leader, resubscribes with the same framework
+//! id, monitors heartbeats, acknowledges status updates and reconciles after a disconnection. The
+//! messages are those of the Mesos v1 API ([`v1`]).
 //!
-//! # A framework in twenty lines
+//! # A minimal framework
 //!
-//! It launches one task on the first offer that has room and ends with it.
+//! This framework launches one task on the first offer that fits, and exits when the task
+//! terminates.
 //!
 //! ```no_run
 //! use tepui_scheduler_api::{Event, Options, Session, task};
@@ -21,8 +22,8 @@
 //!     match event? {
 //!         Event::Offers(offers) => {
 //!             for offer in offers {
-//!                 let room = task::amount(&offer.resources, "cpus") >= 0.1;
-//!                 if room && !launched {
+//!                 let fits = task::amount(&offer.resources, "cpus") >= 0.1;
+//!                 if fits && !launched {
 //!                     let hello = task::shell("echo hello");
 //!                     let task = task::task("hello", &offer, 0.1, 32.0, hello);
 //!                     driver.launch(&offer, vec![task], None).await?;
@@ -43,27 +44,29 @@
 //! # }
 //! ```
 //!
-//! What to know beyond that:
+//! # Key concepts
 //!
-//! - **Offers** are used once: [`Driver::launch`] returns the rest of an offer to the
-//!   cluster. An offer that is neither used nor declined keeps its resources from
-//!   everybody else.
-//! - **Acknowledgement** is what makes updates reliable. [`Acknowledge::Automatic`]
-//!   answers when [`Events::next`] hands the update over; a framework that must store the
-//!   state first takes [`Acknowledge::Explicit`].
-//! - **Failover**: keep the id of [`Event::Subscribed`] and start the next instance with
-//!   it in `FrameworkInfo.id` within `failover_timeout`; tasks run on meanwhile.
-//! - **Doubt**: after [`Event::Disconnected`] some calls may or may not have arrived. The
-//!   session reconciles by itself; tasks that the master does not know come back as lost.
+//! - **Offers** can be used once: [`Driver::launch`] returns the remainder of the offer to the
+//!   cluster. An offer that is neither accepted nor declined withholds its resources from other
+//!   frameworks.
+//! - **Acknowledgements** make status updates reliable. [`Acknowledge::Automatic`] acknowledges an
+//!   update when [`Events::next`] returns it. A framework that must persist the state first uses
+//!   [`Acknowledge::Explicit`].
+//! - **Failover**: persist the id from [`Event::Subscribed`], and start the next instance with it
+//!   in `FrameworkInfo.id` within `failover_timeout`. Tasks keep running in the meantime.
+//! - **Reconciliation**: after [`Event::Disconnected`], some calls may or may not have arrived. The
+//!   session then reconciles all active tasks automatically. A task that the master does not know
+//!   is reported as lost if it is reconciled explicitly ([`call::reconcile`]).
+//! - **Persistent state**: [`state`] stores small variables, such as the framework's id and plans,
+//!   in the masters' replicated log, and elects a leader among several instances.
 //!
-//! - **Memory**: [`state`] keeps small variables in the masters' log - the framework's id, its
-//!   plans - and elects a leader among several instances.
-//!
-//! `examples/run_commands.rs` is a complete framework, `examples/elect.rs` an election.
+//! `examples/run_commands.rs` is a complete framework, and `examples/elect.rs` shows leader
+//! election.
 //!
 //! # Invariants
 //!
-//! Those of `tepui-scheduler-machine`, which decides; here are sockets, tasks and time.
+//! See `tepui-scheduler-machine`, which holds the state machines. This crate is their I/O shell:
+//! sockets, tokio tasks and timers.
 
 mod clock;
 mod session;

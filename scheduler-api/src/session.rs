@@ -1,9 +1,9 @@
-//! One framework's life with the masters.
+//! The I/O shell of a framework's session.
 //!
 //! [`Session::start`] spawns a task that owns the connection, the clock and the channels to
-//! [`Events`] and [`Driver`]. What it does with them is decided by the machine
-//! (`tepui-scheduler-machine`). The task ends when the framework is refused for good, torn
-//! down, or when both halves are dropped.
+//! [`Events`] and [`Driver`]. The state machine in `tepui-scheduler-machine` makes all decisions.
+//! The task ends when the framework is permanently rejected or torn down, or when [`Events`] is
+//! dropped.
 
 use crate::{
     clock::Clock,
@@ -18,33 +18,35 @@ use tepui_scheduler_machine::{
 use tepui_tls::Client as Tls;
 use tokio::sync::{mpsc, oneshot};
 
-/// How long a master may take to answer.
+/// Timeout for the master's response to a subscription or call.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How a session is made; see the fields.
+/// Options for [`Session::start`].
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// `host:port` of some or all masters; the leader is found from any of them.
+    /// `host:port` of some or all masters. Any of them is enough to find the leader.
     pub masters: Vec<String>,
-    /// Who the framework is. With an id it takes over from an earlier instance.
+    /// The framework info to subscribe with. If it has an id, the session takes over from an
+    /// earlier instance.
     pub framework: v1::FrameworkInfo,
-    /// Roles that start without offers.
+    /// Roles that are suppressed initially.
     pub suppressed_roles: Vec<String>,
-    /// The protocol.
+    /// The transport protocol.
     pub transport: Transport,
-    /// Who acknowledges.
+    /// How status updates are acknowledged.
     pub acknowledge: Acknowledge,
-    /// Whether to ask for the state of all tasks after every reconnection.
+    /// Whether to request implicit reconciliation after every resubscription.
     pub reconcile: bool,
-    /// Where the masters admit only frameworks that they know. They go to the masters given and
-    /// to those that these name as leaders.
+    /// Credentials for masters that authenticate frameworks. They are sent to the configured
+    /// masters and to the masters that those report.
     pub credentials: Option<Credentials>,
-    /// How to know masters that speak TLS; in clear text without.
+    /// TLS settings. Without them, connections are in clear text.
     pub tls: Option<Tls>,
 }
 
 impl Options {
-    /// Defaults: gRPC, automatic acknowledgement, reconciliation on reconnect.
+    /// Creates options with the defaults: gRPC, automatic acknowledgement, and reconciliation on
+    /// reconnect.
     pub fn new<S: Into<String>>(
         masters: impl IntoIterator<Item = S>,
         framework: v1::FrameworkInfo,
@@ -61,7 +63,7 @@ impl Options {
         }
     }
 
-    /// Says who the framework is, and names it so in its info.
+    /// Sets the credentials, and the principal in the framework info.
     #[must_use]
     pub fn credentials(mut self, principal: impl Into<String>, secret: impl Into<String>) -> Self {
         let principal = principal.into();
@@ -73,21 +75,21 @@ impl Options {
         self
     }
 
-    /// Speaks TLS.
+    /// Enables TLS.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Chooses the protocol.
+    /// Sets the transport protocol.
     #[must_use]
     pub fn transport(mut self, transport: Transport) -> Self {
         self.transport = transport;
         self
     }
 
-    /// Chooses who acknowledges.
+    /// Sets how status updates are acknowledged.
     #[must_use]
     pub fn acknowledge(mut self, acknowledge: Acknowledge) -> Self {
         self.acknowledge = acknowledge;
@@ -95,7 +97,7 @@ impl Options {
     }
 }
 
-/// The two halves of a running session.
+/// A running session, split into its sending and receiving halves.
 #[derive(Debug)]
 pub struct Session {
     /// Sends calls; cheap to clone.
@@ -105,11 +107,11 @@ pub struct Session {
 }
 
 impl Session {
-    /// Starts the session inside the current tokio runtime.
+    /// Starts the session on the current tokio runtime.
     ///
     /// # Errors
-    /// [`Error::InvalidMaster`] when the list of masters is empty or malformed. That no
-    /// master answers is not an error: the session keeps trying.
+    /// [`Error::InvalidMaster`] if the list of masters is empty or malformed. Unreachable masters
+    /// are not an error: the session keeps retrying.
     pub fn start(options: Options) -> Result<Session> {
         let config = SessionConfig {
             masters: options.masters,
@@ -122,7 +124,7 @@ impl Session {
         };
         let state_machine = machine::Session::new(config, rand::random())?;
         let (call_sender, calls) = mpsc::channel(machine::MAX_PENDING_CALLS);
-        // The machine gives out no more events than this before the framework takes one.
+        // The state machine never has more unconsumed events outstanding than this.
         let (event_sender, events) = mpsc::channel(machine::MAX_PENDING_EVENTS);
         let (receipt_sender, receipts) = mpsc::channel(machine::MAX_PENDING_EVENTS);
         let task = SessionTask {
@@ -160,11 +162,13 @@ pub struct Events {
 }
 
 impl Events {
-    /// The next event; `Err` once when the session ends for good, then `None`.
+    /// Returns the next event. If the session fails permanently, returns `Err` once; after its end,
+    /// returns `None`.
     pub async fn next(&mut self) -> Option<Result<Event>> {
         let delivery = self.events.recv().await?;
         Some(delivery.map(|EventDelivery { event, receipt }| {
-            // There is room for as many as there are events; a session that is over needs none.
+            // The channel has capacity for a receipt per outstanding event, and a finished session
+            // needs none.
             let _ = self.receipts.try_send(receipt);
             event
         }))
@@ -173,24 +177,25 @@ impl Events {
 
 /// Sends the calls of a session.
 ///
-/// Calls go out in the order in which they are made, and wait while the session is
-/// between two masters. `Ok` means: over HTTP that the master accepted the call, over
-/// gRPC that it was written to the stream. What became of it arrives as events.
+/// Calls are sent in the order in which they are made, and are queued while the session is
+/// reconnecting. Over HTTP, `Ok` means that the master accepted the call; over gRPC, that it was
+/// written to the stream. The effects of a call arrive as events.
 #[derive(Debug, Clone)]
 pub struct Driver {
     calls: mpsc::Sender<(Box<scheduler::Call>, ReplySender)>,
 }
 
-/// Where the answer of a call goes.
+/// The channel that returns a call's result to its caller.
 type ReplySender = oneshot::Sender<Result<()>>;
 
 impl Driver {
-    /// Sends any call; the framework id is filled in.
+    /// Sends any call. The session fills in the framework id.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with the master's words, [`Error::Disconnected`] when it is
-    /// not known whether the call arrived (it does not after the next [`Event::Subscribed`]),
-    /// [`Error::Closed`] after the end.
+    /// - [`Error::Rejected`] with the master's error message.
+    /// - [`Error::Disconnected`] if it is unknown whether the call arrived. It cannot take effect
+    ///   after the next [`Event::Subscribed`].
+    /// - [`Error::Closed`] if the session has ended.
     pub async fn call(&self, call: scheduler::Call) -> Result<()> {
         let (reply, response) = oneshot::channel();
         self.calls
@@ -200,20 +205,20 @@ impl Driver {
         response.await.map_err(|_| Error::Closed)?
     }
 
-    /// Waits until there is room for a call whose answer nobody waits for: the way to make many of them in
-    /// their order.
+    /// Waits for capacity in the call queue and reserves it for one call. Use this to send many
+    /// calls in order without awaiting each response.
     ///
     /// # Errors
-    /// [`Error::Closed`] after the end.
+    /// [`Error::Closed`] if the session has ended.
     pub async fn reserve(&self) -> Result<CallPermit<'_>> {
         let permit = self.calls.reserve().await;
         permit.map(CallPermit).map_err(|_| Error::Closed)
     }
 
-    /// Launches `tasks` on the agent of `offer` and declines what is left of it.
+    /// Launches `tasks` on the agent of `offer` and declines the remaining resources.
     ///
     /// # Errors
-    /// As [`Driver::call`].
+    /// See [`Driver::call`].
     pub async fn launch(
         &self,
         offer: &v1::Offer,
@@ -225,11 +230,11 @@ impl Driver {
             .await
     }
 
-    /// Declines an offer; `refuse` is how long not to be offered the same again
-    /// (Mesos' default of 5 s when `None`).
+    /// Declines an offer. Its resources are not offered to this framework again for `refuse`, or
+    /// for Mesos' default of 5 s if that is `None`.
     ///
     /// # Errors
-    /// As [`Driver::call`].
+    /// See [`Driver::call`].
     pub async fn decline(&self, offer: v1::OfferId, refuse: Option<Duration>) -> Result<()> {
         let filters = refuse.map(|time| v1::Filters {
             refuse_seconds: Some(time.as_secs_f64()),
@@ -237,18 +242,19 @@ impl Driver {
         self.call(call::decline(vec![offer], filters)).await
     }
 
-    /// Kills a task by its own kill policy.
+    /// Kills a task, using its own kill policy.
     ///
     /// # Errors
-    /// As [`Driver::call`].
+    /// See [`Driver::call`].
     pub async fn kill(&self, task_id: v1::TaskId) -> Result<()> {
         self.call(call::kill(task_id, None, None)).await
     }
 
-    /// Acknowledges a status update. Statuses without uuid need no answer and get none.
+    /// Acknowledges a status update. Does nothing for a status without a uuid, which needs no
+    /// acknowledgement.
     ///
     /// # Errors
-    /// As [`Driver::call`].
+    /// See [`Driver::call`].
     pub async fn acknowledge(&self, status: &v1::TaskStatus) -> Result<()> {
         match call::acknowledgement(status) {
             Some(call) => self.call(call).await,
@@ -256,37 +262,38 @@ impl Driver {
         }
     }
 
-    /// Asks for the state of all active tasks.
+    /// Requests the latest state of all active tasks (implicit reconciliation).
     ///
     /// # Errors
-    /// As [`Driver::call`].
+    /// See [`Driver::call`].
     pub async fn reconcile(&self) -> Result<()> {
         self.call(call::reconcile(Vec::new())).await
     }
 
-    /// Ends the framework: its tasks are killed and its id is never taken again.
+    /// Removes the framework. Its tasks are killed, and its id cannot be used again.
     ///
     /// # Errors
-    /// As [`Driver::call`].
+    /// See [`Driver::call`].
     pub async fn teardown(&self) -> Result<()> {
         self.call(call::teardown()).await
     }
 }
 
-/// Room for one call.
+/// Reserved capacity for one call, returned by [`Driver::reserve`].
 #[derive(Debug)]
 pub struct CallPermit<'a>(mpsc::Permit<'a, (Box<scheduler::Call>, ReplySender)>);
 
 impl CallPermit<'_> {
-    /// Makes the call; the framework id is filled in. What became of it arrives as events.
+    /// Queues the call without waiting for the response. The session fills in the framework id, and
+    /// the effects arrive as events.
     pub fn call(self, call: scheduler::Call) {
         drop(self.call_with_response(call));
     }
 
-    /// The same, and tells what the master answers.
+    /// Queues the call immediately and returns a future for the master's response.
     ///
     /// # Errors
-    /// As [`Driver::call`].
+    /// See [`Driver::call`].
     pub fn call_with_response(
         self,
         call: scheduler::Call,
@@ -297,7 +304,7 @@ impl CallPermit<'_> {
     }
 }
 
-/// The task behind a session.
+/// The background task that runs a session.
 struct SessionTask {
     state_machine: machine::Session<ReplySender>,
     clock: Clock,
@@ -316,7 +323,8 @@ impl SessionTask {
             let output = self.state_machine.step(self.clock.now(), input);
             if let Some(result) = self.execute_output(output) {
                 if let Err(error) = result {
-                    // Who waits for room with a call has to hear of it before he takes this.
+                    // Close the call queue first: the framework may be blocked on it, and would
+                    // then never read this error.
                     self.calls.close();
                     let _ = self.events.send(Err(error)).await;
                 }
@@ -335,7 +343,7 @@ impl SessionTask {
         }
     }
 
-    /// Does what the machine says; how the session ended, if it did.
+    /// Performs the actions of one step. Returns the session's result if it has ended.
     fn execute_output(&mut self, output: SessionOutput<ReplySender>) -> Option<Result<()>> {
         match output.link {
             Some(SubscriptionAction::Open(request)) => {
@@ -348,20 +356,20 @@ impl SessionTask {
         }
         for call in output.send {
             if let MasterConnection::Open(subscription) = &self.connection {
-                // The machine sends no more than there is room for, and misses the answer of one
-                // that is lost here.
+                // The state machine limits in-flight calls to the channel's capacity. A call that
+                // is dropped here gets no response, like one lost in transit.
                 let _ = subscription.calls.try_send(call);
             }
         }
         for (caller, result) in output.answer {
-            // The caller may have gone; the call was made all the same.
+            // The caller may have stopped waiting; the call was sent regardless.
             let _ = caller.send(result);
         }
         for delivery in output.deliver {
             if let Event::Disconnected { cause } = &delivery.event {
                 tracing::info!(cause, "subscription lost; reconnecting");
             }
-            // There is room, or nobody listens.
+            // Fails only if the receiver was dropped: the channel always has capacity.
             let _ = self.events.try_send(Ok(delivery));
         }
         output.over
@@ -370,7 +378,7 @@ impl SessionTask {
 
 type SubscribeFuture = Pin<Box<dyn Future<Output = Result<Subscription, SubscribeError>> + Send>>;
 
-/// The way to a master.
+/// The state of the connection to a master.
 enum MasterConnection {
     None,
     Opening(SubscribeFuture),
@@ -378,7 +386,8 @@ enum MasterConnection {
 }
 
 impl MasterConnection {
-    /// What comes from the master; its events only if they are wanted. Cancel safe.
+    /// Returns the next input from the connection. Events are read only if `wants_events` is set.
+    /// Cancel safe.
     async fn next_input(&mut self, wants_events: bool) -> SessionInput<ReplySender> {
         match self {
             MasterConnection::None => std::future::pending().await,
@@ -402,7 +411,7 @@ impl MasterConnection {
                     Ok(event) => SessionInput::Event(Box::new(event)),
                     Err(result) => SessionInput::Ended(result),
                 },
-                // Both have said their last word.
+                // No channel is left to read from.
                 else => std::future::pending().await,
             },
         }

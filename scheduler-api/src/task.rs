@@ -1,8 +1,9 @@
-//! Small builders for the messages that nearly every framework makes.
+//! Builders for the messages that most frameworks need.
 
 use tepui_proto::mesos::v1;
 
-/// A framework that runs as `user` (empty: the agents' user) under `name`.
+/// Builds the info of a framework called `name` whose tasks run as `user` (the agent's own user if
+/// empty).
 pub fn framework(user: impl Into<String>, name: impl Into<String>) -> v1::FrameworkInfo {
     v1::FrameworkInfo {
         user: user.into(),
@@ -11,7 +12,7 @@ pub fn framework(user: impl Into<String>, name: impl Into<String>) -> v1::Framew
     }
 }
 
-/// A scalar resource: `cpus` in cores, `mem` and `disk` in megabytes.
+/// Builds a scalar resource: `cpus` in cores, `mem` and `disk` in megabytes.
 pub fn scalar(name: impl Into<String>, value: f64) -> v1::Resource {
     v1::Resource {
         name: name.into(),
@@ -21,7 +22,7 @@ pub fn scalar(name: impl Into<String>, value: f64) -> v1::Resource {
     }
 }
 
-/// The ports `begin..=end`.
+/// Builds a `ports` resource for the range `begin..=end`.
 pub fn ports(begin: u64, end: u64) -> v1::Resource {
     v1::Resource {
         name: "ports".into(),
@@ -33,7 +34,7 @@ pub fn ports(begin: u64, end: u64) -> v1::Resource {
     }
 }
 
-/// A command that `/bin/sh -c` runs.
+/// Builds a command that is run by `/bin/sh -c`.
 pub fn shell(line: impl Into<String>) -> v1::CommandInfo {
     v1::CommandInfo {
         shell: Some(true),
@@ -42,7 +43,7 @@ pub fn shell(line: impl Into<String>) -> v1::CommandInfo {
     }
 }
 
-/// A command without a shell: the program and its arguments.
+/// Builds a command that is run without a shell, from the program and its arguments.
 pub fn argv<S: Into<String>>(args: impl IntoIterator<Item = S>) -> v1::CommandInfo {
     let arguments: Vec<String> = args.into_iter().map(Into::into).collect();
     v1::CommandInfo {
@@ -53,7 +54,7 @@ pub fn argv<S: Into<String>>(args: impl IntoIterator<Item = S>) -> v1::CommandIn
     }
 }
 
-/// A Docker container of `image` on the host's network.
+/// Builds a Docker container for `image` with host networking.
 pub fn docker(image: impl Into<String>) -> v1::ContainerInfo {
     v1::ContainerInfo {
         r#type: v1::container_info::Type::Docker as i32,
@@ -65,8 +66,9 @@ pub fn docker(image: impl Into<String>) -> v1::ContainerInfo {
     }
 }
 
-/// So much of a scalar resource out of those of an offer: what is free for all first, then what is
-/// reserved for the framework's role. What the offer lacks is asked for all the same, and refused.
+/// Selects `amount` of a scalar resource from an offer: unreserved resources first, then reserved
+/// ones, then revocable ones. Any shortfall is added as an unreserved resource, so the master
+/// rejects the launch.
 pub fn take(offered: &[v1::Resource], name: &str, amount: f64) -> Vec<v1::Resource> {
     let mut offered: Vec<_> = offered.iter().filter(|it| it.name == name).collect();
     offered.sort_by_key(|it| (it.revocable.is_some(), is_reserved(it)));
@@ -78,7 +80,7 @@ pub fn take(offered: &[v1::Resource], name: &str, amount: f64) -> Vec<v1::Resour
         if value <= 0.0 {
             continue;
         }
-        // Mesos counts in thousandths.
+        // Mesos scalars have a precision of three decimal places.
         remaining = ((remaining - value) * 1000.0).round() / 1000.0;
         selected.push(
             match is_reserved(resource) || resource.revocable.is_some() {
@@ -96,8 +98,8 @@ pub fn take(offered: &[v1::Resource], name: &str, amount: f64) -> Vec<v1::Resour
     selected
 }
 
-/// One port out of those of an offer: `wanted`, or the first that is not in `taken`. `None` when the offer
-/// has it not.
+/// Selects one port from an offer: `wanted` if given, otherwise the first that is not in `used`.
+/// Returns `None` if the offer has no such port.
 pub fn take_port(
     offered: &[v1::Resource],
     wanted: Option<u64>,
@@ -124,13 +126,13 @@ pub fn take_port(
     })
 }
 
-#[allow(deprecated)] // `role`: what frameworks without RESERVATION_REFINEMENT are offered.
+#[allow(deprecated)] // Frameworks without RESERVATION_REFINEMENT see reservations in `role`.
 fn is_reserved(resource: &v1::Resource) -> bool {
     let role = resource.role.as_deref().unwrap_or("*");
     !resource.reservations.is_empty() || role != "*"
 }
 
-/// A command task on the agent of `offer`, with `cpus` cores and `mem` megabytes.
+/// Builds a command task for the agent of `offer`, with `cpus` cores and `mem` megabytes.
 pub fn task(
     id: impl Into<String>,
     offer: &v1::Offer,
@@ -152,7 +154,7 @@ pub fn task(
     }
 }
 
-/// The amount of a scalar resource in `resources`, over all roles and reservations.
+/// Returns the total of a scalar resource in `resources`, over all roles and reservations.
 pub fn amount(resources: &[v1::Resource], name: &str) -> f64 {
     resources
         .iter()
@@ -162,7 +164,7 @@ pub fn amount(resources: &[v1::Resource], name: &str) -> f64 {
         .sum()
 }
 
-/// Whether no further update of the task will come.
+/// Returns whether `state` is terminal, so that no further status update will follow.
 pub fn is_terminal(state: v1::TaskState) -> bool {
     use v1::TaskState::*;
     matches!(
@@ -202,7 +204,7 @@ mod tests {
             role: Some("web".into()),
             ..Default::default()
         });
-        #[allow(deprecated)] // As above.
+        #[allow(deprecated)] // Tests the legacy `role` field.
         let legacy_reserved = v1::Resource {
             role: Some("web".into()),
             ..scalar("cpus", 1.0)

@@ -1,7 +1,7 @@
-//! What a path asks of those who come to it: a column of the table of routes, and the one place that
-//! looks at it.
+//! Route-level authentication and authorization.
 //!
-//! Nobody gets to a handler but through [`enter`], and no row compiles without an [`Access`].
+//! Every route must declare a [`RouteAccess`], and every request passes through
+//! [`authorize_request`] before it reaches a handler.
 
 use crate::{api_error::ApiError, audit, body::HttpRejection};
 use axum::extract::ConnectInfo;
@@ -16,17 +16,18 @@ use tepui_auth::{
     acls::{Action, Authorizer, Forbidden},
 };
 
-/// Who sent a request.
+/// The principal and remote address of a request's sender.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientIdentity {
-    /// Who authenticated, if anybody.
+    /// The authenticated principal, if any.
     pub principal: Option<Principal>,
-    /// Where it came from.
+    /// The remote address.
     pub address: Option<SocketAddr>,
 }
 
 impl ClientIdentity {
-    /// `extensions` are those of a request that came through a [`Listener`](crate::listener::Listener).
+    /// Creates an identity from the `extensions` of a request received by a
+    /// [`Listener`](crate::listener::Listener).
     pub fn new(principal: Option<Principal>, extensions: &Extensions) -> ClientIdentity {
         let peer = extensions.get::<ConnectInfo<SocketAddr>>();
         ClientIdentity {
@@ -35,7 +36,7 @@ impl ClientIdentity {
         }
     }
 
-    /// Whom to count it for, when something is counted.
+    /// Returns the key to which this client's usage is charged.
     pub fn accounting_key(&self) -> AccountingKey {
         match &self.principal {
             Some(principal) => AccountingKey::Principal(principal.clone()),
@@ -44,16 +45,17 @@ impl ClientIdentity {
     }
 }
 
-/// An account, or without one the network that a client came from.
+/// Key for per-client limits: the principal or, for an unauthenticated client, its source network.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum AccountingKey {
-    /// Who authenticated.
+    /// An authenticated client.
     Principal(Principal),
-    /// An address, or the first of a customer's; nothing when it came over no port.
+    /// An IPv4 address or IPv6 /64 prefix; `None` if the request did not arrive on a socket.
     Network(Option<IpAddr>),
 }
 
-/// What one customer of a provider has: of IPv6 that is a whole network.
+/// Returns the address range of a single ISP customer: the address itself for IPv4, the /64 prefix
+/// for IPv6.
 pub(crate) fn network_prefix(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(ip) => {
@@ -64,50 +66,52 @@ pub(crate) fn network_prefix(address: IpAddr) -> IpAddr {
     }
 }
 
-/// Whom a master has admitted, whose request an agent answers as if it had come from there itself. An
-/// extension of the request: nothing that comes over a port has it.
+/// The principal that a master authenticated before relaying the request to an agent.
+///
+/// The agent handles the request as if that principal had sent it directly. This is a request
+/// extension, so a request received on a socket can never carry it.
 #[derive(Debug, Clone)]
 pub struct ForwardedPrincipal(pub Option<Principal>);
 
-/// What is needed beyond an account.
+/// The permission that a route requires in addition to authentication.
 #[derive(Debug, Clone, Copy)]
 pub enum RequiredPermission {
-    /// Nothing: it is the same for everybody, and nobody's.
+    /// None: the response is the same for all clients and has no owner.
     Nothing,
-    /// This, or the answer is 403.
+    /// This action must be permitted; otherwise the response is 403.
     Global(Action),
-    /// The rule about the path itself (`get_endpoints`).
+    /// The `get_endpoints` ACL must permit the route's path.
     Endpoint,
-    /// These for each object, which the handler or the machine knows: what is not permitted is left
-    /// out, or refused.
+    /// The handler or state machine checks these actions per object, and filters out or rejects
+    /// objects that are not permitted.
     PerObject(&'static [Action]),
 }
 
-/// Who gets in.
+/// The access policy of a route.
 #[derive(Debug, Clone, Copy)]
 pub enum RouteAccess {
-    /// Anybody, without an account.
+    /// No authentication is required.
     Public,
-    /// Who is admitted to the realm and has what is needed.
+    /// The client must authenticate in the realm and hold the permission.
     Restricted(Realm, RequiredPermission),
 }
 
-/// Who decides that in a process.
+/// Authenticates requests and supplies the ACLs of a process.
 pub trait Authenticator {
-    /// Who comes with these headers.
+    /// Returns the principal that the request headers authenticate, if any.
     ///
     /// # Errors
-    /// 401 with a challenge, and whatever else keeps somebody out.
+    /// 401 with a challenge, or any other response that denies access.
     fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, HttpRejection>;
 
-    /// Who may do what, now.
+    /// Returns the current ACLs.
     fn rules(&self) -> Arc<Authorizer>;
 }
 
-/// Lets a request in at a path, or not.
+/// Authenticates and authorizes a request for the route at `path`.
 ///
 /// # Errors
-/// 401 for strangers, 403 for those who may not.
+/// 401 if authentication fails, 403 if the client lacks the required permission.
 pub(crate) fn authorize_request(
     authenticator: &impl Authenticator,
     access: RouteAccess,
@@ -117,7 +121,7 @@ pub(crate) fn authorize_request(
     let RouteAccess::Restricted(realm, required) = access else {
         return Ok(ClientIdentity::new(None, &parts.extensions));
     };
-    // Whom a master does not know is a stranger here, too.
+    // If the master forwarded no principal, authenticate the request like any other.
     let principal = match parts.extensions.get::<ForwardedPrincipal>() {
         Some(ForwardedPrincipal(Some(principal))) => Some(principal.clone()),
         Some(ForwardedPrincipal(None)) | None => authenticator.admit(realm, &parts.headers)?,
@@ -141,10 +145,10 @@ pub(crate) fn authorize_request(
     Ok(client)
 }
 
-/// Whether a client may do something as a whole.
+/// Checks that the client may perform `action`, on `object` if one is given.
 ///
 /// # Errors
-/// It may not.
+/// The ACLs deny the action.
 pub fn authorize(
     authenticator: &impl Authenticator,
     client: &ClientIdentity,
@@ -155,10 +159,11 @@ pub fn authorize(
     rules.authorize(client.principal.as_ref(), action, object)
 }
 
-/// Whether a client may do it to whatever there is: asked where nobody knows whose something is.
+/// Checks that the client may perform `action` on every object. Used when the object's owner is
+/// unknown.
 ///
 /// # Errors
-/// It may not, at least to some.
+/// The ACLs deny the action for at least one object.
 pub fn authorize_all(
     authenticator: &impl Authenticator,
     client: &ClientIdentity,
@@ -168,7 +173,7 @@ pub fn authorize_all(
     rules.authorize_all(client.principal.as_ref(), action)
 }
 
-/// 403, with a line in the audit log.
+/// Records the denial in the audit log and returns a 403 error.
 pub fn deny(
     client: &ClientIdentity,
     operation: impl fmt::Display,

@@ -1,4 +1,4 @@
-//! Who is admitted where, as the flags say it.
+//! Authentication settings from the flags, and identification of a request's principal.
 
 use crate::{
     auth::{AuthenticationError, BasicAuthenticator, Credentials, Principal, Realm},
@@ -8,44 +8,44 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use std::{collections::BTreeMap, path::PathBuf};
 use tepui_tls::ClientAuth;
 
-/// Why the accounts cannot be set up; each names the flag.
+/// Invalid authentication settings. Each message names the flag.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthConfigError {
-    /// The file of the credentials cannot be read.
+    /// The credentials file cannot be read.
     #[error("--{flag}: cannot read {path}")]
     Read {
         /// The flag that names the file.
         flag: &'static str,
-        /// The file.
+        /// The file's path.
         path: String,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The file holds no credentials.
+    /// The credentials file is malformed or empty.
     #[error("--{flag}: {path}")]
     Parse {
         /// The flag that names the file.
         flag: &'static str,
-        /// The file.
+        /// The file's path.
         path: String,
-        /// What is wrong in it.
+        /// The parse error.
         source: tepui_auth::CredentialsError,
     },
-    /// Credentials are asked for and none are known.
+    /// A realm requires authentication, but no credentials are configured.
     #[error("--{realm_flag} requires --{flag}, the path of a credentials file")]
     MissingCredentials {
-        /// The flag that asks for credentials.
+        /// The flag that enables authentication for the realm.
         realm_flag: &'static str,
-        /// The flag that would name them.
+        /// The flag that should name the credentials file.
         flag: &'static str,
     },
 }
 
-/// What the flags say of accounts: the file of those who are admitted, and the realms that ask for
-/// them.
+/// Authentication settings: the credentials file and the realms that require authentication.
 ///
-/// A file alone closes every realm: who has accounts made means them to be asked for. As soon as one
-/// realm is spoken of, the others are open unless their flags say more, as in Mesos.
+/// A credentials file alone enables authentication in every realm, since an operator who creates
+/// accounts expects them to be enforced. Once any realm flag is set, each realm is unauthenticated
+/// unless its own flag enables authentication, as in Mesos.
 #[derive(Debug, Clone)]
 pub struct AuthConfig {
     flag: &'static str,
@@ -55,7 +55,7 @@ pub struct AuthConfig {
 }
 
 impl AuthConfig {
-    /// From the flag that names the file, and that of each realm.
+    /// Creates the settings from the credentials file flag and the flag of each realm.
     pub fn new(
         (flag, path): (&'static str, &Option<PathBuf>),
         realms: &[((&'static str, &Option<bool>), Realm)],
@@ -70,15 +70,15 @@ impl AuthConfig {
         }
     }
 
-    /// With clients whose certificates say who they are. When nobody gets in without one, realms are
-    /// closed as they are by a file.
+    /// Sets the client certificate mode. Requiring certificates enables authentication in the
+    /// realms in the same way as a credentials file.
     #[must_use]
     pub fn with_client_certs(mut self, mode: ClientAuth) -> AuthConfig {
         self.client_certs = mode;
         self
     }
 
-    /// Each realm with its flag, and whether it asks who somebody is.
+    /// Returns each realm with its flag and whether it requires authentication.
     fn realms(&self) -> impl Iterator<Item = (&'static str, bool, Realm)> {
         let no_realm_flag_set = self.realms.iter().all(|(_, it, _)| it.is_none());
         let has_accounts = self.path.is_some() || self.client_certs == ClientAuth::Required;
@@ -89,10 +89,11 @@ impl AuthConfig {
         })
     }
 
-    /// Who is admitted, now and when the file has changed.
+    /// Loads the credentials, and reloads them whenever the file changes.
     ///
     /// # Errors
-    /// The file cannot be read, or a realm asks for credentials that nobody has.
+    /// The file cannot be read, or a realm requires authentication and no credentials are
+    /// configured.
     pub fn load_live(
         &self,
         reload: &Reloader,
@@ -135,13 +136,13 @@ impl AuthConfig {
         Ok(authority)
     }
 
-    /// Whether a realm asks for accounts.
+    /// Returns whether `realm` requires authentication.
     pub fn requires_auth(&self, realm: Realm) -> bool {
         self.realms()
             .any(|(_, is_required, it)| it == realm && is_required)
     }
 
-    /// Writes into `/flags` what holds for realms of which nothing was said.
+    /// Adds the effective value of each unset realm flag to the `/flags` output.
     pub fn add_effective_flags(&self, flags: &mut BTreeMap<String, String>) {
         for (realm_flag, is_required, _) in self.realms() {
             let value = || is_required.to_string();
@@ -149,7 +150,8 @@ impl AuthConfig {
         }
     }
 
-    /// A sentence for each realm that is open to everybody, with the flag that closes it.
+    /// Returns a warning for each unauthenticated realm, naming the flags that enable
+    /// authentication.
     pub fn open_realm_warnings(&self) -> impl Iterator<Item = String> {
         let open = self.realms().filter(|(_, is_required, _)| !is_required);
         open.map(|(realm_flag, _, realm)| {
@@ -168,26 +170,26 @@ impl AuthConfig {
     }
 }
 
-/// Who has proved otherwise than by a password who it is, as a header that this process alone writes: whom
-/// a client's certificate names, or a browser's cookie.
+/// Internal header with the principal verified by a client certificate or session cookie. Only this
+/// process sets it.
 pub const VERIFIED_PRINCIPAL: HeaderName = HeaderName::from_static("tepui-certified");
 
-/// Says in a request's headers who sent it.
+/// Records the verified principal in the request headers.
 pub fn set_verified_principal(headers: &mut HeaderMap, principal: &Principal) {
-    // Names that no header can have come by password alone.
+    // A principal that is not a valid header value can authenticate only by password.
     if let Ok(principal) = HeaderValue::from_bytes(principal.as_str().as_bytes()) {
         headers.insert(VERIFIED_PRINCIPAL, principal);
     }
 }
 
-/// Who is so said to have sent it.
+/// Returns the principal recorded by [`set_verified_principal`].
 pub fn verified_principal(headers: &HeaderMap) -> Option<Principal> {
     let principal = headers.get(VERIFIED_PRINCIPAL)?.as_bytes();
     std::str::from_utf8(principal).ok().map(Principal::from)
 }
 
-/// Whom a request with these headers proves to have sent it, whatever it asks for. Who shows a wrong password is
-/// nobody, whatever else he shows.
+/// Returns the principal that the headers authenticate, regardless of realm. A wrong password
+/// yields `None` even if the request also has a valid certificate or cookie.
 pub fn identify(authority: &BasicAuthenticator, headers: &HeaderMap) -> Option<Principal> {
     match headers.get(header::AUTHORIZATION) {
         Some(password) => authority.authenticate(password.to_str().ok()).ok(),
@@ -195,11 +197,11 @@ pub fn identify(authority: &BasicAuthenticator, headers: &HeaderMap) -> Option<P
     }
 }
 
-/// Who a request with these headers is, `None` for nobody in particular: the principal of its password,
-/// or else of its connection's certificate.
+/// Authenticates a request in `realm`, by password or else by the connection's client certificate.
+/// Returns `None` for an anonymous client.
 ///
 /// # Errors
-/// The realm asks for credentials, and these are missing or wrong.
+/// The realm requires authentication, and the credentials are missing or wrong.
 pub fn authenticate(
     authority: &BasicAuthenticator,
     realm: Realm,

@@ -1,4 +1,5 @@
-//! The access rules of `--acls`: JSON, or a file with it that is read again when it has changed.
+//! Loads the ACLs of `--acls`, given either as inline JSON or as a file that is reloaded when it
+//! changes.
 
 use crate::{
     auth::acls::{self, Acls, Authorizer, OperatorSet},
@@ -8,17 +9,17 @@ use crate::{
 };
 use std::path::PathBuf;
 
-/// What `--acls` names.
+/// The value of `--acls`.
 #[derive(Debug, Clone)]
 pub enum AclSource {
-    /// The rules themselves.
+    /// ACLs given as inline JSON.
     Inline(Acls),
-    /// Where they are.
+    /// Path of the ACL file.
     File(PathBuf),
 }
 
 impl FlagValue for AclSource {
-    // A file is to be read again later.
+    // Keep the path instead of the file's contents, so that the file can be reloaded.
     const KIND: ValueKind = ValueKind::Path;
 
     fn parse(text: &str) -> Result<AclSource, FlagValueError> {
@@ -29,23 +30,23 @@ impl FlagValue for AclSource {
     }
 }
 
-/// Why the file of the rules cannot be used.
+/// Error in loading the ACL file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("--acls: cannot read {}", path.display())]
     Read {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// It holds no rules.
+    /// The file does not contain valid ACLs.
     #[error("--acls: cannot parse {}", path.display())]
     Parse {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// What is wrong in it.
+        /// The parse error.
         source: acls::AclError,
     },
 }
@@ -58,7 +59,8 @@ fn parse_acls(text: &str) -> Result<Acls, acls::AclError> {
     Ok(acls)
 }
 
-/// Every role that a resource tells of: who may not see one of them does not see the resource.
+/// Returns every role that `resource` refers to. A principal sees the resource only if it may view
+/// all of them.
 #[expect(
     deprecated,
     reason = "agents in a restored state may use the legacy resource format"
@@ -73,10 +75,10 @@ pub fn resource_roles(resource: &v1::Resource) -> impl Iterator<Item = &str> {
     reserved.chain(allocated).chain(legacy)
 }
 
-/// The rules, now and when their file has changed.
+/// Loads the ACLs and, if they come from a file, registers it for reloading.
 ///
 /// # Errors
-/// The file cannot be used.
+/// The file cannot be read or parsed.
 pub fn load(
     source: Option<&AclSource>,
     operators: OperatorSet,

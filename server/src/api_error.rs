@@ -1,20 +1,20 @@
-//! Why a request was not served.
+//! Error type for failed API requests.
 
 use crate::{body::HttpRejection, respond};
 use axum::response::Response;
 use http::StatusCode;
 
-/// The status of Mesos and a text.
+/// A Mesos-compatible HTTP status and an error message.
 #[derive(Debug, Clone)]
 pub struct ApiError {
-    /// Never a success.
+    /// The HTTP status; never 2xx.
     pub status: StatusCode,
-    /// Names what was wrong.
+    /// The cause of the error.
     pub message: String,
 }
 
 impl ApiError {
-    /// With any status.
+    /// Creates an error with the given status.
     pub fn new(status: StatusCode, message: impl Into<String>) -> ApiError {
         ApiError {
             status,
@@ -22,12 +22,12 @@ impl ApiError {
         }
     }
 
-    /// 400.
+    /// Creates a 400 Bad Request error.
     pub fn bad_request(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// As HTTP has it.
+    /// Converts the error into a plain-text response.
     pub fn into_response(self) -> Response {
         respond::text(self.status, self.message)
     }

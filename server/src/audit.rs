@@ -1,21 +1,23 @@
-//! The audit log: who did what, from where, allowed or refused and why.
+//! Audit log: the principal, source address, operation and outcome of each request, and the reason
+//! for a rejection.
 //!
-//! One line an act, under the target [`TARGET`]: every change that an operator asks for, every
-//! framework that comes, and everything that a rule refuses. What is only read by those who may is not
-//! in it, nor is anything that a request says beyond names and ids: it may be secret.
+//! One line is logged per operation, under the target [`TARGET`]: every change requested by an
+//! operator, every framework subscription, and everything that an ACL denies. Permitted reads are
+//! not logged. Of the request's content only names and IDs are logged, because the rest may be
+//! secret.
 
 use crate::access::ClientIdentity;
 use std::fmt;
 
-/// Of all its lines.
+/// The `tracing` target of audit lines.
 pub const TARGET: &str = "audit";
-/// Letters of a field at most: what a client sent must not fill the disk.
+/// Maximum length of a field, so that client input cannot fill the disk.
 const MAX_FIELD_CHARS: usize = 500;
 
-/// Writes one line; an error is why it was refused.
+/// Logs one audit line. An `Err` outcome holds the reason for the rejection.
 pub fn record(client: &ClientIdentity, what: impl fmt::Display, outcome: Result<(), &str>) {
     let (who, from) = principal_and_address(client);
-    // Texts are written with their control characters escaped: nobody forges a line.
+    // String fields are logged with control characters escaped, which prevents log injection.
     let what = truncate(&what.to_string());
     let what = what.as_str();
     match outcome {
@@ -28,16 +30,18 @@ pub fn record(client: &ClientIdentity, what: impl fmt::Display, outcome: Result<
     }
 }
 
-/// An act whose outcome is not known yet. It gets its line also when whoever asked does not wait for that.
+/// An audited operation whose outcome is not yet known.
+///
+/// If it is dropped because the client stopped waiting, it is logged with the outcome `unknown`.
 #[derive(Debug)]
 pub struct PendingAuditRecord {
     client: ClientIdentity,
-    /// Nothing once it is written.
+    /// `None` once the line has been logged.
     operation: Option<String>,
 }
 
 impl PendingAuditRecord {
-    /// Somebody asks for something.
+    /// Starts a record for an operation requested by `client`.
     pub fn new(client: &ClientIdentity, what: String) -> PendingAuditRecord {
         PendingAuditRecord {
             client: client.clone(),
@@ -45,7 +49,7 @@ impl PendingAuditRecord {
         }
     }
 
-    /// That came of it.
+    /// Logs the operation with its outcome.
     pub fn finish(mut self, outcome: Result<(), &str>) {
         if let Some(what) = self.operation.take() {
             record(&self.client, what, outcome);
@@ -65,7 +69,7 @@ impl Drop for PendingAuditRecord {
     }
 }
 
-/// Who, and from where.
+/// Returns the client's principal and address, formatted for the log.
 fn principal_and_address(client: &ClientIdentity) -> (&str, String) {
     let who = client.principal.as_ref().map_or("nobody", |it| it.as_str());
     let from = client.address.map(|it| it.to_string());

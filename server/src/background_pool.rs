@@ -1,8 +1,8 @@
-//! Long work, done by threads that go behind those that somebody waits for.
+//! Low-priority thread pool for CPU-heavy work.
 //!
-//! An answer about a whole cluster, or a body of megabytes, keeps a processor busy for many
-//! milliseconds. Where all processors are, a launch should not wait for that: these threads run when no
-//! others have anything to do, and a little all the same.
+//! Rendering a cluster-wide response or decoding a body of several megabytes occupies a CPU for
+//! many milliseconds. When all CPUs are busy, a task launch should not wait for such work. These
+//! threads therefore run when other threads are idle, and otherwise get only a small share.
 
 use std::sync::LazyLock;
 use tokio::{
@@ -10,15 +10,15 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Nice value of the threads, beyond that of the process: about a tenth of the share of an ordinary one, which
-/// goes first whenever it has something to do.
+/// Added to the process's nice value. It gives a pool thread about a tenth of the CPU share of a
+/// normal thread, which runs first whenever it has work.
 const NICE_INCREMENT: i32 = 10;
-/// The least that Linux knows.
+/// The highest nice value (lowest priority) on Linux.
 const MAX_NICE: i32 = 19;
-/// Threads at most. What asks for much work at a time bounds that itself.
+/// Maximum number of threads. Callers that submit a lot of work limit their own concurrency.
 const MAX_THREADS: usize = 32;
 
-/// Only its threads for blocking work are used.
+/// A runtime that is used only for its blocking thread pool.
 static POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let built = Builder::new_current_thread()
         .thread_name("aside")
@@ -30,9 +30,9 @@ static POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         .ok()
 });
 
-/// Lets the calling thread go behind others of this machine.
+/// Lowers the scheduling priority of the calling thread.
 fn lower_thread_priority() {
-    // To Linux "this process" is the calling thread.
+    // On Linux, `PRIO_PROCESS` with ID 0 refers to the calling thread only.
     let current_nice = rustix::process::getpriority_process(None).unwrap_or(0);
     let nice = (current_nice + NICE_INCREMENT).min(MAX_NICE);
     if let Err(error) = rustix::process::setpriority_process(None, nice) {
@@ -40,16 +40,16 @@ fn lower_thread_priority() {
     }
 }
 
-/// Begins work where it delays nobody, as [`tokio::task::spawn_blocking`] does otherwise.
+/// Like [`tokio::task::spawn_blocking`], but runs `work` on a low-priority thread.
 ///
 /// # Panics
-/// Outside of a runtime.
+/// If called outside a Tokio runtime.
 pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     let caller_runtime = Handle::current();
     match &*POOL {
         None => caller_runtime.spawn_blocking(work),
         Some(pool) => pool.spawn_blocking(move || {
-            // What it begins itself belongs to who asked for it.
+            // Tasks spawned by `work` must run on the caller's runtime.
             let _guard = caller_runtime.enter();
             work()
         }),

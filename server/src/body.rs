@@ -1,4 +1,5 @@
-//! Request bodies: bounded, uncompressed, decoded, with refusals as Mesos has them.
+//! Reads, decompresses and decodes request bodies within size and time limits, with
+//! Mesos-compatible errors.
 
 use crate::{
     background_pool,
@@ -22,31 +23,33 @@ use tepui_proto::{
 };
 use tokio::{sync::Semaphore, time::timeout};
 
-/// The largest body taken, also after decompression. An ACCEPT of ten thousand tasks is a
-/// few megabytes.
+/// Maximum body size, also after decompression. An ACCEPT call with ten thousand tasks is a few
+/// megabytes.
 pub const MAX_BODY: usize = 64 << 20;
 
-/// Bodies up to this size are read however many there are.
+/// Bodies up to this size are read without a permit from the memory budget.
 const SMALL_BODY_LIMIT: usize = 1 << 20;
 
-/// Memory for larger ones; who finds none waits, and its socket with it.
+/// Memory budget for larger bodies. When it is exhausted, the request waits and its socket is not
+/// read.
 const LARGE_BODY_MEMORY: usize = 4 * MAX_BODY;
 pub(crate) static LARGE_BODY_BUDGET: BodyBudget = BodyBudget::new(LARGE_BODY_MEMORY);
 
-/// Decoded at a time: others need the processors, too, and a message is larger than its bytes.
+/// Limits concurrent decoding of large bodies: other work needs the CPUs too, and a decoded message
+/// is larger than its encoding.
 static DECODE_PERMITS: Semaphore = Semaphore::const_new(2);
 
-/// What a JSON body may take once it is read into values: a million objects would take more.
+/// Maximum estimated memory of a JSON body once parsed. A million objects exceed it.
 const MAX_JSON_MEMORY: usize = 512 << 20;
 
-/// How long a small body may take, or the beginning of a large one, and then the rest: a
-/// connection, and the place among the large ones, are not held for less.
+/// Timeout for a small body or the start of a large one, and again for the remainder. It stops
+/// slower clients from holding a connection and a budget permit.
 pub(crate) const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bodies from this size on are decoded where that delays nobody else.
+/// Bodies of at least this size are decoded on the background pool.
 const BACKGROUND_DECODE_THRESHOLD: usize = 256 << 10;
 
-/// A refusal, boxed because it is large and rare.
+/// An error response, boxed because it is large and rare.
 pub type HttpRejection = Box<Response>;
 
 fn reject(response: Response) -> HttpRejection {
@@ -58,16 +61,16 @@ fn too_large() -> HttpRejection {
     reject(respond::text(StatusCode::PAYLOAD_TOO_LARGE, reason))
 }
 
-/// Refuses a text that would take too much memory once it is read as JSON, for those that come within something
-/// else.
+/// Rejects JSON that would use too much memory once parsed. For JSON that is embedded in another
+/// message.
 ///
 /// # Errors
-/// 413.
+/// 413 if the estimate exceeds the limit.
 pub fn check_json_size(text: &[u8]) -> Result<(), HttpRejection> {
     add_json_size(&mut Size::default(), text)
 }
 
-/// A look at a part of a body, as far as it is JSON.
+/// Adds a chunk of JSON to the memory estimate, and rejects the body once it exceeds the limit.
 fn add_json_size(size: &mut Size, part: &[u8]) -> Result<(), HttpRejection> {
     if size.add(part) <= MAX_JSON_MEMORY {
         return Ok(());
@@ -101,19 +104,22 @@ fn read_failed(error: &axum::Error) -> HttpRejection {
     reject(respond::bad_request(reason))
 }
 
-/// The whole body, uncompressed. A large one keeps its place among them for as long as these bytes are there: who
-/// needs a part of it for longer copies that.
+/// Reads and decompresses the whole body.
+///
+/// A large body holds its budget permit until the returned bytes and all slices of them are
+/// dropped. Copy any part that must live longer.
 ///
 /// # Errors
-/// 413 beyond [`MAX_BODY`], 408 for one that comes slowly, 400 for a body that is
-/// not what Content-Encoding says, 415 for an encoding that is not known.
+/// 413 if the body exceeds [`MAX_BODY`], 408 if it arrives too slowly, 400 if it does not match its
+/// `Content-Encoding`, 415 for an unsupported encoding.
 pub async fn read(headers: &HeaderMap, body: Body) -> Result<Bytes, HttpRejection> {
-    // Whatever its type is said to be: most readers take it for JSON.
+    // Apply the JSON memory limit regardless of `Content-Type`: most callers parse the body as
+    // JSON.
     let buffered = read_with_timeout(headers, body, Size::default, BODY_READ_TIMEOUT).await?;
     Ok(buffered.into_bytes())
 }
 
-/// A body, and its place among the large ones while it is worked on.
+/// A fully read body and, if it is large, its budget permit.
 #[derive(Debug)]
 struct BufferedBody {
     bytes: Bytes,
@@ -121,7 +127,7 @@ struct BufferedBody {
 }
 
 impl BufferedBody {
-    /// Bytes that hold the place.
+    /// Converts the body into bytes that own the permit.
     fn into_bytes(self) -> Bytes {
         match self.permit {
             Some(_) => Bytes::from_owner(self),
@@ -191,7 +197,7 @@ async fn read_with_timeout(
         .map(|it| it.as_bytes())
     {
         Some(b"gzip") => {
-            // What a small body unpacks to may be large.
+            // A small compressed body may expand to a large one, so reserve the maximum size.
             drop(large_permit);
             let permit = LARGE_BODY_BUDGET
                 .reserve(bytes.len(), MAX_BODY, Duration::ZERO)
@@ -216,7 +222,7 @@ async fn read_with_timeout(
                 String::from_utf8_lossy(other)
             ),
         ))),
-        // As with Mesos, other words say nothing: some clients name the character set.
+        // Ignore other values, as Mesos does: some clients put the character set in this header.
         _ => Ok(BufferedBody {
             bytes,
             permit: large_permit,
@@ -224,7 +230,7 @@ async fn read_with_timeout(
     }
 }
 
-/// Reads until the body ends or there are more bytes than `limit`.
+/// Reads until the body ends or more than `limit` bytes are buffered.
 async fn read_up_to(
     body: &mut Body,
     bytes: &mut BytesMut,
@@ -247,7 +253,7 @@ async fn read_up_to(
         match frame {
             None => break,
             Some(Ok(frame)) => {
-                // Trailers say nothing here.
+                // Trailers are ignored.
                 if let Ok(data) = frame.into_data() {
                     add_json_size(size, &data)?;
                     bytes.extend_from_slice(&data);
@@ -259,10 +265,10 @@ async fn read_up_to(
     Ok(())
 }
 
-/// The content of gzip.
+/// Decompresses a gzip body, enforcing the size limits.
 fn gunzip(bytes: &[u8], mut size: Size) -> Result<Bytes, HttpRejection> {
     let mut content = Vec::new();
-    // One more than the limit, to tell a body at the limit from one beyond.
+    // Read one byte past the limit, to distinguish a body at the limit from a larger one.
     let mut decoder = GzDecoder::new(bytes).take(MAX_BODY as u64 + 1);
     match decoder.read_to_end(&mut content) {
         Ok(length) if length > MAX_BODY => Err(too_large()),
@@ -273,10 +279,10 @@ fn gunzip(bytes: &[u8], mut size: Size) -> Result<Bytes, HttpRejection> {
     }
 }
 
-/// What the Content-Type header says of an API call.
+/// Parses the `Content-Type` header of an API call.
 ///
 /// # Errors
-/// 400 without the header, 415 for a type that is not one of JSON and protobuf.
+/// 400 if the header is missing, 415 if the type is neither JSON nor protobuf.
 pub fn content_type(headers: &HeaderMap) -> Result<ContentType, HttpRejection> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else {
         return Err(reject(respond::bad_request(
@@ -296,7 +302,7 @@ fn message_type(value: &HeaderValue, header: &str) -> Result<ContentType, HttpRe
     }
 }
 
-/// The value of the Accept headers, joined.
+/// Returns the values of all `Accept` headers, joined by commas.
 pub fn accept_header(headers: &HeaderMap) -> Option<String> {
     let values: Vec<&str> = headers
         .get_all(header::ACCEPT)
@@ -306,10 +312,10 @@ pub fn accept_header(headers: &HeaderMap) -> Option<String> {
     (!values.is_empty()).then(|| values.join(","))
 }
 
-/// The type in which to answer an API call.
+/// Selects the content type of the response to an API call.
 ///
 /// # Errors
-/// 406 when neither JSON nor protobuf is taken.
+/// 406 if the client accepts neither JSON nor protobuf.
 pub fn negotiate(headers: &HeaderMap) -> Result<ContentType, HttpRejection> {
     tepui_proto::media::negotiate(accept_header(headers).as_deref()).map_err(|_| {
         reject(respond::text(
@@ -319,21 +325,22 @@ pub fn negotiate(headers: &HeaderMap) -> Result<ContentType, HttpRejection> {
     })
 }
 
-/// A decoded call.
+/// A decoded API call.
 #[derive(Debug)]
 pub struct DecodedCall<M> {
-    /// The message.
+    /// The decoded message.
     pub message: M,
-    /// The body, when it was protobuf: it holds fields that this version does not know.
+    /// The encoded body, if it was protobuf. It preserves fields that this version does not know.
     pub raw: Option<Bytes>,
-    /// How it came.
+    /// The encoding of the request.
     pub content_type: ContentType,
 }
 
-/// Reads an API call: method, type, body, in Mesos' order.
+/// Reads and decodes an API call, validating the method, content type and body in the same order as
+/// Mesos.
 ///
 /// # Errors
-/// 405, 400, 415, 413 with a text.
+/// 405, 400, 415 or 413, with a message.
 pub async fn read_call<M: prost::Message + prost::Name + Default + 'static>(
     method: &Method,
     headers: &HeaderMap,
@@ -342,10 +349,11 @@ pub async fn read_call<M: prost::Message + prost::Name + Default + 'static>(
     read_call_with(method, headers, body, Ok).await
 }
 
-/// As [`call`], and makes something of it, which of a large call takes long as well.
+/// Like [`read_call`], but also applies `convert`, which for a large call is slow too and runs
+/// together with the decoding.
 ///
 /// # Errors
-/// As there, and those of `make`.
+/// Those of [`read_call`] and of `convert`.
 pub async fn read_call_with<M: prost::Message + prost::Name + Default, T: Send + 'static>(
     method: &Method,
     headers: &HeaderMap,
@@ -370,8 +378,8 @@ pub async fn read_call_with<M: prost::Message + prost::Name + Default, T: Send +
     result.unwrap_or_else(|| Err(decode_failed()))
 }
 
-/// Makes something of the bytes of a message, where that delays nobody when there are many of them; nothing
-/// when `make` panics.
+/// Applies `convert` to the bytes of a message, on the background pool if the message is large.
+/// Returns `None` if `convert` panics there.
 pub async fn run_decoder<T: Send + 'static>(
     bytes: Bytes,
     convert: impl FnOnce(Bytes) -> T + Send + 'static,
@@ -379,7 +387,7 @@ pub async fn run_decoder<T: Send + 'static>(
     if bytes.len() < BACKGROUND_DECODE_THRESHOLD {
         return Some(convert(bytes));
     }
-    // Never closed.
+    // The semaphore is never closed.
     let decode_permit = DECODE_PERMITS.acquire().await.ok();
     let work = move || {
         let result = convert(bytes);
@@ -392,11 +400,11 @@ pub async fn run_decoder<T: Send + 'static>(
         .ok()
 }
 
-/// Reads the first call of a stream of them (`application/recordio`), whose type is that of
-/// `Message-Content-Type`. What comes behind it is left.
+/// Reads the first call of an `application/recordio` stream, encoded as given by
+/// `Message-Content-Type`. The rest of the stream is ignored.
 ///
 /// # Errors
-/// 400, 408, 415 with a text.
+/// 400, 408 or 415, with a message.
 pub async fn read_first_call<M: prost::Message + prost::Name + Default>(
     headers: &HeaderMap,
     mut body: Body,
@@ -432,10 +440,10 @@ pub async fn read_first_call<M: prost::Message + prost::Name + Default>(
     decode(content_type, record)
 }
 
-/// Decodes a body.
+/// Decodes a JSON or protobuf body.
 ///
 /// # Errors
-/// 400 that names the field.
+/// 400, with a message that names the invalid field.
 pub fn decode<M: prost::Message + prost::Name + Default>(
     content_type: ContentType,
     body: Bytes,
@@ -520,7 +528,7 @@ mod tests {
         assert_eq!(read_gzip(&encoder.finish().unwrap()).await, Err(413));
     }
 
-    /// A body that comes in pieces of 64 KiB, `count` of them, and how many were read.
+    /// Returns a body of `count` chunks of 64 KiB, and a counter of the chunks read.
     fn chunked_body(count: usize) -> (Body, std::sync::Arc<std::sync::atomic::AtomicUsize>) {
         let read = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
         let counter = read.clone();
@@ -539,7 +547,7 @@ mod tests {
             read(&HeaderMap::new(), body).await.unwrap().len(),
             100 << 16
         );
-        // No more is read than is needed to know.
+        // Reading stops as soon as the limit is exceeded.
         let (body, count) = chunked_body(1100);
         let rejection = read(&HeaderMap::new(), body).await.unwrap_err();
         assert_eq!(rejection.status(), StatusCode::PAYLOAD_TOO_LARGE);
@@ -567,7 +575,7 @@ mod tests {
                 read_with_timeout(&HeaderMap::new(), body, Size::default, read_timeout).await
             })
         };
-        // More large ones than there are places.
+        // More large bodies than fit in the budget.
         let mut sizes = vec![SMALL_BODY_LIMIT + 1; 9];
         sizes.extend([1, SMALL_BODY_LIMIT]);
         for rejection in sizes.into_iter().map(stalled).collect::<Vec<_>>() {

@@ -1,8 +1,9 @@
-//! Memory for large bodies, while they come and until they are decoded.
+//! Memory budget for large request bodies, from their arrival until they are decoded.
 //!
-//! A body that comes quickly has room for all that it announced, so that it never stops half-way; one
-//! that comes slowly has room for no more than was sent of it. So whoever sends little, or slowly, keeps
-//! nobody waiting, and when all the room is really used, the slowest goes.
+//! A body that arrives quickly reserves its full declared length, so that it never stalls halfway.
+//! A slow body reserves only the bytes received so far, so a client that sends little or slowly
+//! blocks no other client. When the budget is exhausted, the slow body with the most received bytes
+//! is evicted.
 
 use std::{
     collections::BTreeMap,
@@ -11,19 +12,19 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Bytes a second that a client sends at least, or its body counts as slow. That harms nobody who is,
-/// as long as there is room.
+/// Transfer rate in bytes per second below which a body counts as slow. A slow body is only
+/// affected when the budget is exhausted.
 pub(crate) const MIN_TRANSFER_RATE: usize = 8 << 20;
-/// Before that is judged.
+/// Time spent waiting for the client before a body can count as slow.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
-/// Between two looks of a body that waits for room: others may have become slow.
+/// Interval at which a waiting body retries its reservation, because others may have become slow.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The room of a process.
+/// The process-wide memory budget for large bodies.
 pub(crate) struct BodyBudget {
     capacity: usize,
     table: Mutex<ReservationTable>,
-    /// Somebody has left.
+    /// Notified when a reservation is dropped.
     released: Notify,
 }
 
@@ -36,7 +37,8 @@ struct ReservationTable {
 struct ReservationState {
     declared_len: usize,
     received: usize,
-    /// For how long the client was waited for, and since when it is now.
+    /// Total time spent waiting for the client, excluding the current wait, which began at
+    /// `waiting_since`.
     waited: Duration,
     waiting_since: Option<Instant>,
     evicted: Arc<Notify>,
@@ -60,12 +62,12 @@ impl ReservationState {
     }
 }
 
-/// Others needed the room, and this body came too slowly.
+/// The body arrived too slowly and was evicted to free memory for other requests.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SlowBodyEvicted;
 
 impl BodyBudget {
-    /// For so many bytes.
+    /// Creates a budget of `capacity` bytes.
     pub(crate) const fn new(capacity: usize) -> BodyBudget {
         BodyBudget {
             capacity,
@@ -81,7 +83,8 @@ impl BodyBudget {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until there is room for a body of which `received` bytes have come within `waited`.
+    /// Waits until the budget can admit a body of which `received` bytes have arrived within
+    /// `waited`.
     pub(crate) async fn reserve(
         &'static self,
         received: usize,
@@ -93,7 +96,7 @@ impl BodyBudget {
             if let Some(reservation) = self.try_reserve(received, declared_len, waited) {
                 return reservation;
             }
-            // Another look is due in any case.
+            // Retry after either a release or the timeout.
             let _ = tokio::time::timeout(RETRY_INTERVAL, released).await;
         }
     }
@@ -126,7 +129,8 @@ impl BodyBudget {
         })
     }
 
-    /// Whether there is room for so much more, after the slowest have gone.
+    /// Evicts slow bodies, largest first, until `additional` bytes fit in the budget. Returns
+    /// whether they fit.
     fn evict_until_fits(
         &self,
         table: &mut ReservationTable,
@@ -150,7 +154,7 @@ impl BodyBudget {
     }
 }
 
-/// A body's part of the room, until it is dropped.
+/// A body's share of the budget, released on drop.
 pub(crate) struct BodyReservation {
     budget: &'static BodyBudget,
     id: u64,
@@ -164,10 +168,11 @@ impl std::fmt::Debug for BodyReservation {
 }
 
 impl BodyReservation {
-    /// Waits for something of the client, which `size` measures.
+    /// Awaits `read`, a read from the client, and accounts for the time waited and for the bytes
+    /// that `size` reports.
     ///
     /// # Errors
-    /// The room was needed for others meanwhile.
+    /// The body has been evicted.
     pub(crate) async fn track_read<T>(
         &self,
         read: impl Future<Output = T>,
@@ -187,21 +192,22 @@ impl BodyReservation {
             it.received += received;
         })?;
         let (mut table, now) = (self.budget.lock(), Instant::now());
-        // What it claimed has room already; a slow one claims more with each byte.
+        // A fast body has reserved its full length already, but the reservation of a slow one grows
+        // with every byte.
         if table.bodies.get(&self.id).is_some_and(|it| it.is_slow(now)) {
             self.budget.evict_until_fits(&mut table, 0, now);
         }
         Ok(output)
     }
 
-    /// It has come whole, and is `size` bytes long by now: it stays until it is decoded, and no longer
-    /// counts as slow.
+    /// Marks the body as complete, with its current `size` in bytes. It no longer counts as slow,
+    /// and keeps its reservation until it is decoded.
     pub(crate) fn complete(&self, size: usize) {
         let result = self.update(|it, _| {
             (it.declared_len, it.received) = (size, size);
             it.waited = Duration::ZERO;
         });
-        // Gone a moment ago, and whole all the same.
+        // The body is complete even if it has just been evicted.
         let _ = result;
     }
 
@@ -229,7 +235,7 @@ mod tests {
 
     const NO_WAIT: Duration = Duration::ZERO;
 
-    /// Makes the client of a place one that was waited for so long.
+    /// Sets how long the reservation has been waiting for its client.
     fn set_waited(reservation: &BodyReservation, waited: Duration) {
         reservation.update(|it, _| it.waited = waited).unwrap();
     }
@@ -245,7 +251,7 @@ mod tests {
         for it in &slow {
             set_waited(it, Duration::from_secs(2));
         }
-        // Ninety-six bytes are free now.
+        // 96 bytes are free now.
         let large = budget.try_reserve(1, 96, NO_WAIT).unwrap();
         assert!(slow.iter().all(|it| it.update(|_, _| {}).is_ok()));
         assert!(

@@ -1,8 +1,7 @@
-//! What an agent has to say in one message, however long that is: a frame is bounded, and what is
-//! longer travels in pieces.
+//! Splits agent messages that are too large for one frame into chunks, and reassembles them.
 //!
-//! An agent that comes back says everything that it has at once, and what it has is bounded by
-//! nothing but its tasks. The machines at both ends know whole messages alone.
+//! A reregistering agent reports its entire state in one message, whose size is limited only by its
+//! tasks. The state machines at both ends see only complete messages.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
@@ -11,35 +10,36 @@ use tepui_proto::{
     wire,
 };
 
-/// Bytes of one piece, and the longest message that travels whole. Far below what a frame may
-/// have ([`MAX_BODY`](crate::body::MAX_BODY)), so that pings get through in between.
+/// Chunk size in bytes, and the largest message that is sent unsplit. It is far below the frame
+/// limit ([`MAX_BODY`](crate::body::MAX_BODY)), so that pings can be sent between chunks.
 const CHUNK_SIZE: usize = 8 << 20;
 
-/// The longest message that is put together: as long as the longest entry that masters take over
-/// from each other.
+/// Maximum size of a reassembled message, equal to that of a log entry replicated between masters.
 pub const MAX_MESSAGE_SIZE: u64 = 1 << 30;
 
-/// Why pieces make no message.
+/// Error in reassembling a chunked message.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It is longer than [`LONGEST`].
+    /// The message is larger than [`MAX_MESSAGE_SIZE`].
     #[error(
         "agent message of {0} bytes exceeds the limit of {MAX_MESSAGE_SIZE} bytes; stop tasks \
          with a large `data` field, or drain the agent"
     )]
     TooLong(u64),
-    /// Another message began in the middle, or there are more bytes than were announced.
+    /// The chunks do not add up to the declared length, as when another message starts in between,
+    /// or they contain another chunk.
     #[error("inconsistent message chunks")]
     Inconsistent,
-    /// It has many small parts, each of which takes much memory.
+    /// The message has so many small fields that decoding it would take too much memory.
     #[error(transparent)]
     DecodedTooLarge(#[from] wire::Error),
-    /// The bytes are none.
+    /// The reassembled bytes are not a valid message.
     #[error("cannot decode the reassembled message")]
     Decode(#[from] DecodeError),
 }
 
-/// The frames that carry a message: itself, or its pieces in order.
+/// Returns the frames to send for `message`: the message itself if it is small enough, otherwise
+/// its chunks in order.
 pub fn split(message: AgentMessage) -> Vec<AgentMessage> {
     if message.encoded_len() <= CHUNK_SIZE {
         return vec![message];
@@ -55,27 +55,27 @@ pub fn split(message: AgentMessage) -> Vec<AgentMessage> {
     chunks.collect()
 }
 
-/// Puts the messages of one link together again.
+/// Reassembles the chunked messages of one agent link.
 #[derive(Debug, Default)]
 pub struct ChunkAssembler {
     buffer: Vec<u8>,
 }
 
 impl ChunkAssembler {
-    /// Whether a message has begun and is not whole yet.
+    /// Returns whether a message has been started but not completed.
     pub fn has_partial_message(&self) -> bool {
         !self.buffer.is_empty()
     }
 
-    /// Takes the next piece; the message, when it was the last one of it.
+    /// Appends the next chunk. Returns the message if this was its last chunk.
     ///
     /// # Errors
-    /// See [`Error`]. No further piece can be taken then.
+    /// See [`Error`]. The assembler must not be used after an error.
     pub fn add(&mut self, chunk: &Piece) -> Result<Option<AgentMessage>, Error> {
         if chunk.length > MAX_MESSAGE_SIZE {
             return Err(Error::TooLong(chunk.length));
         }
-        // What was announced is not believed: memory grows with what has come.
+        // Do not trust the declared length: allocate only for the bytes actually received.
         self.buffer.extend_from_slice(&chunk.content);
         let received = self.buffer.len() as u64;
         if received < chunk.length && !chunk.content.is_empty() {
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn rejects_message_with_excessive_decoded_size() {
-        // Register, with as many empty resources.
+        // A Register message with 2^20 empty resources.
         let resources = [0x3a, 0x00].repeat(1 << 20);
         let content = [&b"\x0a\x80\x80\x80\x01"[..], &resources].concat();
         let chunk = Piece {

@@ -1,5 +1,5 @@
-//! What every service answers, whatever else it does: health, version, flags, metrics, logging and
-//! files, at [`routes`] and as calls of operators.
+//! Endpoints common to all daemons: health, version, flags, metrics, logging and files. They are
+//! served both as HTTP [`routes`] and as operator API calls.
 
 use crate::{
     access::{
@@ -30,26 +30,26 @@ use tepui_auth::{
 };
 use tokio::sync::Semaphore;
 
-/// What is asked of a service for that.
+/// What a daemon must provide to serve the common endpoints.
 pub trait CommonEndpoints: Authenticator + Send + Sync + 'static {
-    /// Every flag that has a value.
+    /// Returns every flag that has a value.
     fn flags(&self) -> &BTreeMap<String, String>;
 
-    /// What it shows of its disk.
+    /// Returns the files and directories that the daemon exposes.
     fn files(&self) -> &AttachedFiles;
 
-    /// Whether a client may see what is below a virtual path of [`Service::files`].
+    /// Checks whether `client` may access a virtual path of [`CommonEndpoints::files`].
     fn authorize_file(
         &self,
         client: &ClientIdentity,
         path: &str,
     ) -> impl Future<Output = Result<(), Forbidden>> + Send;
 
-    /// Every metric, by name.
+    /// Returns all metrics by name.
     fn metrics(&self) -> impl Future<Output = Result<BTreeMap<String, f64>, ApiError>> + Send;
 }
 
-/// Where it answers them.
+/// Returns the routes of the common endpoints.
 pub fn routes<S: CommonEndpoints>() -> Vec<Route<S>> {
     vec![
         Route::read("files/browse", FILES_ACCESS, |service, request| {
@@ -92,7 +92,7 @@ pub fn routes<S: CommonEndpoints>() -> Vec<Route<S>> {
     ]
 }
 
-/// What `/state`, and whatever else shows a cluster or a part of it, leaves out.
+/// The ACL actions that filter `/state` and other views of the cluster or a part of it.
 pub const STATE_VIEW_ACTIONS: RequiredPermission = PerObject(&[
     Action::ViewFrameworks,
     Action::ViewTasks,
@@ -101,13 +101,13 @@ pub const STATE_VIEW_ACTIONS: RequiredPermission = PerObject(&[
     Action::ViewFlags,
 ]);
 
-/// The path in the query says whose they are.
+/// Access to `/files`. The `path` query parameter determines which action applies.
 const FILES_ACCESS: RouteAccess = Restricted(
     ReadOnly,
     PerObject(&[Action::AccessSandboxes, Action::AccessMesosLogs]),
 );
 
-/// What the disk has for a query.
+/// Serves a `/files` query from disk.
 type FileHandler =
     fn(&AttachedFiles, Option<&str>, &ResponseOptions) -> Result<Response, files::FilesError>;
 
@@ -128,7 +128,7 @@ async fn handle_files<S: CommonEndpoints>(
     result.map_err(|error| Box::new(error.to_response()))
 }
 
-/// Whether a client may see a file, with a line in the audit log when it may not.
+/// Checks whether `client` may access a file, and records a denial in the audit log.
 async fn check_file_access(
     service: &impl CommonEndpoints,
     client: &ClientIdentity,
@@ -190,7 +190,7 @@ async fn handle_metrics_snapshot<S: CommonEndpoints>(
     Ok(options.json(metrics::to_json(&service.metrics().await?)))
 }
 
-/// The same for Prometheus, and for whom that is for.
+/// Serves the metrics in the Prometheus format, under the same ACL as `/metrics/snapshot`.
 async fn handle_prometheus_metrics<S: CommonEndpoints>(
     service: Arc<S>,
     request: RoutedRequest,
@@ -235,17 +235,18 @@ async fn handle_version<S: CommonEndpoints>(
     Ok(ResponseOptions::from_request(&request.parts).json(version::json()))
 }
 
-/// Pieces of such work at a time. Each makes an answer that may be large, from the state of a whole
-/// cluster; the others wait with little in their hands.
+/// Maximum number of concurrent blocking jobs. Each may build a large response from the state of
+/// the whole cluster, whereas a waiting job holds little memory.
 const MAX_BLOCKING_JOBS: usize = 16;
 static BLOCKING_PERMITS: Semaphore = Semaphore::const_new(MAX_BLOCKING_JOBS);
 
-/// Runs what reads the disk, or works long, where that delays nobody.
+/// Runs disk I/O or CPU-heavy work on the background pool, so that it does not delay other
+/// requests.
 ///
 /// # Panics
-/// When `work` does.
+/// If `work` panics.
 pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    // Never closed.
+    // The semaphore is never closed.
     let permit = BLOCKING_PERMITS.acquire().await.ok();
     let work = move || {
         let output = work();
@@ -258,7 +259,7 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     }
 }
 
-/// What GET_FLAGS answers.
+/// Handles GET_FLAGS.
 pub fn get_flags(service: &impl CommonEndpoints) -> Vec<v1::Flag> {
     let flags = service.flags().iter();
     flags
@@ -269,10 +270,10 @@ pub fn get_flags(service: &impl CommonEndpoints) -> Vec<v1::Flag> {
         .collect()
 }
 
-/// What GET_METRICS answers: the same as `/metrics/snapshot`, and to the same clients.
+/// Handles GET_METRICS, with the same metrics and the same ACL as `/metrics/snapshot`.
 ///
 /// # Errors
-/// 403, or the service cannot count at the moment.
+/// 403 if the client is not authorized, or the daemon's error if metrics are currently unavailable.
 pub async fn get_metrics(
     service: &impl CommonEndpoints,
     client: &ClientIdentity,
@@ -289,10 +290,10 @@ pub async fn get_metrics(
         .collect())
 }
 
-/// Does what SET_LOGGING_LEVEL says.
+/// Handles SET_LOGGING_LEVEL.
 ///
 /// # Errors
-/// 400 for a time that is none.
+/// 400 if the duration is negative.
 pub fn set_logging_level(
     client: &ClientIdentity,
     level: u32,
@@ -305,10 +306,10 @@ pub fn set_logging_level(
     Ok(())
 }
 
-/// What LIST_FILES answers.
+/// Handles LIST_FILES.
 ///
 /// # Errors
-/// With the status of Mesos.
+/// Fails with the same status codes as Mesos.
 pub async fn list_files(
     service: &impl CommonEndpoints,
     client: &ClientIdentity,
@@ -319,10 +320,10 @@ pub async fn list_files(
     Ok(run_blocking(move || files.list(&path)).await?)
 }
 
-/// What READ_FILE answers; as much as there may be in one answer without a `length`.
+/// Handles READ_FILE. Without a `length`, reads up to the size limit of one response.
 ///
 /// # Errors
-/// With the status of Mesos.
+/// Fails with the same status codes as Mesos.
 pub async fn read_file(
     service: &impl CommonEndpoints,
     client: &ClientIdentity,

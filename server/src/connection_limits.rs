@@ -1,10 +1,10 @@
-//! Who is connected, and who has to go when room runs out.
+//! Connection limits and eviction.
 //!
-//! A process may open so many files, and has so much memory. Strangers can take both, by connecting
-//! and saying nothing, or by asking for much and taking none of it; so what they hold is accounted to
-//! their connection, and to its account or network. Whoever has more than a share goes first; among others
-//! the order is that of [`Standing`], the oldest first. For a place, who has proved who it is never goes for
-//! a stranger.
+//! Unauthenticated clients can exhaust file descriptors with idle connections, and memory by
+//! requesting large responses that they never read. Usage is therefore charged to the connection
+//! and to its principal or network. At the limit, connections over their share are closed first,
+//! then the others in [`EvictionClass`] order, oldest first. An authenticated connection is never
+//! closed to free a slot for an unauthenticated one.
 
 use crate::{
     access::{AccountingKey, ClientIdentity},
@@ -32,42 +32,43 @@ use tokio::{
     time::timeout,
 };
 
-/// Bytes of answers that may wait for all connections together.
+/// Limit on buffered response bytes across all connections.
 const MAX_BUFFERED_BYTES: usize = 512 << 20;
-/// How long a client may pause before its answers go for those of others.
+/// How long a client may stop reading before it can be evicted to free memory.
 const STALL_THRESHOLD: Duration = Duration::from_secs(2);
-/// Between two times that somebody has to go for that: all connections are looked at.
+/// Minimum interval between evictions for memory, each of which scans all connections.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(200);
-/// Requests of one connection that are worked on at a time, but for gRPC, whose clients share one.
+/// Maximum number of concurrent requests per connection. gRPC is exempt, because its clients share
+/// one connection.
 const MAX_CONCURRENT_REQUESTS: usize = 4;
-/// Part of the strangers that goes when there is no place: who floods a port does not have all
-/// connections looked at for each of its own.
+/// When no slot is free, one in this many evictable connections is closed at once, so that a
+/// connection flood does not cause a full scan for each new connection.
 const EVICTION_DIVISOR: usize = 16;
-/// How long a connection may take to close that had to go.
+/// How long to wait for an evicted connection to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How much it matters that a connection stays.
+/// Eviction order of connections; lower classes are closed first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum EvictionClass {
-    /// It has asked for nothing yet.
+    /// Has sent no request yet.
     NoRequest,
-    /// It has been answered, or waits for that.
+    /// Has sent a request, and has received the response or is waiting for it.
     Requested,
-    /// An answer is on its way: a subscription, a link, a download.
+    /// A response is in progress: a subscription, an agent link or a download.
     Responding,
-    /// It has proved who it is.
+    /// Has authenticated.
     Authenticated,
 }
 
-/// All connections of a port.
+/// Tracks all connections of a listener and enforces their limits.
 #[derive(Debug)]
 pub(crate) struct ConnectionTracker {
     slots: Arc<Semaphore>,
     authority: Reloadable<BasicAuthenticator>,
     table: Mutex<ConnectionTable>,
-    /// Bytes that wait for all of them.
+    /// Response bytes buffered across all connections.
     buffered_bytes: AtomicUsize,
-    /// When somebody had to go for them last, in milliseconds.
+    /// Time of the last eviction for memory, in milliseconds since `start`.
     last_eviction_ms: AtomicU64,
     start: Instant,
     log_throttle: LogThrottle,
@@ -76,27 +77,28 @@ pub(crate) struct ConnectionTracker {
 #[derive(Debug, Default)]
 struct ConnectionTable {
     next_id: u64,
-    /// By age.
+    /// Keyed by ID, so the oldest connection is first.
     connections: BTreeMap<u64, ConnectionEntry>,
 }
 
 #[derive(Debug)]
 struct ConnectionEntry {
     state: Arc<ConnectionState>,
-    /// Once its task runs.
+    /// Set once the connection's task has been spawned.
     abort: Option<AbortHandle>,
 }
 
-/// What is known of a connection.
+/// Per-connection state used for timeouts and eviction.
 #[derive(Debug)]
 struct ConnectionState {
     peer: SocketAddr,
-    /// Who it has proved to be.
+    /// The authenticated principal, if any.
     principal: OnceLock<Principal>,
     has_sent_request: AtomicBool,
-    /// Requests that have no answer yet.
+    /// Number of requests that have no response yet.
     in_flight: AtomicUsize,
-    /// Milliseconds at which the head of a request has begun that is not whole yet; 0: none has.
+    /// When the still incomplete headers of a request started to arrive, in milliseconds; 0 if
+    /// there are none.
     headers_started_ms: AtomicU64,
     usage: ResponseUsage,
 }
@@ -111,7 +113,7 @@ impl ConnectionState {
         }
     }
 
-    /// Whose what waits for it is.
+    /// Returns the key to which this connection's buffered bytes are charged.
     fn accounting_key(&self) -> AccountingKey {
         let client = ClientIdentity {
             principal: self.principal.get().cloned(),
@@ -122,7 +124,8 @@ impl ConnectionState {
 }
 
 impl ConnectionTracker {
-    /// Places for so many connections. The authority tells who has proved who it is.
+    /// Creates a tracker with `max_connections` slots. `authority` is used to identify
+    /// authenticated clients.
     pub(crate) fn new(
         max_connections: usize,
         authority: Reloadable<BasicAuthenticator>,
@@ -142,7 +145,7 @@ impl ConnectionTracker {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Milliseconds since the start.
+    /// Returns the milliseconds since the tracker was created.
     pub(crate) fn now_ms(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -151,13 +154,13 @@ impl ConnectionTracker {
         Duration::from_millis(self.now_ms().saturating_sub(since_ms))
     }
 
-    /// A place for a new connection. When there is none, strangers go; `None` when there are none
-    /// that may.
+    /// Allocates a slot for a new connection, evicting unauthenticated connections if none is free.
+    /// Returns `None` if no slot can be freed.
     pub(crate) async fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<Arc<ConnectionSlot>> {
         let permit = match self.slots.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) if !self.evict_unauthenticated() => return None,
-            // Its descriptor is free when it has closed, not before.
+            // Wait for an evicted connection to close: only then is its file descriptor free.
             Err(_) => {
                 let freed = timeout(CLOSE_TIMEOUT, self.slots.clone().acquire_owned()).await;
                 freed.ok()?.ok()?
@@ -188,9 +191,11 @@ impl ConnectionTracker {
         }))
     }
 
-    /// Ends the connections that matter least; whether there were any.
+    /// Closes a batch of connections from the lowest eviction classes. Returns whether any were
+    /// closed.
     pub(crate) fn evict_unauthenticated(&self) -> bool {
-        // Without accounts an open subscription is all that somebody can show.
+        // With authentication off, no client can authenticate, so open subscriptions are protected
+        // instead.
         let protected_class = match self.authority.current().is_enabled() {
             true => EvictionClass::Authenticated,
             false => EvictionClass::Responding,
@@ -217,14 +222,15 @@ impl ConnectionTracker {
         closed > 0
     }
 
-    /// Ends those that take nothing of what waits for them for so long, and those that have not said what they want for
-    /// `heads` since they began.
+    /// Closes connections that have not read a pending response for `stall_timeout`, or have not
+    /// completed their request headers within `header_timeout`.
     pub(crate) fn close_timed_out(&self, stall_timeout: Duration, header_timeout: Duration) {
         let mut table = self.lock();
         let timed_out = table.connections.iter().filter(|(_, it)| {
             let (usage, headers_started_ms) =
                 (&it.state.usage, it.state.headers_started_ms.load(Relaxed));
-            // A request that comes behind an answer under way is read when that has ended.
+            // A pipelined request is not read until the response in progress has ended, so it
+            // cannot time out before then.
             let is_slow = headers_started_ms > 0
                 && !usage.has_active_response()
                 && self.elapsed_since(headers_started_ms) > header_timeout;
@@ -241,7 +247,7 @@ impl ConnectionTracker {
         }
     }
 
-    /// Notes that more waits. When it is too much, those that pause are ended.
+    /// Adds to the buffered byte count, and evicts stalled connections if it exceeds the limit.
     pub(crate) fn add_buffered(&self, bytes: usize) {
         let total = self
             .buffered_bytes
@@ -260,8 +266,10 @@ impl ConnectionTracker {
         );
     }
 
-    /// Ends connections for which so many bytes wait, and which have paused for so long: first those of
-    /// accounts and networks that have more than their share of `all`, then strangers, the largest first.
+    /// Frees `excess` bytes by closing connections that have been stalled for `stall_threshold`.
+    ///
+    /// Connections of principals and networks that hold more than their share of `limit` are closed
+    /// first. Within each group the order is by eviction class, then largest first.
     fn evict_stalled(&self, limit: usize, mut excess: usize, stall_threshold: Duration) {
         let mut table = self.lock();
         let mut bytes_by_key: HashMap<AccountingKey, usize> = HashMap::new();
@@ -290,7 +298,7 @@ impl ConnectionTracker {
         }
     }
 
-    /// Notes that so much waits no more.
+    /// Subtracts from the buffered byte count.
     pub(crate) fn remove_buffered(&self, bytes: usize) {
         self.buffered_bytes.fetch_sub(bytes, Relaxed);
     }
@@ -306,7 +314,7 @@ impl ConnectionTable {
     }
 }
 
-/// A connection's place, until it is dropped.
+/// A connection's slot in the tracker, released on drop.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     tracker: Arc<ConnectionTracker>,
@@ -323,16 +331,16 @@ impl Drop for ConnectionSlot {
 }
 
 impl ConnectionSlot {
-    /// Names the task that ends with the connection's place.
+    /// Registers the connection's task, which is aborted on eviction.
     pub(crate) fn set_task(&self, task: AbortHandle) {
         match self.tracker.lock().connections.get_mut(&self.id) {
             Some(entry) => entry.abort = Some(task),
-            // It had to go before it began.
+            // The connection was evicted before its task was registered.
             None => task.abort(),
         }
     }
 
-    /// Notes a request, and who it says to be.
+    /// Records the start of a request, and the principal if the request authenticates one.
     pub(crate) fn start_request(&self, headers: &HeaderMap) {
         self.state.has_sent_request.store(true, Relaxed);
         self.state.in_flight.fetch_add(1, Relaxed);
@@ -340,23 +348,23 @@ impl ConnectionSlot {
         if self.state.principal.get().is_none()
             && let Some(principal) = accounts::identify(&self.tracker.authority.current(), headers)
         {
-            // Two requests at a time say the same, or one of them is enough.
+            // If two concurrent requests race, either principal will do.
             let _ = self.state.principal.set(principal);
         }
     }
 
-    /// Whether a request says to be somebody, and is not, where there are accounts.
+    /// Returns whether accounts are configured and the request's credentials match none of them.
     pub(crate) fn has_invalid_credentials(&self, headers: &HeaderMap) -> bool {
         let authority = self.tracker.authority.current();
         authority.is_enabled() && accounts::identify(&authority, headers).is_none()
     }
 
-    /// A request has its answer: what comes from here on is another one.
+    /// Records that a request has its response, so that further input belongs to the next request.
     pub(crate) fn finish_request(&self) {
         self.state.in_flight.fetch_sub(1, Relaxed);
     }
 
-    /// Something came. Between two requests it is the head of the next one.
+    /// Records incoming data. Between requests, this starts the header timeout.
     pub(crate) fn note_data_received(&self) {
         if self.state.in_flight.load(Relaxed) == 0
             && self.state.headers_started_ms.load(Relaxed) == 0
@@ -367,24 +375,25 @@ impl ConnectionSlot {
         }
     }
 
-    /// Waits until this connection may have one more request worked on.
+    /// Waits until the connection is below its concurrent request limit. gRPC requests need no
+    /// permit.
     pub(crate) async fn acquire_request_permit(
         &self,
         headers: &HeaderMap,
     ) -> Option<SemaphorePermit<'_>> {
         match respond::is_grpc(headers) {
             true => None,
-            // Never closed.
+            // The semaphore is never closed.
             false => self.request_permits.acquire().await.ok(),
         }
     }
 
-    /// What waits for it.
+    /// Returns the connection's response buffer usage.
     pub(crate) fn usage(&self) -> &ResponseUsage {
         &self.state.usage
     }
 
-    /// All connections of its port.
+    /// Returns the tracker that owns this slot.
     pub(crate) fn tracker(&self) -> &ConnectionTracker {
         &self.tracker
     }
@@ -404,7 +413,7 @@ mod tests {
 
     const VALID_AUTHORIZATION: &str = "Basic b25lOnNlY3JldA==";
 
-    /// A port where `one` has an account, with its `secret`.
+    /// A tracker with a single account: `one`, with the password `secret`.
     struct Fixture(Arc<ConnectionTracker>);
 
     impl Fixture {
@@ -421,7 +430,7 @@ mod tests {
             self.0.admit(([127, 0, 0, 1], 1).into()).await
         }
 
-        /// A connection that never ends by itself.
+        /// Opens a connection that stays open until it is evicted.
         async fn connect(&self) -> (Weak<ConnectionSlot>, JoinHandle<()>) {
             let slot = self.admit().await.unwrap();
             let (weak, handle) = (Arc::downgrade(&slot), slot.clone());
@@ -455,7 +464,7 @@ mod tests {
         let (wrong_password, wrong_password_task) = fixture.connect().await;
         send_request(&wrong_password, Some("Basic b25lOndyb25n"));
         let silent = [fixture.connect().await, fixture.connect().await];
-        // The oldest of those who matter least goes for each that comes.
+        // Each new connection evicts the oldest one of the lowest class.
         for (_, task) in silent {
             send_request(&fixture.connect().await.0, None);
             assert!(task.await.unwrap_err().is_cancelled());

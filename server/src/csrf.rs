@@ -1,13 +1,13 @@
-//! Pages of strangers: what a browser was made to send is not the word of who sits before it.
+//! CSRF and DNS-rebinding protection.
 //!
-//! Any web page can have the browser that shows it send requests to services of that machine. Two
-//! headers tell: `Sec-Fetch-Site`, which no page can forge, and, in browsers without it, `Origin`.
-//! Following a link is all that is left to pages of others.
+//! Any web page can make the browser send requests to local services. Cross-site requests are
+//! detected by `Sec-Fetch-Site`, which a page cannot forge, or by `AccountingKey` in browsers that
+//! lack it. The only cross-site request allowed is navigation by a link.
 //!
-//! A page can also come from a name that first leads to its owner and then to 127.0.0.1 (DNS
-//! rebinding). To the browser it is then a page of ours, and only `Host` gives it away: so
-//! over loopback this service answers to names alone that nobody else can point there. Programs that
-//! are no browsers send none of the three but `Host`, which is where they have been told to connect.
+//! With DNS rebinding, an attacker's host name resolves first to their server and then to
+//! 127.0.0.1. The browser treats the request as same-origin, and only `Host` reveals it. On
+//! loopback the service therefore accepts only host names that a third party cannot point there.
+//! Other clients send only `Host`, set to the address they were configured with.
 
 use crate::{api_error::ApiError, respond, system, web_ui::is_ui_request};
 use axum::response::Response;
@@ -16,7 +16,8 @@ use http::{
 };
 use std::net::IpAddr;
 
-/// What a browser may do with anything that comes from here: show our own pages, and nothing else.
+/// Response headers that restrict the browser to same-origin resources and forbid framing and MIME
+/// sniffing.
 const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -25,11 +26,12 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     ),
     (header::REFERRER_POLICY, "same-origin"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    // For browsers that do not know `frame-ancestors`.
+    // For browsers that do not support `frame-ancestors`.
     (header::X_FRAME_OPTIONS, "DENY"),
 ];
 
-/// Says so in an answer that has something to show, unless it says otherwise itself.
+/// Adds the security headers to a response that has a content type. Headers that are already set
+/// are kept.
 pub(crate) fn add_security_headers(response: &mut Response) {
     let headers = response.headers_mut();
     if headers.contains_key(header::CONTENT_TYPE) {
@@ -40,8 +42,11 @@ pub(crate) fn add_security_headers(response: &mut Response) {
     }
 }
 
-/// The answer to what a page of others has sent; none to anybody else. `name` is how this service calls itself to its clients, on a
-/// connection over loopback; connections from outside cannot be rebound.
+/// Returns a rejection if the request is cross-site (403) or may be a DNS-rebinding attack (421),
+/// and `None` if it is allowed.
+///
+/// `own_hostname` is the host name that this service advertises. It is given only for loopback
+/// connections, the only ones on which `Host` is checked.
 pub(crate) fn check_request<B>(
     request: &Request<B>,
     own_hostname: Option<&str>,
@@ -62,15 +67,16 @@ pub(crate) fn check_request<B>(
 
 const CROSS_SITE_MESSAGE: &str = "cross-site requests are not allowed\n";
 
-/// Where the client wanted to go: HTTP/2 says it in the place of `Host`.
+/// Returns the authority that the client addressed: `:authority` in HTTP/2, otherwise the `Host`
+/// header.
 fn authority<B>(request: &Request<B>) -> Option<Authority> {
     let host_header = request.headers().get(header::HOST);
     let host_header = host_header.and_then(|it| Authority::try_from(it.as_bytes()).ok());
     request.uri().authority().cloned().or(host_header)
 }
 
-/// Whether nobody can have a name of the internet lead here: an address, a name without a dot, or one
-/// that this machine itself knows.
+/// Returns whether `host` is safe from DNS rebinding: an IP address, a name without a dot, a
+/// `.localhost` name, or a name that is configured on this host.
 fn is_trusted_host(host: &str, own_hostname: &str) -> bool {
     let host = host.trim_end_matches('.');
     let unbracketed = host.trim_start_matches('[').trim_end_matches(']');
@@ -81,10 +87,11 @@ fn is_trusted_host(host: &str, own_hostname: &str) -> bool {
         || system::is_local_hostname(host)
 }
 
-/// Refuses what a page of others has linked to: GET does something at this path.
+/// Rejects cross-site requests, including navigation by a link. For endpoints where GET has side
+/// effects.
 ///
 /// # Errors
-/// A browser has followed such a link.
+/// 403 if `Sec-Fetch-Site` shows that the request came from another origin.
 pub fn reject_cross_site_navigation(headers: &HeaderMap) -> Result<(), ApiError> {
     let fetch_site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
     match fetch_site {
@@ -102,7 +109,8 @@ fn is_forbidden_cross_site<B>(request: &Request<B>, authority: Option<&Authority
             !(is_navigation && matches!(*request.method(), Method::GET | Method::HEAD))
         }
         (None, Some(origin)) => {
-            // Proxies have other names for us. No page of others sends this word without being asked first, and we say no.
+            // Behind a proxy, `AccountingKey` and `Host` may differ. A cross-site page cannot send
+            // the web UI's header without a CORS preflight, which is denied.
             if is_ui_request(request.headers()) {
                 return false;
             }
@@ -136,10 +144,10 @@ mod tests {
     #[test]
     fn cross_site_requests_are_rejected_except_navigation() {
         for (request, expected) in [
-            // Programs.
+            // Non-browser clients.
             ("POST /teardown\nHost: 127.0.0.1:5050", 200),
             ("POST /teardown", 200),
-            // Our own pages, also behind a proxy that says another host.
+            // Same-origin pages, including behind a proxy that rewrites `Host`.
             (
                 "POST /teardown\nHost: 127.0.0.1:5050\nOrigin: https://a.example\nSec-Fetch-Site: same-origin",
                 200,
@@ -149,7 +157,8 @@ mod tests {
                 "POST /teardown\nHost: a.example:5050\nOrigin: http://A.example:5050",
                 200,
             ),
-            // A form, a script, a call, a stream; a page of another port of the same machine.
+            // Cross-site forms, scripts, API calls and streams, and a page on another port of the
+            // same host.
             (
                 "POST /teardown\nSec-Fetch-Site: cross-site\nSec-Fetch-Mode: navigate",
                 403,
@@ -168,7 +177,7 @@ mod tests {
             ),
             ("POST /api/v1\nHost: 127.0.0.1:5050\nOrigin: null", 403),
             ("GET /state\nOrigin: http://a.example", 403),
-            // A link.
+            // Navigation by a link.
             (
                 "GET /state\nSec-Fetch-Site: cross-site\nSec-Fetch-Mode: navigate",
                 200,

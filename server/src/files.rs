@@ -1,9 +1,9 @@
-//! Files below attached folders, under virtual paths: `/files/browse`, `/files/read`,
-//! `/files/download`, `/files/debug`, and what LIST_FILES and READ_FILE answer.
+//! File serving for `/files/browse`, `/files/read`, `/files/download`, `/files/debug` and the
+//! LIST_FILES and READ_FILE calls.
 //!
-//! A virtual path is attached to a real folder (or file); everything below it can be read
-//! through it and nothing else: a path is found from the open folder ([`Beneath`]), whatever a
-//! task puts in its way meanwhile.
+//! A real directory or file is attached at a virtual path. Only files below it can be read through
+//! that path. Paths are resolved relative to the open directory ([`SafeDir`]), so a task cannot
+//! redirect a lookup by changing the tree concurrently.
 
 use crate::{respond, respond::ResponseOptions, routing};
 use axum::{body::Body, response::Response};
@@ -21,30 +21,30 @@ use std::{
 use tepui_beneath::SafeDir;
 use tepui_proto::mesos::v1;
 
-/// Bytes of one answer of `/files/read` at most: 16 pages.
+/// Maximum number of bytes returned by one `/files/read` request (16 pages).
 pub const MAX_READ_BYTES: u64 = 16 * 4096;
 
-/// Why a file cannot be shown.
+/// Error from listing or reading a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilesError {
-    /// 404: nothing is attached there, or the file does not exist.
+    /// 404: nothing is attached at the path, or the file does not exist.
     #[error("file not found: {0:?}")]
     NotFound(String),
-    /// 400: what was asked for cannot be done.
+    /// 400: the request is invalid.
     #[error("{0}")]
     BadRequest(String),
-    /// 500: the disk failed.
+    /// 500: an I/O error.
     #[error("cannot read {path:?}: {reason}")]
     Io {
-        /// As asked for.
+        /// The requested path.
         path: String,
-        /// Of the system.
+        /// The operating system's error message.
         reason: String,
     },
 }
 
 impl FilesError {
-    /// The status of Mesos for it.
+    /// Returns the HTTP status that Mesos uses for this error.
     pub fn status(&self) -> StatusCode {
         match self {
             FilesError::NotFound(_) => StatusCode::NOT_FOUND,
@@ -68,34 +68,34 @@ impl FilesError {
         }
     }
 
-    /// As HTTP has it.
+    /// Converts the error into a plain-text response.
     pub(crate) fn to_response(&self) -> Response {
         respond::text(self.status(), format!("{self}\n"))
     }
 }
 
-/// A part of a file.
+/// A range of bytes read from a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileChunk {
     /// Size of the whole file in bytes.
     pub size: u64,
-    /// The bytes.
+    /// The bytes read.
     pub data: Bytes,
 }
 
-/// What is attached. Clones share it.
+/// The mapping from virtual paths to real paths. Clones share the mapping.
 #[derive(Debug, Clone, Default)]
 pub struct AttachedFiles {
     attached: Arc<RwLock<BTreeMap<String, PathBuf>>>,
 }
 
 impl AttachedFiles {
-    /// With nothing attached.
+    /// Creates an empty mapping.
     pub fn new() -> AttachedFiles {
         AttachedFiles::default()
     }
 
-    /// Attaches a real path under a virtual one; replaces what was there.
+    /// Attaches a real path at a virtual path, replacing any previous attachment.
     pub fn attach(&self, path: impl Into<String>, real_path: impl Into<PathBuf>) {
         let path = trim_trailing_slashes(&path.into());
         let mut attached = self
@@ -105,7 +105,7 @@ impl AttachedFiles {
         attached.insert(path, real_path.into());
     }
 
-    /// Takes a virtual path away.
+    /// Detaches a virtual path.
     pub fn detach(&self, path: &str) {
         let mut attached = self
             .attached
@@ -114,14 +114,14 @@ impl AttachedFiles {
         attached.remove(&trim_trailing_slashes(path));
     }
 
-    /// Takes away everything that is attached below a virtual path, but not what is at the path itself.
+    /// Detaches all virtual paths below `path`, but not `path` itself.
     pub fn detach_below(&self, path: &str) {
         let prefix = format!("{}/", trim_trailing_slashes(path));
         let mut attached = self
             .attached
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        // They stand side by side in the map.
+        // Keys with a common prefix are adjacent in the sorted map.
         let descendants: Vec<String> = attached
             .range(prefix.clone()..)
             .map(|(path, _)| path)
@@ -133,7 +133,7 @@ impl AttachedFiles {
         }
     }
 
-    /// The virtual paths with their real ones.
+    /// Returns all virtual paths with their real paths.
     pub fn attached(&self) -> BTreeMap<String, PathBuf> {
         self.attached
             .read()
@@ -141,13 +141,14 @@ impl AttachedFiles {
             .clone()
     }
 
-    /// What is attached under exactly this virtual path.
+    /// Returns the real path attached at exactly this virtual path.
     pub fn real_path(&self, path: &str) -> Option<PathBuf> {
         let attached = self.attached.read().unwrap_or_else(PoisonError::into_inner);
         attached.get(&trim_trailing_slashes(path)).cloned()
     }
 
-    /// What is attached above a virtual path, and the rest of the path from there.
+    /// Returns the real path of the longest attached prefix of `path`, and the remainder relative
+    /// to it.
     fn resolve(&self, path: &str) -> Result<(PathBuf, PathBuf), FilesError> {
         let path = trim_trailing_slashes(path);
         let attached = self.attached.read().unwrap_or_else(PoisonError::into_inner);
@@ -172,15 +173,16 @@ impl AttachedFiles {
         }
     }
 
-    /// The entries of a folder, by name; a file is its own only entry.
+    /// Lists a directory, sorted by name. For a file, returns that file as the only entry.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`FilesError`].
     pub fn list(&self, path: &str) -> Result<Vec<v1::FileInfo>, FilesError> {
         let (real_path, rest) = self.resolve(path)?;
         let to_error = |error| FilesError::from_beneath(path, error);
         let names = UserDatabase::load();
-        // A file that is attached is its folder's, and the operator's.
+        // A directly attached file is looked up in its parent directory, which is safe because the
+        // operator controls it.
         let (root, rest) = match SafeDir::open(&real_path) {
             Ok(root) => (root, rest),
             Err(error) => match (real_path.parent(), real_path.file_name()) {
@@ -211,10 +213,10 @@ impl AttachedFiles {
         Ok(infos)
     }
 
-    /// Bytes of a file from `offset` on, `length` of them at most.
+    /// Reads up to `length` bytes of a file, starting at `offset`.
     ///
     /// # Errors
-    /// See [`Error`]; a folder is a bad request.
+    /// See [`FilesError`]; reading a directory is a bad request.
     pub fn read(&self, path: &str, offset: u64, length: u64) -> Result<FileChunk, FilesError> {
         let (mut file, size) = self.open(path)?;
         let length = length.min(size.saturating_sub(offset));
@@ -232,7 +234,7 @@ impl AttachedFiles {
         })
     }
 
-    /// A regular file, and its size.
+    /// Opens a regular file and returns it with its size.
     fn open(&self, path: &str) -> Result<(fs::File, u64), FilesError> {
         let (real_path, rest) = self.resolve(path)?;
         let to_error = |error| FilesError::from_beneath(path, error);
@@ -243,7 +245,7 @@ impl AttachedFiles {
                 )));
             }
             Ok(root) => root.open_read(&rest).map_err(to_error)?,
-            // A file that is attached is the operator's.
+            // A directly attached file is controlled by the operator, so it can be opened normally.
             Err(_) if rest.as_os_str().is_empty() => {
                 fs::File::open(&real_path).map_err(|error| to_error(error.into()))?
             }
@@ -253,7 +255,7 @@ impl AttachedFiles {
         Ok((file, metadata.len()))
     }
 
-    /// `/files/debug`: what is attached.
+    /// Handles `/files/debug`: lists the attached paths.
     pub(crate) fn handle_debug(
         &self,
         _: Option<&str>,
@@ -267,7 +269,7 @@ impl AttachedFiles {
         Ok(shape.json(Value::Object(pairs.collect()).to_string()))
     }
 
-    /// `/files/browse`: what is in a folder.
+    /// Handles `/files/browse`: lists a directory.
     pub(crate) fn handle_browse(
         &self,
         query: Option<&str>,
@@ -289,7 +291,7 @@ impl AttachedFiles {
         Ok(shape.json(Value::Array(entries.collect()).to_string()))
     }
 
-    /// `/files/read`: a part of a file as text.
+    /// Handles `/files/read`: returns part of a file as a string.
     pub(crate) fn handle_read(
         &self,
         query: Option<&str>,
@@ -322,7 +324,7 @@ impl AttachedFiles {
         Ok(shape.json(json!({"offset": offset, "data": data}).to_string()))
     }
 
-    /// `/files/download`: a file as it is.
+    /// Handles `/files/download`: streams the raw file.
     pub(crate) fn handle_download(
         &self,
         query: Option<&str>,
@@ -332,7 +334,7 @@ impl AttachedFiles {
         let (file, length) = self.open(&path)?;
         let name = path.rsplit('/').next().unwrap_or_default();
         let content_type = mime_guess::from_path(name).first_or_octet_stream();
-        // A file that grows meanwhile is cut where its announced length ends.
+        // If the file grows during the download, only the announced `Content-Length` is sent.
         let body = match shape.is_head {
             true => Body::empty(),
             false => Body::from_stream(stream_file(file, length)),
@@ -360,12 +362,11 @@ impl AttachedFiles {
     }
 }
 
-/// The file in pieces, read where blocking is allowed, one ahead of the reader at most.
+/// Streams a file in chunks, read on the blocking pool and at most one chunk ahead of the consumer.
 fn stream_file(
     file: fs::File,
     length: u64,
 ) -> impl futures_util::Stream<Item = io::Result<Bytes>> + Send + 'static {
-    /// Bytes of a piece.
     const CHUNK_SIZE: u64 = 256 << 10;
     futures_util::stream::try_unfold((file, length), |(file, remaining)| async move {
         if remaining == 0 {
@@ -395,7 +396,6 @@ fn path_parameter(query: Option<&str>) -> Result<String, FilesError> {
         .ok_or_else(|| FilesError::BadRequest("expecting 'path=value' in the query".to_owned()))
 }
 
-/// Without slashes at the end.
 fn trim_trailing_slashes(path: &str) -> String {
     path.trim_end_matches('/').to_owned()
 }
@@ -414,7 +414,7 @@ fn file_info(path: String, stat: &Stat, names: &UserDatabase) -> v1::FileInfo {
     }
 }
 
-/// As `ls` shows it: `drwxr-xr-x`.
+/// Formats a file mode like `ls`: `drwxr-xr-x`.
 fn format_mode(mode: u32) -> String {
     let kind = match mode & 0o170_000 {
         0o040_000 => 'd',
@@ -435,7 +435,7 @@ fn format_mode(mode: u32) -> String {
     text
 }
 
-/// Names of users and groups by number, of the system's files.
+/// User and group names by ID, from `/etc/passwd` and `/etc/group`.
 pub(crate) struct UserDatabase {
     users: BTreeMap<u32, String>,
     groups: BTreeMap<u32, String>,
@@ -529,7 +529,7 @@ mod tests {
         assert_eq!(remaining, ["/a", "/a.b", "/a0", "/ab/c"]);
     }
 
-    /// A part of the path becomes a link while it is read.
+    /// A path component is swapped with a symlink while reads are in progress.
     #[test]
     fn symlink_swap_race_cannot_escape() {
         use rustix::fs::{CWD, RenameFlags, renameat_with};

@@ -1,4 +1,4 @@
-//! What the fuzz targets and the tests of their corpora do with an input. Not part of the interface.
+//! Entry points for the fuzz targets and their corpus tests. Not part of the public API.
 
 use crate::{chunking::ChunkAssembler, grpc_framing, grpc_limits::MessageProgress};
 use axum::body::Body;
@@ -9,7 +9,7 @@ use tepui_proto::tepui::agent::v1::{AgentMessage, agent_message::Kind};
 
 pub use crate::zookeeper::fuzz_response as zookeeper;
 
-/// Frames of an agent's link: a message, or pieces of one.
+/// Fuzzes agent link frames: whole messages, or chunks to reassemble.
 pub fn frames(data: &[u8]) {
     let mut reassembler = ChunkAssembler::default();
     let mut rest = data;
@@ -25,8 +25,8 @@ pub fn frames(data: &[u8]) {
     }
 }
 
-/// Messages of gRPC, of which the first byte says how large the pieces are in which they come. They end where they end,
-/// however they are cut.
+/// Fuzzes gRPC framing. The first byte selects the chunk size; message boundaries must not depend
+/// on it.
 pub fn grpc(data: &[u8]) {
     let Some((size, bytes)) = data.split_first() else {
         return;
@@ -49,7 +49,8 @@ pub fn grpc(data: &[u8]) {
     );
 }
 
-/// The messages of a body that comes in pieces of this size, and why there are no more.
+/// Returns the messages of a body delivered in chunks of `chunk_size`, and the error that ended it,
+/// if any.
 fn read_messages(
     bytes: &[u8],
     chunk_size: usize,

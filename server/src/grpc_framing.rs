@@ -1,10 +1,11 @@
-//! Messages of gRPC on streams of which there are thousands, most of them silent.
+//! gRPC length-prefix framing without per-stream buffers, for thousands of mostly idle streams.
 //!
-//! The library keeps two buffers for each stream, as large as the most that ever went through at once: 40 KB for
-//! an agent that was given forty tasks. Here a message is read from the piece of the body that it came in, and
-//! what leaves is written into memory that goes with it. Between two messages a stream holds nothing.
+//! The gRPC library keeps two buffers per stream, each as large as the biggest burst so far: 40 KB
+//! for an agent that was sent forty tasks. This module decodes a message directly from the body
+//! chunk that contains it, and encodes into a buffer that is sent with the message. A stream holds
+//! no memory between messages.
 //!
-//! On the wire nothing differs (gRPC over HTTP/2, "Length-Prefixed-Message").
+//! The wire format is unchanged (gRPC over HTTP/2, "Length-Prefixed-Message").
 
 use crate::grpc_limits::PREFIX_LEN;
 use axum::body::Body;
@@ -15,35 +16,35 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use std::convert::Infallible;
 
-/// Why a stream cannot be read on. It would be the same if it were sent again.
+/// A framing error that ends the stream. Resending the same data would fail again.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FramingError {
-    /// Nobody has offered that.
+    /// The message is compressed, although compression was never negotiated.
     #[error("compressed messages are not supported")]
     Compressed,
-    /// Told by its head, before any of it is kept.
+    /// The length prefix exceeds the limit. Detected before any of the message is buffered.
     #[error("message of {length} bytes exceeds the limit of {limit}")]
     TooLong {
-        /// As announced.
+        /// The length from the prefix.
         length: usize,
-        /// What the reader takes.
+        /// The reader's maximum message size.
         limit: usize,
     },
 }
 
-/// The messages of a request.
+/// Reads length-prefixed gRPC messages from a body.
 #[derive(Debug)]
 pub struct MessageReader {
     body: Body,
     max_len: usize,
-    /// What has come and was not looked at.
+    /// Received bytes that have not been parsed yet.
     chunk: Bytes,
-    /// A message that began in an earlier piece, with its head.
+    /// An incomplete message from earlier chunks, including its prefix.
     partial: Vec<u8>,
 }
 
 impl MessageReader {
-    /// For messages of at most so many bytes.
+    /// Creates a reader for messages of at most the given number of bytes.
     pub fn new(body: Body, most: usize) -> MessageReader {
         MessageReader {
             body,
@@ -53,11 +54,11 @@ impl MessageReader {
         }
     }
 
-    /// What `read` makes of the next message; nothing when the stream has ended or broken, also within one. Nothing
-    /// is lost when the future is dropped.
+    /// Reads the next message and returns the result of `decode`. Returns `None` if the stream ends
+    /// or fails, even in the middle of a message. Cancel safe.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`FramingError`].
     pub async fn next<T>(
         &mut self,
         decode: impl FnOnce(&[u8]) -> T,
@@ -90,10 +91,11 @@ impl MessageReader {
         }
     }
 
-    /// The same for the next one that is not empty: by those an end of a [link](crate::links) says that it is there.
+    /// Like [`Self::next`], but skips empty messages, which are the heartbeats of an [agent
+    /// link](crate::links).
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`FramingError`].
     pub async fn next_non_empty<T>(
         &mut self,
         decode: impl Fn(&[u8]) -> T,
@@ -106,7 +108,8 @@ impl MessageReader {
         }
     }
 
-    /// Where the message ends that these bytes begin with, once its head is there.
+    /// Returns the end offset of the message at the start of `bytes`, or `None` if its prefix is
+    /// incomplete.
     fn message_end(&self, bytes: &[u8]) -> Result<Option<usize>, FramingError> {
         let Some([is_compressed, length @ ..]) = bytes.first_chunk::<PREFIX_LEN>() else {
             return Ok(None);
@@ -125,23 +128,24 @@ impl MessageReader {
     fn consume(&mut self, bytes: usize) {
         self.chunk.advance(bytes);
         if self.chunk.is_empty() {
-            // Even an empty one keeps the buffer of its connection.
+            // Even an empty slice keeps the connection's read buffer alive.
             self.chunk = Bytes::new();
         }
     }
 }
 
-/// Appends a message to those that leave together.
+/// Appends a length-prefixed message to an outgoing batch.
 pub fn append_message(message: &impl prost::Message, batch: &mut Vec<u8>) {
     let length = message.encoded_len();
     batch.reserve(PREFIX_LEN + length);
     batch.push(0);
-    // Nothing that is kept in memory as one message comes near 4 GiB.
+    // No single in-memory message comes near 4 GiB.
     batch.extend_from_slice(&(length as u32).to_be_bytes());
     message.encode_raw(batch);
 }
 
-/// An answer of batches that [`put`] has made, which ends well when they end.
+/// Returns a gRPC response that streams batches built by [`append_message`] and then ends with
+/// status OK.
 pub fn streaming_response(batches: impl Stream<Item = Vec<u8>> + Send + 'static) -> Response<Body> {
     let end = stream::once(async {
         let mut trailers = HeaderMap::new();

@@ -1,8 +1,8 @@
-//! Messages of gRPC while they come: bounded in time, and long ones in memory, as other bodies are.
+//! Time and memory limits on incoming gRPC messages, matching those on other request bodies.
 //!
-//! Who reads such a request keeps what has come of a message until it is whole, on up to 200 streams of one
-//! connection. So the bytes pass here first, and what does not keep to the bounds ends its stream. Between two
-//! messages a stream may rest for as long as it likes.
+//! The gRPC decoder buffers each message until it is complete, on up to 200 streams per connection.
+//! Request bodies therefore pass through this module first, which fails any stream that exceeds a
+//! limit. A stream may be idle between messages indefinitely.
 
 use crate::{
     body::{BODY_READ_TIMEOUT, LARGE_BODY_BUDGET},
@@ -16,12 +16,12 @@ use hyper::body::Frame;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Bytes of a message that are read however many there are.
+/// Bytes of each message that may be read without a reservation in the body budget.
 const UNBUDGETED_BYTES: usize = 64 << 10;
-/// Before each message: whether it is compressed, and its length.
+/// Length of the gRPC message prefix: a compression flag and a 4-byte length.
 pub(crate) const PREFIX_LEN: usize = 5;
 
-/// Why a stream ends.
+/// Error that terminates a request stream.
 #[derive(Debug, thiserror::Error)]
 enum GrpcReadError {
     #[error("timed out receiving a gRPC message")]
@@ -30,7 +30,7 @@ enum GrpcReadError {
     Body(#[from] axum::Error),
 }
 
-/// The same body, within these bounds.
+/// Wraps a gRPC request body so that the limits apply to each of its messages.
 pub(crate) fn limit_messages(body: Body) -> Body {
     limit_messages_with_timeout(body, BODY_READ_TIMEOUT)
 }
@@ -50,18 +50,19 @@ fn limit_messages_with_timeout(body: Body, timeout: Duration) -> Body {
 
 struct LimitedReader {
     body: Body,
-    /// For the beginning of a message, and then for its rest.
+    /// Applies once to the first [`UNBUDGETED_BYTES`] of a message and once more to the remainder.
     timeout: Duration,
     message: MessageProgress,
-    /// Of a long message, until something is asked for behind it: by then it has been made sense of.
+    /// Budget reserved for a large message. It is held until the consumer reads past the message,
+    /// by which time it has been decoded.
     reservation: Option<BodyReservation>,
 }
 
-/// How far the current message has come.
+/// Tracks how much of the current gRPC message has been received.
 #[derive(Debug, Default)]
 pub(crate) struct MessageProgress {
     prefix: [u8; PREFIX_LEN],
-    /// Bytes of the head that have come.
+    /// Number of prefix bytes received so far.
     prefix_received: usize,
     declared_len: usize,
     received: usize,
@@ -69,7 +70,7 @@ pub(crate) struct MessageProgress {
 }
 
 impl MessageProgress {
-    /// Takes note of what has come; whether a message has ended in it.
+    /// Accounts for the received `bytes` and returns whether they complete at least one message.
     pub(crate) fn advance(&mut self, mut bytes: &[u8]) -> bool {
         let mut message_ended = false;
         while !bytes.is_empty() {
@@ -95,7 +96,7 @@ impl MessageProgress {
 }
 
 impl MessageProgress {
-    /// What of it has come: its head, and bytes behind that.
+    /// Returns the prefix bytes and the number of payload bytes received so far.
     pub(crate) fn progress(&self) -> (&[u8], usize) {
         (&self.prefix[..self.prefix_received], self.received)
     }
@@ -107,13 +108,13 @@ impl LimitedReader {
             let Some(frame) = self.next_frame().await? else {
                 return Ok(None);
             };
-            // Trailers say nothing here.
+            // Trailers are ignored.
             if let Ok(bytes) = frame?.into_data() {
                 break bytes;
             }
         };
         if self.message.advance(&bytes) && self.message.started_at.is_some() {
-            // It was of the one before.
+            // The reservation belonged to the previous message.
             self.reservation = None;
         }
         if let Some(started_at) = &mut self.message.started_at
@@ -126,7 +127,7 @@ impl LimitedReader {
                     .reserve(received, declared_len, started_at.elapsed())
                     .await,
             );
-            // Its rest has as much time as its beginning.
+            // Restart the timeout for the remainder of the message.
             *started_at = Instant::now();
         }
         Ok(Some(bytes))
@@ -169,7 +170,8 @@ mod tests {
         [prefix, vec![b'x'; length as usize]].concat()
     }
 
-    /// What comes through of a body in pieces, of which there are never more.
+    /// Passes `sent` through the limits in chunks, on a stream that then stays idle. Returns the
+    /// number of bytes read.
     async fn read_in_chunks(sent: &[u8], chunk_size: usize) -> Result<usize, String> {
         let chunks: Vec<_> = sent
             .chunks(chunk_size)

@@ -1,7 +1,9 @@
-//! How long a client takes over the head of a request.
+//! Timeout for reading request headers (Slowloris protection).
 //!
-//! A connection may be silent for as long as it likes: clients of Mesos keep theirs, and take the loss of one for the
-//! loss of the master. Who has begun to ask has to come to an end ([`Guests::sweep`](crate::guests::Guests::sweep)).
+//! A connection may stay idle indefinitely, because Mesos clients keep their connections open and
+//! treat a closed one as the loss of the master. Once a client starts a request, it must complete
+//! the headers in time
+//! ([`ConnectionTracker::close_timed_out`](crate::connection_limits::ConnectionTracker::close_timed_out)).
 
 use crate::connection_limits::ConnectionSlot;
 use std::{
@@ -12,7 +14,8 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A connection of HTTP/1 that notes when something comes.
+/// Wraps an HTTP/1 connection and reports incoming data to its slot, which starts the header
+/// timeout.
 pub(crate) struct HeaderTimeoutIo<T> {
     pub(crate) io: T,
     pub(crate) slot: Arc<ConnectionSlot>,

@@ -1,12 +1,13 @@
-//! What every exchange owes to HTTP, whoever answers it.
+//! Middleware for every HTTP request and response: method check, CSRF protection, login throttling
+//! and draining of unread bodies.
 //!
-//! Each request of a port passes here, and each answer. A method that HTTP does not know is
-//! refused. An answer may be ready before its request's body was read (who asks is not admitted,
-//! the place does not exist, another master leads): over HTTP/1.1 the next request on the
-//! connection would then begin in the middle of that body. So the rest of it is read and
-//! forgotten, as far as it comes soon, and a connection on which something is left says that it
-//! closes. HTTP/2 has streams for that, but a client that is told to stop sending may lose the answer
-//! that comes with it, as curl 7.88 does: so it is read there, too.
+//! Non-standard methods are rejected. A response may be ready before the request body has been read
+//! (authentication failed, the path does not exist, or another master is the leader). Over HTTP/1.1
+//! the next request on the connection would then start in the middle of that body. The rest of the
+//! body is therefore drained if it arrives soon; otherwise the response has `Connection: close`.
+//!
+//! HTTP/2 could reset the stream instead, but some clients, such as curl 7.88, lose the response
+//! when told to stop sending. The body is therefore drained there too.
 
 use crate::{
     accounts, connection_limits::ConnectionSlot, csrf, grpc_limits, links,
@@ -27,13 +28,13 @@ use std::{
 };
 use tower::ServiceExt;
 
-/// How long, and how far, a body is read on that nobody wants: a client that still sends when
-/// its connection closes may never see why.
+/// Time and size limits for draining an unread body. A client that is still sending when its
+/// connection closes may never see the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_DRAIN_BYTES: usize = 256 << 20;
 
-/// Every method of HTTP itself, but for the one that asks a proxy for a tunnel. Those of its
-/// extensions (PROPFIND, PURGE ...) mean nothing here.
+/// All standard HTTP methods except CONNECT. Extension methods (PROPFIND, PURGE ...) are not
+/// supported.
 const ALLOWED_METHODS: [Method; 8] = [
     Method::DELETE,
     Method::GET,
@@ -45,28 +46,28 @@ const ALLOWED_METHODS: [Method; 8] = [
     Method::TRACE,
 ];
 
-/// Whose a request is, as far as its connection tells.
+/// Per-connection state shared by the requests on that connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionContext {
-    /// Its place, to which answers are accounted.
+    /// The connection's slot, to which responses are charged.
     pub(crate) slot: Arc<ConnectionSlot>,
-    /// Passwords that were wrong.
+    /// The listener's rate limit on failed logins.
     pub(crate) login_throttle: Arc<LoginThrottle>,
     pub(crate) peer: SocketAddr,
-    /// This service's own name, on a connection over loopback.
+    /// This service's own host name, if the connection is over loopback.
     pub(crate) loopback_name: Option<Arc<str>>,
-    /// Nobody on the way reads along, or that may be.
+    /// Whether the connection uses TLS, or plaintext is allowed.
     pub(crate) meets_tls_policy: bool,
-    /// Whom the client's certificate names.
+    /// The principal from the client's certificate.
     pub(crate) principal: Option<HeaderValue>,
-    /// What the connection goes on as behind its last answer.
+    /// The agent link that takes over the connection after its last response.
     pub(crate) upgrade: Mutex<Option<links::AcceptedUpgrade>>,
 }
 
-/// Has the router answer a request.
+/// Handles one request, passing it to the router unless it is rejected first.
 ///
 /// # Errors
-/// None: the router has an answer to everything.
+/// Never fails: the router responds to every request.
 pub(crate) async fn handle_request(
     router: Router,
     mut request: Request<Incoming>,
@@ -78,7 +79,7 @@ pub(crate) async fn handle_request(
     request
         .extensions_mut()
         .insert(ConnectInfo(connection.peer));
-    // Nobody else has a word in that.
+    // Clients must not be able to set this header.
     request.headers_mut().remove(accounts::VERIFIED_PRINCIPAL);
     if let Some(principal) = &connection.principal {
         let headers = request.headers_mut();
@@ -109,7 +110,7 @@ pub(crate) async fn handle_request(
             respond::unknown_method(request.method())
         }
         None => {
-            // Kept until there is room for the answer.
+            // Hold the permit until the response fits in the connection's quota.
             let _request_permit = connection
                 .slot
                 .acquire_request_permit(request.headers())
@@ -133,7 +134,8 @@ pub(crate) async fn handle_request(
                 .upgrade
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner) = accepted;
-            // It stays at work: what comes from here on is the head of no other request.
+            // Leave the request in flight, so that link traffic is not mistaken for the headers of
+            // another request.
             return Ok(response);
         }
     }
@@ -141,7 +143,8 @@ pub(crate) async fn handle_request(
     Ok(response)
 }
 
-/// Has the router answer who does not have to wait for having guessed at passwords.
+/// Passes a request to the router unless the client is throttled for failed logins, and counts a
+/// wrong password.
 async fn route_throttled(
     router: Router,
     request: Request<Body>,
@@ -172,12 +175,12 @@ async fn route_throttled(
     Ok(response)
 }
 
-/// Where a body goes that is dropped before its end, and whether any of it was asked for.
+/// Receives a body that is dropped before its end, together with whether it was ever polled.
 type UnreadBody = Arc<Mutex<Option<(Incoming, bool)>>>;
 
-/// A request's body as handlers see it.
+/// The request body passed to handlers. If dropped early, it moves the remainder to [`UnreadBody`].
 struct RequestBody {
-    /// Until its end.
+    /// `None` once the body has ended.
     body: Option<Incoming>,
     was_polled: bool,
     unread: UnreadBody,
@@ -221,14 +224,16 @@ impl Drop for RequestBody {
     }
 }
 
-/// Whether nothing of the request is left on its connection, after reading what comes soon.
+/// Drains the unread part of the body within the limits. Returns whether the request was fully
+/// consumed.
 async fn drain_body(unread: &UnreadBody, expects_continue: bool) -> bool {
     let remaining = unread.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Some((mut body, was_polled)) = remaining else {
         return true;
     };
     if expects_continue && !was_polled {
-        // The client waits for a word before it sends, and this answer is the word.
+        // The client is waiting for `100 Continue` before it sends the body, and gets this response
+        // instead.
         return false;
     }
     let drain = async {
@@ -244,7 +249,7 @@ async fn drain_body(unread: &UnreadBody, expects_continue: bool) -> bool {
         }
         false
     };
-    // However far it came: the answer leaves now.
+    // After the timeout, send the response however much is left.
     tokio::time::timeout(DRAIN_TIMEOUT, drain)
         .await
         .unwrap_or(false)
@@ -266,7 +271,7 @@ mod tests {
         net::TcpStream,
     };
 
-    /// A server that reads bodies at `/read` alone.
+    /// Starts a server that reads the request body only at `/read`.
     async fn start_server() -> (SocketAddr, ShutdownSignal) {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
         let (address, stop) = (listener.address(), ShutdownSignal::new());
@@ -284,7 +289,7 @@ mod tests {
         (address, stop)
     }
 
-    /// A client that keeps its connection.
+    /// An HTTP/1.1 client with a persistent connection.
     struct TestClient(BufReader<TcpStream>);
 
     impl TestClient {
@@ -292,7 +297,7 @@ mod tests {
             TestClient(BufReader::new(TcpStream::connect(address).await.unwrap()))
         }
 
-        /// Status, whether the connection is said to close, and the answer's body.
+        /// Returns the status, whether `Connection: close` is set, and the body.
         async fn read_response(&mut self) -> (u16, bool, String) {
             let (mut status, mut closes, mut length) = (0, false, 0);
             loop {
@@ -322,7 +327,7 @@ mod tests {
         }
     }
 
-    /// A body as it goes over the wire, announced or in chunks.
+    /// Encodes a body with `Content-Length` or chunked transfer encoding.
     fn encode_body(length: usize, chunked: bool) -> Vec<u8> {
         let body = vec![b'x'; length];
         if !chunked {
@@ -368,11 +373,11 @@ mod tests {
     #[tokio::test]
     async fn undrained_body_sets_connection_close() {
         let (address, stop) = start_server().await;
-        // The client would send its body after a word that it never gets.
+        // The client waits for a `100 Continue` that is never sent.
         let expect_continue = b"Expect: 100-continue\r\nContent-Length: 10\r\n\r\n";
-        // The rest does not come.
+        // The rest of the body never arrives.
         let truncated = b"Content-Length: 10\r\n\r\nabc";
-        // Beyond what is taken, and it does not come either.
+        // The body exceeds the size limit and never arrives.
         let oversized = b"Content-Length: 1000000000000\r\n\r\n";
         for (path, rest, status) in [
             ("/closed", &expect_continue[..], 401),
@@ -386,7 +391,8 @@ mod tests {
             let mut trailing = Vec::new();
             assert_eq!(client.0.read_to_end(&mut trailing).await.unwrap(), 0);
         }
-        // A body that is asked for is sent, and the connection goes on.
+        // If the handler reads the body, the client gets `100 Continue` and the connection stays
+        // open.
         let mut client = TestClient::connect(address).await;
         client.send("POST /read HTTP/1.1", expect_continue).await;
         assert_eq!(client.read_response().await.0, 100);
@@ -395,7 +401,7 @@ mod tests {
         stop.stop();
     }
 
-    /// With an answer before the end of its request comes the order to send no more.
+    /// Responding before the end of the request would also reset the stream.
     #[tokio::test]
     async fn unread_body_does_not_reset_http2_stream() {
         let (address, stop) = start_server().await;
@@ -406,7 +412,7 @@ mod tests {
         let mut client = client.ready().await.unwrap();
         let request = http::Request::post("http://x/closed").body(()).unwrap();
         let (mut response, mut request_body) = client.send_request(request, false).unwrap();
-        // An answer that does not wait is here by then.
+        // A response that did not wait for the body would arrive during these round trips.
         for _ in 0..20 {
             pings.ping(h2::Ping::opaque()).await.unwrap();
         }

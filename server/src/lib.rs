@@ -1,15 +1,18 @@
-//! What masters and agents share at the door: one port for HTTP/1.1, HTTP/2 and gRPC,
-//! bodies and answers by Mesos' rules, paths as libprocess had them, files, flags, logs.
+//! Server library shared by the master, the agent and the built-in schedulers.
+//!
+//! Provides a single port for HTTP/1.1, HTTP/2 and gRPC, Mesos-compatible request and response
+//! handling, libprocess-style routing, file serving, flags and logging.
 //!
 //! # Invariants
 //!
-//! - What a client sends is bounded: headers in size and time, bodies in size also when
-//!   they are compressed, connections in number.
-//! - A refusal is a status with a text that names what was wrong; it never ends a process.
-//! - Nobody comes to a path without what its row in the table of routes asks for.
-//! - A browser does nothing here that a page of others made it do.
-//! - No file outside an attached folder can be read, whatever the path says.
-//! - The environment is read by the flags alone.
+//! - Client input is limited: headers in size and time, bodies in size (also after decompression),
+//!   and connections in number.
+//! - A rejected request gets a status code and a message that names the cause; it never terminates
+//!   the process.
+//! - No request reaches a handler without the access that its route requires.
+//! - A browser cannot be made to perform cross-site actions (CSRF).
+//! - No file outside an attached directory can be read, whatever path is requested.
+//! - Only the [`flags`](mod@flags) module reads the environment.
 
 pub mod access;
 pub mod accounts;

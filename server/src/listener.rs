@@ -1,4 +1,4 @@
-//! One port: HTTP/1.1 and HTTP/2, gRPC among it, in clear text or over TLS.
+//! TCP listener that serves HTTP/1.1, HTTP/2 and gRPC on one port, in plaintext or over TLS.
 
 use crate::{
     auth::BasicAuthenticator,
@@ -36,34 +36,37 @@ use tokio::{
     time::timeout,
 };
 
-/// Connections at a time, however many files may be open. Every agent and every scheduler holds one or
-/// two.
+/// Maximum number of connections, regardless of the open-file limit. Each agent and scheduler holds
+/// one or two.
 const MAX_CONNECTIONS: usize = 200_000;
-/// Files that are left for everything else at least: logs, disks, other masters, tasks.
+/// Minimum number of file descriptors reserved for other uses: logs, disks, other masters and
+/// tasks.
 const MIN_RESERVED_FDS: usize = 128;
-/// Connections that may wait to be accepted; the kernel may allow fewer. All agents come at
-/// once after a master's restart, and those beyond it are reset.
+/// Length of the accept queue; the kernel may cap it. After a master restart all agents connect at
+/// once, and connections beyond the backlog are reset.
 const BACKLOG: u32 = 16_384;
-/// A client that has begun to speak has so long for the first word, a TLS handshake, and then for the headers of each request.
+/// Timeout, from the first byte, for protocol detection and the TLS handshake, and then for the
+/// headers of each request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes of headers taken.
+/// Maximum size of the request headers.
 const MAX_HEADER_BYTES: usize = 64 << 10;
-/// Windows of HTTP/2: a stream must be able to carry the offers of a large cluster.
+/// HTTP/2 flow-control windows. A stream must be able to carry the offers of a large cluster.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
-/// Requests at a time on one connection of HTTP/2.
+/// Maximum number of concurrent requests per HTTP/2 connection.
 const MAX_CONCURRENT_STREAMS: u32 = 200;
-/// Requests of one connection that were reset and not looked at yet; then it ends.
+/// Maximum number of HTTP/2 streams that were reset before being accepted. Above it, the connection
+/// is closed.
 const MAX_PENDING_RESETS: usize = 20;
-/// A client that is sent something and takes none of it for this long is cut off: what
-/// waits for it costs memory, and its end is what frees the rest.
+/// A client that reads none of its pending data for this long is disconnected. Its buffered
+/// responses use memory that only closing the connection frees.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// A silent connection is asked after so long whether the other end is still there.
+/// Idle time before TCP keepalive probes start.
 const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-/// How long open requests may take to finish at shutdown.
+/// How long in-flight requests may take to finish at shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
-/// A listening socket that is not served yet.
+/// A bound socket that is not being served yet.
 #[derive(Debug)]
 pub struct Listener {
     listener: TcpListener,
@@ -73,14 +76,14 @@ pub struct Listener {
     authority: Reloadable<BasicAuthenticator>,
 }
 
-/// What a port bears; tests have less patience.
+/// Connection limit and timeouts of a listener. Tests use lower values.
 #[derive(Debug, Clone, Copy)]
 struct ListenerLimits {
-    /// Connections at a time.
+    /// Maximum number of concurrent connections.
     max_connections: usize,
-    /// For what a client has begun to say.
+    /// Timeout for completing a handshake or request headers.
     header_timeout: Duration,
-    /// For a client to take something of an answer.
+    /// Timeout for a client that does not read its response.
     stall_timeout: Duration,
 }
 
@@ -89,7 +92,7 @@ impl ListenerLimits {
         ListenerLimits::for_open_file_limit(system::open_file_limit())
     }
 
-    /// Of a process that may open so many files.
+    /// Returns the limits for a process with the given open-file limit.
     fn for_open_file_limit(open_file_limit: usize) -> ListenerLimits {
         let reserve = (open_file_limit / 4).clamp(MIN_RESERVED_FDS, 16 * MIN_RESERVED_FDS);
         ListenerLimits {
@@ -102,28 +105,28 @@ impl ListenerLimits {
     }
 }
 
-/// Stops a served listener.
+/// Signal that shuts down a running listener.
 #[derive(Debug, Clone)]
 pub struct ShutdownSignal {
     sender: Arc<watch::Sender<bool>>,
 }
 
 impl ShutdownSignal {
-    /// A signal that nobody waits for yet.
+    /// Creates a signal that has not been triggered.
     pub fn new() -> ShutdownSignal {
         ShutdownSignal {
             sender: Arc::new(watch::channel(false).0),
         }
     }
 
-    /// Tells everybody to stop.
+    /// Triggers the signal, waking all waiters.
     pub fn stop(&self) {
         self.sender.send_replace(true);
     }
 
-    /// Waits until told to stop.
+    /// Waits until the signal is triggered.
     pub async fn stopped(&self) {
-        // The sender lives as long as this.
+        // Cannot fail: `self` keeps the sender alive.
         let _ = self.sender.subscribe().wait_for(|it| *it).await;
     }
 }
@@ -135,10 +138,11 @@ impl Default for ShutdownSignal {
 }
 
 impl Listener {
-    /// Binds the address; port 0 takes a free one.
+    /// Binds to `address`. Port 0 selects a free port.
     ///
     /// # Errors
-    /// The address is in use or not of this machine; the text says which address, and who has it.
+    /// The address is in use or does not belong to this host. The message names the address and the
+    /// process that holds it.
     pub async fn bind(address: SocketAddr) -> std::io::Result<Listener> {
         let listener =
             listen(address).map_err(|error| port_owner::describe_bind_error(address, &error))?;
@@ -152,33 +156,35 @@ impl Listener {
         })
     }
 
-    /// With the host name that clients are told to come to.
+    /// Sets the host name that is advertised to clients.
     #[must_use]
     pub fn with_host_name(mut self, name: &str) -> Listener {
         self.host_name = name.into();
         self
     }
 
-    /// Speaking TLS, when there are settings for it.
+    /// Enables TLS if `tls` is set.
     #[must_use]
     pub fn with_tls(mut self, tls: Option<ListenerTls>) -> Listener {
         self.tls = tls;
         self
     }
 
-    /// Knowing who can prove who it is: when there are too many connections, those of others go.
+    /// Sets the accounts used to identify authenticated connections. At the connection limit, only
+    /// other connections are evicted.
     #[must_use]
     pub fn with_authority(mut self, authority: Reloadable<BasicAuthenticator>) -> Listener {
         self.authority = authority;
         self
     }
 
-    /// Where it listens.
+    /// Returns the bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves until told to stop; open requests get a moment to finish.
+    /// Serves requests until `stop` is triggered, then gives in-flight requests a short grace
+    /// period.
     pub async fn serve(self, router: Router, stop: ShutdownSignal) {
         self.serve_with_limits(router, stop, ListenerLimits::for_process())
             .await;
@@ -207,7 +213,8 @@ impl Listener {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(&error) {
-                        // The rest of the process needs descriptors more than strangers do.
+                        // Out of file descriptors: the rest of the process takes priority over
+                        // unauthenticated clients.
                         tracker.evict_unauthenticated();
                     }
                     context.warn_throttled(None, "cannot accept a connection", &error.to_string());
@@ -229,18 +236,18 @@ impl Listener {
             slot_handle.set_task(task.abort_handle());
         }
         drop(self.listener);
-        // Streams never end by themselves: they are cut after the moment.
+        // Streaming responses never finish, so stop waiting after the grace period.
         let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, graceful.shutdown()).await;
     }
 }
 
-/// What all connections of a port have in common.
+/// State shared by all connections of a listener.
 struct ListenerContext {
     router: Router,
     http: auto::Builder<TokioExecutor>,
     tls: Option<ListenerTls>,
     host_name: Arc<str>,
-    /// For a client that has begun.
+    /// Timeout for protocol detection and the TLS handshake, from the first byte.
     handshake_timeout: Duration,
     stop: ShutdownSignal,
     login_throttle: Arc<LoginThrottle>,
@@ -248,7 +255,7 @@ struct ListenerContext {
 }
 
 impl ListenerContext {
-    /// Logs what strangers may cause as often as they like.
+    /// Logs a rate-limited warning, for errors that unauthenticated clients can trigger at will.
     fn warn_throttled(&self, peer: Option<SocketAddr>, message: &'static str, problem: &str) {
         if let Some(times) = self.log_throttle.record(problem) {
             let peer = peer.map(tracing::field::display);
@@ -256,7 +263,7 @@ impl ListenerContext {
         }
     }
 
-    /// Serves a connection until its end.
+    /// Serves a connection until it closes.
     async fn serve_connection(
         self: Arc<Self>,
         socket: TcpStream,
@@ -264,7 +271,8 @@ impl ListenerContext {
         slot: Arc<ConnectionSlot>,
         watcher: Watcher,
     ) {
-        // Apart: an agent's link outlasts it, and needs a small part of its room.
+        // Boxed, because an agent link outlives this future and needs only a fraction of its
+        // memory.
         let link = Box::pin(self.serve_http(socket, peer, slot, watcher)).await;
         if let Some(link) = link
             && let Err(error) = link.run().await
@@ -273,7 +281,7 @@ impl ListenerContext {
         }
     }
 
-    /// Serves a connection for as long as it speaks HTTP; what it goes on as.
+    /// Serves HTTP on a connection. Returns the agent link if the connection was upgraded.
     async fn serve_http(
         self: Arc<Self>,
         socket: TcpStream,
@@ -281,16 +289,17 @@ impl ListenerContext {
         slot: Arc<ConnectionSlot>,
         watcher: Watcher,
     ) -> Option<AcceptedUpgrade> {
-        // Latency of small frames matters more than their number.
+        // The latency of small frames matters more than the number of packets.
         let _ = socket.set_nodelay(true);
-        // A kernel without it leaves such clients to their own time-outs.
+        // If the kernel lacks `TCP_USER_TIMEOUT`, stalled clients are left to their own timeouts.
         let stall_timeout_ms = STALL_TIMEOUT.as_millis() as u32;
         let _ = sockopt::set_tcp_user_timeout(&socket, stall_timeout_ms);
         let _ = sockopt::set_tcp_keepidle(&socket, TCP_KEEPALIVE_IDLE);
         let _ = sockopt::set_socket_keepalive(&socket, true);
         let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
         let opened = async {
-            // Some clients open a connection long before they need it.
+            // Start the timeout at the first byte: some clients connect long before they send a
+            // request.
             let _ = socket.peek(&mut [0]).await;
             timeout(
                 self.handshake_timeout,
@@ -333,7 +342,8 @@ impl ListenerContext {
         });
         let (router, service_context) = (self.router.clone(), connection_context.clone());
         let service = tower::service_fn(move |request: http::Request<Incoming>| {
-            // Apart: a stream keeps the room of this future for as long as it lasts, and each agent has one.
+            // Boxed, because a stream would otherwise keep this future's memory for its whole
+            // lifetime, and every agent has a stream.
             Box::pin(http_middleware::handle_request(
                 router.clone(),
                 request,
@@ -349,7 +359,7 @@ impl ListenerContext {
         };
         let service = TowerToHyperService::new(service);
         let connection = http.serve_connection_with_upgrades(TokioIo::new(io), service);
-        // What goes wrong on one connection is the client's to know.
+        // Errors on a single connection concern only its client, so log them at debug level.
         if let Err(error) = watcher.watch(connection.into_owned()).await {
             tracing::debug!(%peer, error, "connection closed with an error");
         }
@@ -358,14 +368,14 @@ impl ListenerContext {
     }
 }
 
-/// How HTTP is spoken.
+/// Returns the HTTP/1 and HTTP/2 server configuration.
 fn http_builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
-        // As Mesos writes them: some clients compare.
+        // Mesos sends title-case header names, and some clients compare them case-sensitively.
         .title_case_headers(true)
-        // It would run between requests, too.
+        // hyper's timeout would also close connections that are idle between requests.
         .header_read_timeout(None)
         .max_buf_size(MAX_HEADER_BYTES)
         .half_close(false);
@@ -382,7 +392,8 @@ fn http_builder() -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// Cuts off those that take nothing, or come to no end, until told to stop.
+/// Periodically closes connections that have stalled or whose headers timed out, until `stop` is
+/// triggered.
 async fn run_timeout_sweeper(
     tracker: Arc<ConnectionTracker>,
     limits: ListenerLimits,
@@ -402,7 +413,7 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
         SocketAddr::V6(_) => TcpSocket::new_v6(),
     }?;
-    // A restart must not wait for connections of the last life to time out.
+    // A restart must not wait for the previous process's connections to leave TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
@@ -432,7 +443,7 @@ mod tests {
 
     async fn send_raw(address: SocketAddr, request: &[u8]) -> String {
         let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
-        // The server may answer and close before it has read everything.
+        // The server may respond and close before it has read the whole request.
         let _ = socket.write_all(request).await;
         let mut response = Vec::new();
         let _ = socket.read_to_end(&mut response).await;
@@ -467,7 +478,7 @@ mod tests {
         assert!(tokio::net::TcpStream::connect(address).await.is_err());
     }
 
-    /// Of 20 requests of one HTTP/2 connection that takes nothing.
+    /// Sends 20 requests on one HTTP/2 connection that accepts no response data.
     #[tokio::test]
     async fn zero_window_client_buffers_few_responses_and_is_closed() {
         let (address, stop, _task) = start_server_with_limits(ListenerLimits {
@@ -483,18 +494,18 @@ mod tests {
         // SETTINGS: an initial window of 0.
         bytes.extend(frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]));
         for request in 0..20 {
-            // HEADERS: GET http://x/large, and no more.
+            // HEADERS: GET http://x/large, with END_STREAM.
             let headers = b"\x82\x86\x41\x01x\x04\x06/large";
             bytes.extend(frame(1, 5, 2 * request + 1, headers));
         }
         let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
         socket.write_all(&bytes).await.unwrap();
         let mut response = Vec::new();
-        // It is cut off: the end comes.
+        // Returns when the server closes the connection.
         let _ = socket.read_to_end(&mut response).await;
         let (mut response_count, mut rest) = (0, &response[..]);
         while let [a, b, c, kind, _, _, _, _, _, tail @ ..] = rest {
-            // HEADERS.
+            // Count HEADERS frames.
             response_count += usize::from(*kind == 1);
             rest = &tail[u32::from_be_bytes([0, *a, *b, *c]) as usize..];
         }
@@ -559,10 +570,10 @@ mod tests {
             let _ = socket.read_to_end(&mut response).await;
             assert!(response.is_empty(), "{partial:?}: {response:?}");
         }
-        // Those that have said nothing meanwhile are there, whatever they said before.
+        // Idle connections are still open, whether or not they sent a request earlier.
         send_request(&mut reused).await;
         send_request(&mut idle).await;
-        // Also a second request has to come to an end.
+        // The header timeout also applies to later requests on a connection.
         reused.write_all(b"GET / HT").await.unwrap();
         while reused.read_u8().await.is_ok() {}
         stop.stop();

@@ -1,8 +1,9 @@
-//! The files of `--log_dir`, named as Mesos' are.
+//! Rotating log files in `--log_dir`, named like those of Mesos.
 //!
-//! There is one series for each severity, and a line is in that of its own severity and of all
-//! lower ones: `tepui-master.HOST.USER.log.INFO.20260131-120000.PID`. The newest has a link,
-//! `tepui-master.INFO`, and one with the name that readers of Mesos' log know, `mesos-master.INFO`.
+//! Each severity has its own series of files, named like
+//! `tepui-master.HOST.USER.log.INFO.20260131-120000.PID`. A line is written to the series of its
+//! severity and to those of all lower severities. Two symlinks point to the newest file:
+//! `tepui-master.INFO`, and `mesos-master.INFO` for tools that read Mesos logs.
 
 use crate::{files::UserDatabase, system::hostname};
 use std::{
@@ -16,16 +17,16 @@ use std::{
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Bytes after which a file is followed by the next one.
+/// File size in bytes at which the log is rotated.
 const MAX_FILE_SIZE: u64 = 64 << 20;
-/// Files kept of each severity.
+/// Number of files retained per severity.
 const MAX_FILES: usize = 10;
-/// Between two looks at what others - logrotate, for one - have done with a file.
+/// Interval between checks for external changes to the open file, such as by logrotate.
 const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Least important first: a line goes into the series up to its own.
+/// Severities in ascending order. A line is written to every series up to its own.
 const SEVERITIES: [&str; 3] = ["INFO", "WARNING", "ERROR"];
 
-/// Programs of Mesos whose links are kept for their readers.
+/// Returns the Mesos program names for which compatibility symlinks are maintained.
 fn mesos_program_names(program: &str) -> &'static [&'static str] {
     match program {
         "tepui-master" => &["mesos-master"],
@@ -34,7 +35,7 @@ fn mesos_program_names(program: &str) -> &'static [&'static str] {
     }
 }
 
-/// Writes lines of the log. Clones share the files.
+/// Writer for the log files. Clones share the files.
 #[derive(Debug, Clone)]
 pub(crate) struct LogFiles(Arc<Mutex<RotatingLog>>);
 
@@ -43,7 +44,7 @@ struct RotatingLog {
     dir: PathBuf,
     program: String,
     max_file_size: u64,
-    /// How long lines that are no warnings may wait.
+    /// Maximum time that lines below WARNING stay buffered.
     flush_interval: Duration,
     open_files: [Option<OpenLogFile>; SEVERITIES.len()],
 }
@@ -57,13 +58,13 @@ struct OpenLogFile {
     checked_at: Instant,
 }
 
-/// The link to the newest file with everything.
+/// Returns the path of the symlink to the current INFO file, which receives all severities.
 pub(crate) fn current_log_path(dir: &Path, program: &str) -> PathBuf {
     dir.join(format!("{program}.{}", SEVERITIES[0]))
 }
 
 impl LogFiles {
-    /// Makes the folder and the first file.
+    /// Creates the directory and the first log file.
     pub(crate) fn start(
         dir: &Path,
         program: &str,
@@ -80,7 +81,7 @@ impl LogFiles {
         log.open_files[0] = Some(log.open_next_file(SEVERITIES[0])?);
         let files = LogFiles(Arc::new(Mutex::new(log)));
         if !flush_interval.is_zero() {
-            // Lines that nobody follows up must not wait for ever.
+            // Flush periodically, so that a buffered line is written even if no other follows it.
             let log = Arc::downgrade(&files.0);
             let flush = move || {
                 while let Some(log) = log.upgrade() {
@@ -106,7 +107,8 @@ impl RotatingLog {
         for (index, name) in SEVERITIES.iter().enumerate().take(severity + 1) {
             let open = self.open_files[index].as_mut();
             if open.is_none_or(|it| it.is_moved_or_deleted() || it.size >= self.max_file_size) {
-                // Without another file the old one goes on: a full disk may have room again.
+                // If rotation fails, keep using the old file: a full disk may have space again
+                // later.
                 if let Ok(next) = self.open_next_file(name) {
                     self.open_files[index] = Some(next);
                 }
@@ -115,7 +117,7 @@ impl RotatingLog {
             let Some(open) = &mut self.open_files[index] else {
                 continue;
             };
-            // Whom could it be told?
+            // A failure to write the log cannot be logged.
             let _ = open.file.write_all(line);
             open.size += line.len() as u64;
             if severity > 0
@@ -134,7 +136,7 @@ impl RotatingLog {
             .for_each(OpenLogFile::flush);
     }
 
-    /// Begins the next file of a series, and removes the oldest ones.
+    /// Creates the next file for `severity`, updates the symlinks and removes the oldest files.
     fn open_next_file(&self, severity: &str) -> io::Result<OpenLogFile> {
         let (program, pid) = (&self.program, std::process::id());
         let user = UserDatabase::load().user_name(rustix::process::geteuid().as_raw());
@@ -146,14 +148,15 @@ impl RotatingLog {
                 number => format!("-{number}"),
             };
             let name = format!("{program}.{host}.{user}.log.{severity}.{time}{suffix}.{pid}");
-            // Others may cut it while it is open: what follows belongs to its new end.
+            // Use append mode, so that writes continue at the new end if another process truncates
+            // the file.
             let path = self.dir.join(&name);
             match File::options().append(true).create_new(true).open(path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
                 file => break (name, file?),
             }
         };
-        // As Mesos' are: what collects logs runs as somebody else.
+        // World-readable as in Mesos, because log collectors run as a different user.
         file.set_permissions(fs::Permissions::from_mode(0o644))?;
         for link in [program.as_str()]
             .iter()
@@ -171,7 +174,7 @@ impl RotatingLog {
         })
     }
 
-    /// Points a link to a file, unless it is that of another program which runs.
+    /// Points the symlink `link` to the file `name`, unless it belongs to another running program.
     fn update_symlink(&self, link: &str, name: &str) {
         let link = self.dir.join(link);
         if let Ok(target) = fs::read_link(&link) {
@@ -182,7 +185,8 @@ impl RotatingLog {
                 return;
             }
         }
-        // A reader finds the old file or the new one, and never none.
+        // Replace the symlink atomically, so that readers always find either the old or the new
+        // file.
         let temp_link = self.dir.join(format!(".{name}.link"));
         let linked = std::os::unix::fs::symlink(name, &temp_link)
             .and_then(|()| fs::rename(&temp_link, &link));
@@ -197,7 +201,8 @@ impl RotatingLog {
         let mut files: Vec<(SystemTime, PathBuf)> = entries
             .filter(|it| {
                 let name = it.file_name().to_string_lossy().into_owned();
-                // Its time and process, and nothing that others have added to it.
+                // Match only `TIME.PID`, not files to which other tools have added a suffix such as
+                // `.gz`.
                 let suffix = name.split_once(&marker).map_or("", |(_, suffix)| suffix);
                 name.starts_with(&prefix) && suffix.split('.').count() == 2
             })
@@ -206,14 +211,15 @@ impl RotatingLog {
         files.sort();
         let excess = files.len().saturating_sub(MAX_FILES);
         for (_, path) in files.drain(..excess) {
-            // Another master in this folder may have been quicker.
+            // Another master that logs to this directory may have removed it already.
             let _ = fs::remove_file(path);
         }
     }
 }
 
 impl OpenLogFile {
-    /// Whether the file has another name by now, or none. Looks seldom.
+    /// Returns whether the file has been renamed or deleted, and refreshes `size`. Checks at most
+    /// once per [`ROTATION_CHECK_INTERVAL`].
     fn is_moved_or_deleted(&mut self) -> bool {
         if self.checked_at.elapsed() < ROTATION_CHECK_INTERVAL {
             return false;
@@ -231,20 +237,20 @@ impl OpenLogFile {
     }
 
     fn flush(&mut self) {
-        // As above.
+        // A failure to write the log cannot be logged.
         let _ = self.file.flush();
         self.flushed_at = Instant::now();
     }
 }
 
-/// `20260131-120000`, in UTC.
+/// Formats `time` in UTC, as in `20260131-120000`.
 fn format_timestamp(time: SystemTime) -> String {
     let seconds = time
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
         .as_secs();
     let (day, second) = ((seconds / 86_400) as i64, seconds % 86_400);
-    // Days of the Gregorian calendar, in years that begin in March and eras of 400 of them.
+    // Convert days to a Gregorian date, using years that start in March and 400-year eras.
     let day = day + 719_468;
     let (era, day_of_era) = (day / 146_097, day % 146_097);
     let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
@@ -260,7 +266,7 @@ fn format_timestamp(time: SystemTime) -> String {
     )
 }
 
-/// One line, written when it is whole.
+/// Writer for one log line, which must be passed in a single `write` call.
 #[derive(Debug)]
 pub(crate) struct LogLineWriter<'a> {
     files: &'a LogFiles,
@@ -356,7 +362,7 @@ mod tests {
         let newest = current_log_path(dir.path(), "tepui-agent");
         let write = |line: &str| {
             let mut log = lock(&files.0);
-            // As if time had passed.
+            // Pretend that the check interval has elapsed.
             let open = log.open_files[0].as_mut().unwrap();
             open.checked_at = open
                 .checked_at
@@ -371,7 +377,7 @@ mod tests {
         let path = fs::canonicalize(&newest).unwrap();
         let moved = dir.path().join("moved");
         fs::rename(&path, &moved).unwrap();
-        // As `create` of logrotate does.
+        // Simulate logrotate's `create` option.
         File::create(&path).unwrap();
         write("three\n");
         assert_eq!(fs::read_to_string(&moved).unwrap(), "two\n");

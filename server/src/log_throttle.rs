@@ -1,4 +1,5 @@
-//! The same thing, again and again: told at once, and then once in a while with a count.
+//! Rate limit for repeated log messages: the first occurrence is logged immediately, later ones at
+//! most once a minute with a count.
 
 use std::{
     collections::BTreeMap,
@@ -6,18 +7,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two times that the same is told.
+/// Minimum interval between two log lines for the same key.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Different things that are remembered; all are forgotten when there are more.
+/// Maximum number of tracked keys. The table is cleared when it is full.
 const MAX_KEYS: usize = 1000;
 
-/// What was told when, and what has come since.
+/// Tracks, per key, when it was last logged and how often it has occurred since.
 #[derive(Debug, Default)]
 pub struct LogThrottle(Mutex<BTreeMap<String, (Instant, u64)>>);
 
 impl LogThrottle {
-    /// How often `what` has come since it was last told, this time included, when it is to be
-    /// told now.
+    /// Records an occurrence of `key`. If it should be logged now, returns the number of
+    /// occurrences since it was last logged, including this one.
     pub fn record(&self, key: &str) -> Option<u64> {
         self.record_at(key, Instant::now())
     }

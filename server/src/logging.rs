@@ -1,4 +1,4 @@
-//! Logs on standard error and in files, and their verbosity, which can be raised for a while.
+//! Logging to standard error and to files, with a verbosity that can be raised temporarily.
 
 use crate::{
     flags::{self, CommonFlags, FlagValueError, value::parse_duration},
@@ -32,13 +32,14 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// How a line is written.
+/// Format of log lines (`--log_format`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// An object with `timestamp`, `level`, `target`, `message` and the line's own fields.
+    /// One JSON object per line, with `timestamp`, `level`, `target`, `message` and the event's
+    /// fields.
     Json,
 }
 
@@ -53,7 +54,8 @@ impl flags::FlagValue for LogFormat {
 }
 
 impl LogFormat {
-    /// What writes lines so; in colours if `ansi` is wanted.
+    /// Builds a tracing layer that writes this format to `writer`. `ansi` enables colors in text
+    /// output.
     fn build_layer<S, W>(self, writer: W, ansi: bool) -> Box<dyn Layer<S> + Send + Sync>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
@@ -67,7 +69,7 @@ impl LogFormat {
     }
 }
 
-/// Writes each line as an object. There are no spans to be said.
+/// Formats each event as a JSON object. Spans are omitted because Tepui uses none.
 struct JsonFormatter;
 
 impl<S, N> FormatEvent<S, N> for JsonFormatter
@@ -98,7 +100,7 @@ where
     }
 }
 
-/// What a line says, by name.
+/// Collects the fields of an event into a JSON map.
 struct JsonFieldVisitor(Map<String, Value>);
 
 impl Visit for JsonFieldVisitor {
@@ -127,25 +129,26 @@ impl Visit for JsonFieldVisitor {
     }
 }
 
-/// What a process logs now.
+/// The log level of the process, adjustable at run time.
 struct VerbosityControl {
     filter_handle: reload::Handle<LevelFilter, Registry>,
-    /// The level of `--logging_level`.
+    /// The level set by `--logging_level`.
     base_level: LevelFilter,
     level_override: Mutex<LevelOverride>,
 }
 
-/// The last change.
+/// The most recent verbosity override.
 #[derive(Debug, Default)]
 struct LevelOverride {
     level: u32,
-    /// Counts the changes, so that the end of an earlier one does not undo a later one.
+    /// Incremented on every change, so that the expiry of an earlier override does not undo a later
+    /// one.
     generation: u64,
 }
 
 static VERBOSITY: OnceLock<VerbosityControl> = OnceLock::new();
 
-/// `--log_dir` cannot be used.
+/// `--log_dir` is not writable.
 #[derive(Debug, thiserror::Error)]
 #[error("--log_dir: cannot write to {}", dir.display())]
 pub struct Error {
@@ -153,11 +156,11 @@ pub struct Error {
     source: std::io::Error,
 }
 
-/// Starts logging as `--logging_level`, `--log_format`, `--quiet`, `--log_dir` and `--logbufsecs` say. A second
-/// call in one process changes nothing.
+/// Initializes logging from `--logging_level`, `--log_format`, `--quiet`, `--log_dir` and
+/// `--logbufsecs`. If the process already has a subscriber, that one is kept.
 ///
 /// # Errors
-/// The folder of the files cannot be written.
+/// The log directory is not writable.
 pub fn init(binary: &str, flags: &CommonFlags) -> Result<(), Error> {
     let quiet = flags.quiet;
     let files = match &flags.log_dir {
@@ -189,7 +192,8 @@ pub fn init(binary: &str, flags: &CommonFlags) -> Result<(), Error> {
         .with(stderr_layer)
         .with(files)
         .try_init();
-    // Already started, as in a process with a whole cluster: the first one stays.
+    // This fails if logging is already initialized, as when one process runs a whole cluster. The
+    // first subscriber is kept.
     if started.is_ok() {
         let _ = VERBOSITY.set(VerbosityControl {
             filter_handle: handle,
@@ -200,7 +204,7 @@ pub fn init(binary: &str, flags: &CommonFlags) -> Result<(), Error> {
     Ok(())
 }
 
-/// The file with the log of `binary`, for those who read it over `/files`.
+/// Returns the path of the log file of `binary` that is served through `/files`.
 pub fn log_file_path(binary: &str, flags: &CommonFlags) -> Option<PathBuf> {
     let default_path = || {
         Some(log_files::current_log_path(
@@ -211,7 +215,7 @@ pub fn log_file_path(binary: &str, flags: &CommonFlags) -> Option<PathBuf> {
     flags.external_log_file.clone().or_else(default_path)
 }
 
-/// The verbosity in Mesos' numbers: 0 is what `--logging_level` says.
+/// Returns the current verbosity on the Mesos scale, where 0 is the level of `--logging_level`.
 pub fn level() -> u32 {
     let level_override = VERBOSITY.get().map(|it| &it.level_override);
     level_override.map_or(0, |it| {
@@ -219,9 +223,10 @@ pub fn level() -> u32 {
     })
 }
 
-/// Logs more for a while (1: debugging, 2 and above: everything), as SET_LOGGING_LEVEL and
-/// `/logging/toggle` ask; then `--logging_level` holds again. `--quiet` stays quiet. Needs a
-/// runtime of tokio.
+/// Raises the verbosity for `duration` (1: debug, 2 and above: trace), then reverts to
+/// `--logging_level`. Implements SET_LOGGING_LEVEL and `/logging/toggle`.
+///
+/// Does not override `--quiet`. Must be called within a tokio runtime.
 pub fn raise_level(level: u32, duration: Duration) {
     let Some(verbosity) = VERBOSITY.get() else {
         return;
@@ -236,7 +241,8 @@ pub fn raise_level(level: u32, duration: Duration) {
 }
 
 impl VerbosityControl {
-    /// Sets the level, if `after` is still the last change; returns the number of this one.
+    /// Sets the level and returns the new generation. Does nothing and returns `None` if
+    /// `expected_generation` is given and is not the current one.
     fn set(&self, level: u32, expected_generation: Option<u64>) -> Option<u64> {
         let mut level_override = self
             .level_override
@@ -247,7 +253,7 @@ impl VerbosityControl {
         }
         level_override.level = level;
         level_override.generation += 1;
-        // The layer lives as long as the process.
+        // Cannot fail: the layer lives as long as the process.
         let _ = self
             .filter_handle
             .reload(effective_filter(self.base_level, level));
@@ -267,7 +273,7 @@ fn effective_filter(base_level: LevelFilter, level: u32) -> LevelFilter {
     }
 }
 
-/// Why `/logging/toggle` was not obeyed.
+/// Invalid query parameters in a `/logging/toggle` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidToggleQuery(String);
 
@@ -277,11 +283,11 @@ impl fmt::Display for InvalidToggleQuery {
     }
 }
 
-/// `/logging/toggle?level=N&duration=D`: without parameters the answer is the verbosity,
-/// with both it is empty and the verbosity is changed.
+/// Handles `/logging/toggle?level=N&duration=D`. Without parameters, returns the current verbosity.
+/// With both, changes the verbosity and returns an empty body.
 ///
 /// # Errors
-/// When one parameter is missing or cannot be read.
+/// One of the parameters is missing or malformed.
 pub fn toggle(query: Option<&str>) -> Result<String, InvalidToggleQuery> {
     let (level_param, duration_param) = match (
         routing::query_param(query, "level"),

@@ -1,9 +1,10 @@
-//! Wrong passwords, and who has to wait after too many of them.
+//! Rate limit on failed password logins.
 //!
-//! They are counted by account and by the network they came from: who guesses at an account from one place
-//! keeps nobody out of it who comes from elsewhere. The same one again is no guess, so programs that still
-//! have an old password keep out nobody at all. While somebody has to wait no password is looked at, since
-//! the answer to a right one would tell. Cookies and certificates are no passwords, and are not concerned.
+//! Failures are counted per account and source network, so a brute-force attack from one network
+//! does not lock the account out elsewhere. Repeating the same wrong password counts once, so a
+//! client with an outdated password locks nobody out. While a client is throttled its password is
+//! not checked, because the response would reveal a correct guess. Cookies and client certificates
+//! are not throttled.
 
 use crate::{access::network_prefix, respond};
 use axum::response::Response;
@@ -17,26 +18,26 @@ use std::{
 };
 use tepui_auth::parse_basic_auth;
 
-/// Wrong ones that cost nothing.
+/// Number of failures allowed before throttling starts.
 const BURST: f64 = 20.0;
-/// So many are forgotten in a second, and may be tried in it once the free ones are used up.
+/// Failures forgiven per second, which is also the rate of attempts allowed after the burst.
 const DECAY_PER_SECOND: f64 = 1.0;
-/// Of so many different ones it is known that they were tried before.
+/// Number of distinct wrong passwords remembered, to detect repeats.
 const RECENT_SECRETS: usize = 4;
-/// Accounts and places that are remembered, of some 70 bytes each.
+/// Maximum number of tracked (account, network) pairs, about 70 bytes each.
 const MAX_ENTRIES: usize = 20_000;
-/// UNAUTHENTICATED, as gRPC has it.
+/// The gRPC status code UNAUTHENTICATED.
 const GRPC_UNAUTHENTICATED: &[u8] = b"16";
 
-/// A password that was sent, as hashes: what strangers send is of any length.
+/// A password login attempt, stored as hashes because client input can have any length.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LoginAttempt {
-    /// Account and network.
+    /// Hash of the account and source network.
     key: u64,
     secret: u64,
 }
 
-/// Wrong passwords of a port's clients.
+/// Tracks the failed logins of one listener.
 #[derive(Debug, Default)]
 pub(crate) struct LoginThrottle {
     hasher: RandomState,
@@ -47,12 +48,12 @@ pub(crate) struct LoginThrottle {
 struct LoginFailures {
     count: f64,
     updated_at: Instant,
-    /// The newest different ones.
+    /// Hashes of the most recent distinct wrong passwords.
     recent_secrets: [u64; RECENT_SECRETS],
 }
 
 impl LoginFailures {
-    /// How many count still.
+    /// Returns the failure count after decay.
     fn decayed_count(&self, now: Instant) -> f64 {
         let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
         (self.count - elapsed * DECAY_PER_SECOND).max(0.0)
@@ -60,7 +61,7 @@ impl LoginFailures {
 }
 
 impl LoginThrottle {
-    /// The password that a request brings, if it does.
+    /// Returns the login attempt in a request's `Authorization` header, if any.
     pub(crate) fn attempt(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<LoginAttempt> {
         let header = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
         let (principal, secret) = parse_basic_auth(Some(header)).ok()?;
@@ -70,7 +71,7 @@ impl LoginThrottle {
         })
     }
 
-    /// 429 for who has to wait.
+    /// Returns a 429 response if the account is throttled for this network.
     pub(crate) fn reject_if_throttled(
         &self,
         attempt: LoginAttempt,
@@ -90,7 +91,7 @@ impl LoginThrottle {
         Some(response)
     }
 
-    /// Counts it, if the answer says that it was wrong.
+    /// Records a failure if the response is 401 or gRPC UNAUTHENTICATED.
     pub(crate) fn record_response(&self, attempt: LoginAttempt, response: &Response, now: Instant) {
         let grpc_status = response.headers().get("grpc-status");
         let is_wrong = response.status() == StatusCode::UNAUTHORIZED
@@ -100,11 +101,13 @@ impl LoginThrottle {
         }
     }
 
-    /// Counts a wrong one, whatever the answer says: some answer everybody, and name whom they know.
+    /// Records a failure regardless of the response. Some public endpoints always succeed, but
+    /// reveal whether the password was correct.
     pub(crate) fn record_failure(&self, attempt: LoginAttempt, now: Instant) {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         if failures.len() >= MAX_ENTRIES && !failures.contains_key(&attempt.key) {
-            // Those with a single one are no guessers, or bring very many names to be forgotten.
+            // Evict entries with a single failure. They are not brute-force attacks, or come from
+            // an attacker who floods the table with names to flush its own entry.
             failures.retain(|_, it| it.decayed_count(now) > 1.0);
             if failures.len() >= MAX_ENTRIES {
                 failures.clear();
@@ -145,7 +148,8 @@ mod tests {
             }
         }
 
-        /// The answer's status after so many seconds; `right` is every account's password.
+        /// Attempts a login `seconds` after the start and returns the status. Every account's
+        /// password is `right`.
         fn login(&self, address: &str, account: &str, secret: &str, seconds: f64) -> u16 {
             let mut headers = HeaderMap::new();
             let pair = BASE64_STANDARD.encode(format!("{account}:{secret}"));
@@ -178,14 +182,14 @@ mod tests {
                 401
             );
         }
-        // Whatever is tried next, and whatever address of his own he comes from.
+        // Even the correct password is throttled, from any address in the same /64.
         assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "right", 0.0), 429);
         assert_eq!(fixture.login("[2001:db8::2]:1", "ops", "right", 0.0), 429);
         assert_eq!(fixture.login(CLIENT_ADDRESS, "web", "right", 0.0), 200);
         for other_network in ["[2001:db8:1::1]:1", "10.0.0.1:1"] {
             assert_eq!(fixture.login(other_network, "ops", "right", 0.0), 200);
         }
-        // One a second.
+        // One attempt per second is allowed.
         assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "a", 0.5), 401);
         assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "b", 0.6), 429);
         assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "right", 9.0), 200);

@@ -1,4 +1,4 @@
-//! Timers under Mesos' names, and the flat map that metrics are shown as.
+//! Mesos-compatible timers, and the flat map in which metrics are exported.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::{
@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-/// Metrics by name.
+/// Metric values by name.
 pub type Metrics = BTreeMap<String, f64>;
 
-/// Samples that a timer remembers, as many as in Mesos.
+/// Number of samples that a timer retains, the same as in Mesos.
 const MAX_SAMPLES: usize = 1000;
 
-/// A flat map of metrics as JSON.
+/// Serializes metrics as a flat JSON object. Non-finite values are written as 0.
 pub fn to_json(metrics: &Metrics) -> String {
     let mut out = String::from("{");
     for (index, (name, value)) in metrics.iter().enumerate() {
@@ -30,22 +30,22 @@ pub fn to_json(metrics: &Metrics) -> String {
     out
 }
 
-/// The newest durations of something that happens again and again.
+/// Sliding window of the most recent durations of a recurring operation.
 #[derive(Debug, Clone, Default)]
 pub struct Timer {
-    /// Milliseconds, oldest first.
+    /// Durations in milliseconds, oldest first.
     samples: VecDeque<f64>,
 }
 
 impl Timer {
-    /// A timer without samples.
+    /// Creates a timer with no samples.
     pub const fn new() -> Timer {
         Timer {
             samples: VecDeque::new(),
         }
     }
 
-    /// Adds a sample.
+    /// Records a sample, dropping the oldest one if the window is full.
     pub fn record(&mut self, duration: Duration) {
         if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
@@ -53,9 +53,11 @@ impl Timer {
         self.samples.push_back(duration.as_secs_f64() * 1e3);
     }
 
-    /// Shows the newest sample as `<name>_ms`, and the number of samples, their extremes and
-    /// percentiles as `<name>_ms/count` and so on. Without samples all are zero: Mesos leaves them
-    /// out, and the exporter for Prometheus then waits for them for ever.
+    /// Exports the latest sample as `<name>_ms`, and the sample count, minimum, maximum and
+    /// percentiles as `<name>_ms/count` and so on.
+    ///
+    /// Without samples, all values are zero. Mesos omits them in that case, which makes the
+    /// Prometheus exporter wait for them forever.
     pub fn export(&self, name: &str, metrics: &mut Metrics) {
         let last = self.samples.back().copied().unwrap_or(0.0);
         metrics.insert(format!("{name}_ms"), last);
@@ -77,7 +79,7 @@ impl Timer {
     }
 }
 
-/// Between the two samples around the place, in proportion.
+/// Returns the given quantile, interpolating linearly between the two nearest samples.
 fn percentile(sorted: &[f64], quantile: f64) -> f64 {
     if sorted.is_empty() {
         return 0.0;
@@ -88,7 +90,7 @@ fn percentile(sorted: &[f64], quantile: f64) -> f64 {
     sorted[below] + (rank - rank.floor()) * (sorted[above] - sorted[below])
 }
 
-/// What Mesos percent-encodes in a name, beside what is no printable ASCII.
+/// Characters that Mesos percent-encodes in metric names, in addition to non-ASCII ones.
 const ESCAPED: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -116,7 +118,7 @@ const ESCAPED: &AsciiSet = &CONTROLS
     .add(b'}')
     .add(b'~');
 
-/// A free text as one part of a metric's name.
+/// Percent-encodes an arbitrary string for use as one segment of a metric name.
 pub fn escape(segment: &str) -> String {
     utf8_percent_encode(segment, ESCAPED).to_string()
 }

@@ -1,10 +1,11 @@
-//! Who has a port, for the person whose program wants it.
+//! Finds the process that listens on a port, for "address in use" errors.
 
 use procfs::{net::TcpState, process::FDTarget};
 use std::net::SocketAddr;
 
-/// The program that listens where `address` would, such as `tepui-master (pid 4711)`; `None` when
-/// nobody does, or when it is another user's and this process may not see whose.
+/// Returns the process whose listening socket conflicts with `address`, such as
+/// `tepui-master (pid 4711)`. Returns `None` if there is none, or if it belongs to another user and
+/// cannot be inspected.
 pub fn find_listening_process(address: SocketAddr) -> Option<String> {
     let entries = [procfs::net::tcp(), procfs::net::tcp6()];
     let socket =
@@ -12,7 +13,7 @@ pub fn find_listening_process(address: SocketAddr) -> Option<String> {
             it.state == TcpState::Listen && addresses_conflict(it.local_address, address)
         })?;
     for process in procfs::process::all_processes().ok()?.flatten() {
-        // Processes end while they are looked at, and others' files are theirs.
+        // Skip processes that have exited or whose file descriptors are not readable.
         let Ok(fds) = process.fd() else { continue };
         let is_socket = |it: procfs::process::FDInfo| matches!(it.target, FDTarget::Socket(inode) if inode == socket.inode);
         if fds.flatten().any(is_socket) {
@@ -25,14 +26,14 @@ pub fn find_listening_process(address: SocketAddr) -> Option<String> {
     None
 }
 
-/// Whether two sockets cannot listen on both.
+/// Returns whether listening on one address prevents listening on the other.
 fn addresses_conflict(left: SocketAddr, right: SocketAddr) -> bool {
     let (left_ip, right_ip) = (left.ip().to_canonical(), right.ip().to_canonical());
     left.port() == right.port()
         && (left_ip == right_ip || left_ip.is_unspecified() || right_ip.is_unspecified())
 }
 
-/// The error of a socket that could not be bound, with who is in its way.
+/// Adds the address to a bind error and, if the port is in use, the process that holds it.
 pub fn describe_bind_error(address: SocketAddr, error: &std::io::Error) -> std::io::Error {
     let owner = match error.kind() {
         std::io::ErrorKind::AddrInUse => find_listening_process(address),
@@ -53,7 +54,8 @@ mod tests {
     #[test]
     fn finds_process_listening_on_port() {
         let pid = format!("(pid {})", std::process::id());
-        // The same port of another address is somebody else's; all addresses are everybody's.
+        // The same port on a different address does not conflict; the wildcard address conflicts
+        // with all.
         for (bound, requested, conflicts) in [
             ("127.0.0.1", "127.0.0.1", true),
             ("0.0.0.0", "127.0.0.1", true),

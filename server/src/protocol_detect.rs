@@ -1,5 +1,5 @@
-//! What a connection begins with: TLS or clear text, HTTP/2 or an older HTTP, or a word that says what it is
-//! for.
+//! Protocol detection on a new connection: TLS or plaintext, HTTP/2 or HTTP/1, or a custom preamble
+//! that identifies the connection's purpose.
 
 use crate::tls::ListenerTls;
 use bytes::{Buf, BytesMut};
@@ -14,29 +14,30 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// How every connection of HTTP/2 begins.
+/// The HTTP/2 connection preface.
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The first byte of a connection that speaks TLS, and of none that speaks HTTP.
+/// The first byte of a TLS handshake. No HTTP request starts with it.
 const TLS_HANDSHAKE_BYTE: u8 = 22;
 
-/// Bytes both ways.
+/// A bidirectional byte stream.
 pub(crate) trait AsyncStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
-/// A connection on which a request is about to come.
+/// A connection whose protocol has been detected, ready for its first request.
 pub(crate) struct DetectedConnection {
     pub(crate) io: Box<dyn AsyncStream>,
     pub(crate) is_http2: bool,
-    /// It is encrypted, or need not be.
+    /// The connection is encrypted, or the port allows plaintext.
     pub(crate) meets_tls_policy: bool,
-    /// Whom the client's certificate names.
+    /// Common name of the client certificate.
     pub(crate) principal: Option<String>,
 }
 
-/// Waits until the client has said in which language it goes on; `None` when it says no more.
+/// Detects the protocol from the client's first bytes, performing the TLS handshake if needed.
+/// Returns `None` if the client closes the connection first.
 ///
 /// # Errors
-/// The connection broke, or one end does not accept the other's certificate.
+/// An I/O error occurred, or one side rejected the other's certificate.
 pub(crate) async fn detect_protocol(
     mut socket: TcpStream,
     tls: Option<&ListenerTls>,
@@ -75,11 +76,11 @@ pub(crate) async fn detect_protocol(
     }))
 }
 
-/// Reads until it is clear whether a connection begins with `word`; `None` when the other end says no
-/// more. What was read belongs into [`Begun`].
+/// Reads until it is known whether the stream starts with `expected`. Returns the bytes read, which
+/// can be replayed with [`PrefixedStream`], or `None` at end of stream.
 ///
 /// # Errors
-/// The connection broke.
+/// Reading from the stream failed.
 pub async fn read_prefix(
     io: &mut (impl AsyncRead + Unpin),
     expected: &[u8],
@@ -95,12 +96,12 @@ pub async fn read_prefix(
     }
 }
 
-/// A stream whose first bytes were read already.
+/// A stream that replays already consumed bytes before reading from the underlying stream.
 #[derive(Debug)]
 pub struct PrefixedStream<T> {
-    /// Those bytes.
+    /// The bytes to replay.
     pub prefix: BytesMut,
-    /// Where the others come from.
+    /// The underlying stream.
     pub inner: T,
 }
 

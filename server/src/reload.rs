@@ -1,27 +1,28 @@
-//! What files say, read again when they change: accounts, rules, certificates.
+//! Hot reloading of configuration files: accounts, ACLs and certificates.
 //!
-//! Each is a [`Live`] value. Who needs it asks for what holds [now](Live::now), once for each
-//! decision, or waits for a [change](Live::changed). A process has one [`Reload`], which looks at the
-//! files every few seconds, and at once when it is [asked](Reload::ask), as binaries do at SIGHUP.
+//! Each such value is a [`Reloadable`]. A consumer reads the [current](Reloadable::current) value
+//! once per decision, or waits for a [change](Reloadable::changed). A process has one [`Reloader`],
+//! which polls the files every few seconds and reloads immediately [on
+//! request](Reloader::request_reload). The binaries request a reload on SIGHUP.
 //!
 //! ```
 //! # fn read(path: &std::path::Path) -> std::io::Result<String> { std::fs::read_to_string(path) }
-//! use tepui_server::reload::Reload;
+//! use tepui_server::reload::Reloader;
 //!
-//! let reload = Reload::default();
+//! let reloader = Reloader::default();
 //! let path = std::path::PathBuf::from("/proc/version");
-//! let text = reload.live("--file", vec![path.clone()], move || read(&path))?;
-//! assert!(text.now().contains("Linux"));
-//! // Later: tokio::spawn(reload.run(stop));
+//! let contents = reloader.watch("--file", vec![path.clone()], move || read(&path))?;
+//! assert!(contents.current().contains("Linux"));
+//! // Later: tokio::spawn(reloader.run(stop));
 //! # Ok::<(), std::io::Error>(())
 //! ```
 //!
 //! # Invariants
 //!
-//! - A value is replaced as a whole or not at all: while its files are wrong, what was read before
-//!   holds, and the log says so once for each change.
-//! - Files are read when they have been the same at two looks: whoever writes a certificate and then
-//!   its key is not caught in between.
+//! - A value is replaced atomically. While its files are invalid, the previous value stays in
+//!   effect, and one error is logged per change.
+//! - Changed files are reloaded only once they are identical in two consecutive polls, so that a
+//!   new certificate is not loaded before its key has been written.
 
 use crate::listener::ShutdownSignal;
 use std::{
@@ -38,10 +39,10 @@ use tokio::{
     sync::{Notify, watch},
 };
 
-/// Between two looks at the files.
+/// Interval at which the files are polled for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A value that may be replaced while the process runs. Copies see the same.
+/// A value that can be replaced while the process runs. Clones share the value.
 #[derive(Debug)]
 pub struct Reloadable<T>(watch::Receiver<Arc<T>>);
 
@@ -52,18 +53,18 @@ impl<T> Clone for Reloadable<T> {
 }
 
 impl<T> Reloadable<T> {
-    /// One that stays as it is.
+    /// Creates a value that never changes.
     pub fn fixed(value: T) -> Reloadable<T> {
         Reloadable(watch::channel(Arc::new(value)).1)
     }
 
-    /// What holds now.
+    /// Returns the current value.
     pub fn current(&self) -> Arc<T> {
         self.0.borrow().clone()
     }
 
-    /// Waits until something else holds than when this was called last, and gives it. For a value that
-    /// stays as it is, that is for ever.
+    /// Waits until the value has been replaced since the previous call, and returns it. Never
+    /// completes for a fixed value.
     pub async fn changed(&mut self) -> Arc<T> {
         match self.0.changed().await {
             Ok(()) => self.0.borrow_and_update().clone(),
@@ -72,7 +73,7 @@ impl<T> Reloadable<T> {
     }
 }
 
-/// Everything that a process reads again. Copies are the same.
+/// Registry of all files that the process reloads. Clones share the registry.
 #[derive(Clone, Default)]
 pub struct Reloader(Arc<ReloaderState>);
 
@@ -92,17 +93,17 @@ impl fmt::Debug for Reloader {
     }
 }
 
-/// Files that make one value.
+/// The files from which one value is loaded.
 struct WatchedFiles {
     label: &'static str,
     files: Vec<PathBuf>,
-    /// As they were when they were read, and at the last look.
+    /// Stamps of the files at the last load; `polled_stamps` has those of the last poll.
     loaded_stamps: Vec<Option<FileStamp>>,
     polled_stamps: Vec<Option<FileStamp>>,
     reload: Box<dyn Fn() -> Result<(), String> + Send>,
 }
 
-/// What changes with a file's content: the file itself (device, inode), its times and its length.
+/// File metadata used to detect changes: device, inode, mtime and ctime, and size.
 type FileStamp = (u64, u64, [i64; 4], u64);
 
 fn file_stamp(path: &Path) -> Option<FileStamp> {
@@ -121,11 +122,13 @@ fn file_stamps(files: &[PathBuf]) -> Vec<Option<FileStamp>> {
 }
 
 impl Reloader {
-    /// Reads a value now, and again whenever one of its files has changed. `what` names it in the log:
-    /// the flag, mostly. `read` may be called on any thread and may wait for the disk.
+    /// Loads a value now, and reloads it whenever one of `files` changes.
+    ///
+    /// `label` identifies the value in the log and is usually the flag name. `read` may be called
+    /// on any thread and may block.
     ///
     /// # Errors
-    /// Those of the first `read`.
+    /// Returns the error of the initial `read`.
     pub fn watch<T, E>(
         &self,
         label: &'static str,
@@ -136,7 +139,7 @@ impl Reloader {
         T: Send + Sync + 'static,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        // Before it is read: a change in between is seen at the next look.
+        // Take the stamps before reading, so that the next poll detects a concurrent change.
         let loaded_stamps = file_stamps(&files);
         let (sender, value) = watch::channel(Arc::new(read()?));
         let reload = move || match read() {
@@ -157,16 +160,16 @@ impl Reloader {
         Ok(Reloadable(value))
     }
 
-    /// Has everything read again now, changed or not.
+    /// Requests an immediate reload of all files, whether or not they have changed.
     pub fn request_reload(&self) {
         self.0.reload_requested.notify_one();
     }
 
-    /// Has a binary do that at SIGHUP. One that was started from a terminal keeps that signal's older
-    /// meaning: it ends with the terminal.
+    /// Installs a SIGHUP handler that requests a reload. Does nothing if stdin is a terminal, so
+    /// that the process still exits when its terminal closes.
     ///
     /// # Errors
-    /// The signal cannot be listened for.
+    /// The signal handler cannot be installed.
     pub fn reload_on_sighup(&self) -> std::io::Result<()> {
         if std::io::stdin().is_terminal() {
             return Ok(());
@@ -181,7 +184,7 @@ impl Reloader {
         Ok(())
     }
 
-    /// Looks at the files until told to stop.
+    /// Polls the files until `stop` is signaled.
     pub async fn run(self, stop: ShutdownSignal) {
         loop {
             let forced = tokio::select! {
@@ -190,7 +193,7 @@ impl Reloader {
                 () = stop.stopped() => return,
             };
             let reloader = self.clone();
-            // Its panics are logged, and the next look is another one.
+            // A panic is logged and does not affect the next poll.
             let _ = tokio::task::spawn_blocking(move || reloader.poll(forced)).await;
         }
     }
@@ -224,7 +227,7 @@ impl Reloader {
 mod tests {
     use super::*;
 
-    /// A number in a file.
+    /// Watches a temporary file that contains a number.
     fn watched_number() -> (tempfile::TempDir, PathBuf, Reloader, Reloadable<u32>) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("number");
@@ -238,7 +241,8 @@ mod tests {
         (dir, path, reload, value)
     }
 
-    /// Replaces a file, so that its time does not matter.
+    /// Replaces a file by renaming, so that the change is detected regardless of timestamp
+    /// resolution.
     fn replace(path: &Path, contents: &str) {
         let temp = path.with_extension("new");
         fs::write(&temp, contents).unwrap();

@@ -1,4 +1,5 @@
-//! Answers: text with a reason, JSON with jsonp, compressed when the client can.
+//! Helpers that build HTTP responses: plain-text errors, JSON and JSONP, with gzip compression if
+//! the client accepts it.
 
 use crate::body::HttpRejection;
 use axum::{body::Body, response::Response};
@@ -8,20 +9,20 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
 use std::io::Write;
 use tepui_proto::media::ContentType;
 
-/// Bodies from this size on are compressed when the client takes it.
+/// Minimum body size in bytes for gzip compression.
 const MIN_COMPRESS_SIZE: usize = 1024;
 
-/// What of a request shapes its answer.
+/// The properties of a request that determine how its response is encoded.
 #[derive(Debug, Clone, Default)]
 pub struct ResponseOptions {
     accepts_gzip: bool,
     pub(crate) is_head: bool,
-    /// Name of the function around the JSON.
+    /// Name of the JSONP callback.
     jsonp: Option<String>,
 }
 
 impl ResponseOptions {
-    /// Of a request's method, headers and query.
+    /// Extracts the options from a request's method, headers and query.
     pub fn from_request(parts: &Parts) -> ResponseOptions {
         let accepts_gzip = parts
             .headers
@@ -43,12 +44,12 @@ impl ResponseOptions {
         }
     }
 
-    /// Whether the client takes compressed answers.
+    /// Returns whether the client accepts gzip encoding.
     pub fn accepts_gzip(&self) -> bool {
         self.accepts_gzip
     }
 
-    /// 200 with JSON, as a call of the jsonp function when there is one.
+    /// Returns a 200 response with a JSON body, wrapped in the JSONP callback if one was requested.
     pub fn json(&self, json: String) -> Response {
         match &self.jsonp {
             Some(function) => self.body("text/javascript", format!("{function}({json})").into()),
@@ -56,7 +57,7 @@ impl ResponseOptions {
         }
     }
 
-    /// 200 with a message in the type that was negotiated.
+    /// Returns a 200 response with `message` encoded in the negotiated content type.
     pub fn message<M: prost::Message + prost::Name>(
         &self,
         accept: ContentType,
@@ -70,7 +71,8 @@ impl ResponseOptions {
         }
     }
 
-    /// 200 with a body.
+    /// Returns a 200 response with `body`, compressed if it is large enough and the client accepts
+    /// gzip.
     pub fn body(&self, content_type: &'static str, body: Bytes) -> Response {
         let header_value = HeaderValue::from_static(content_type);
         let compressed = match self.accepts_gzip && body.len() >= MIN_COMPRESS_SIZE {
@@ -88,7 +90,7 @@ impl ResponseOptions {
         response
     }
 
-    /// 200 with a body as it is.
+    /// Returns a 200 response with `body` unmodified. For HEAD requests the body is omitted.
     pub fn raw_body(&self, content_type: HeaderValue, body: Bytes) -> Response {
         let length = HeaderValue::from(body.len());
         let mut response = Response::new(match self.is_head {
@@ -108,14 +110,14 @@ fn compress(body: &[u8]) -> std::io::Result<Bytes> {
     Ok(encoder.finish()?.into())
 }
 
-/// A status without a body.
+/// Returns a response with an empty body.
 pub fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
     response
 }
 
-/// A status with a reason.
+/// Returns a response with a plain-text body.
 pub fn text(status: StatusCode, reason: impl Into<String>) -> Response {
     let mut response = Response::new(Body::from(reason.into()));
     *response.status_mut() = status;
@@ -124,12 +126,12 @@ pub fn text(status: StatusCode, reason: impl Into<String>) -> Response {
     response
 }
 
-/// 400.
+/// Returns a 400 Bad Request response.
 pub fn bad_request(reason: impl Into<String>) -> Response {
     text(StatusCode::BAD_REQUEST, reason)
 }
 
-/// 401 with a challenge for an account of this realm.
+/// Returns a 401 Unauthorized response with a Basic authentication challenge for `realm`.
 pub fn unauthorized(reason: impl Into<String>, realm: &str) -> Response {
     let mut response = text(StatusCode::UNAUTHORIZED, reason);
     if let Ok(challenge) = HeaderValue::from_str(&format!("Basic realm=\"{realm}\"")) {
@@ -139,16 +141,18 @@ pub fn unauthorized(reason: impl Into<String>, realm: &str) -> Response {
     response
 }
 
-/// 404.
+/// Returns a 404 Not Found response for an unknown route.
+///
+/// The CLI matches on "nothing at this path" to detect that an older master lacks an endpoint.
 pub fn not_found() -> Response {
     text(StatusCode::NOT_FOUND, "there is nothing at this path\n")
 }
 
-/// Checks that a request has one of the methods that are `allowed`: a list as in a header. Who takes
-/// GET takes HEAD.
+/// Checks that the request method is in `allowed`, a list in the format of the `Allow` header.
+/// Allowing GET also allows HEAD.
 ///
 /// # Errors
-/// 405 with the methods that would do.
+/// 405 with the allowed methods.
 pub fn check_method(requested: &Method, allowed: &'static str) -> Result<(), HttpRejection> {
     let method = if *requested == Method::HEAD {
         &Method::GET
@@ -165,20 +169,20 @@ pub fn check_method(requested: &Method, allowed: &'static str) -> Result<(), Htt
     Err(Box::new(response))
 }
 
-/// 501: no resource has such a method.
+/// Returns a 501 Not Implemented response for a method that no endpoint supports.
 pub(crate) fn unknown_method(method: &Method) -> Response {
     let reason = format!("'{method}' is not a supported HTTP method");
     text(StatusCode::NOT_IMPLEMENTED, reason)
 }
 
-/// Whether a request with these headers is one of gRPC.
+/// Returns whether the headers are those of a gRPC request.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
     content_type.is_some_and(|it| it.starts_with(b"application/grpc"))
 }
 
-/// 400 to what came in clear text over a port that speaks TLS alone; clients of gRPC find the text where
-/// they look for it.
+/// Returns a 400 response to a plaintext request on a TLS-only port. gRPC clients also receive the
+/// reason in `grpc-message`.
 pub(crate) fn tls_required(request_headers: &HeaderMap) -> Response {
     let reason = "this port requires TLS: use https, or pass --tls_ca_file to Tepui programs";
     let mut response = text(StatusCode::BAD_REQUEST, reason);
@@ -191,7 +195,7 @@ pub(crate) fn tls_required(request_headers: &HeaderMap) -> Response {
     response
 }
 
-/// 307 to a place.
+/// Returns a 307 Temporary Redirect to `location`, or 503 if that is not a valid header value.
 pub fn redirect(location: &str) -> Response {
     let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
     match HeaderValue::from_str(location) {

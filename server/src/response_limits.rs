@@ -1,7 +1,8 @@
-//! Answers on their way, accounted to the connection that they are for.
+//! Per-connection accounting and backpressure for response bodies.
 //!
-//! An answer leaves in pieces, so that it is seen whether the client takes them. One that finds its
-//! connection's share used up waits until something was taken, and the next requests with it.
+//! Responses are sent in chunks, so that the server can tell whether the client is reading. When a
+//! connection's quota is used up, the next response waits until earlier ones have been read, which
+//! also delays further requests.
 
 use crate::connection_limits::ConnectionSlot;
 use axum::{body::Body, response::Response};
@@ -17,23 +18,26 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Bytes of answers that may wait on one connection, beside a single one that is larger.
+/// Maximum buffered response bytes per connection, not counting one response that is larger than
+/// the quota.
 const CONNECTION_QUOTA: usize = 16 << 20;
-/// Bytes that leave at a time.
+/// Size of the chunks in which a response body is sent.
 const CHUNK_SIZE: usize = 64 << 10;
 
-/// What waits for one connection.
+/// Response data buffered for one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseUsage {
-    /// Answers under way for which a connection stays.
+    /// Number of successful responses in progress. They raise the connection's eviction class.
     active_responses: AtomicUsize,
-    /// Bytes of answers whose length is known: their end is what the client wants.
+    /// Bytes of known-length responses, counted against the quota. The client is expected to read
+    /// these to the end.
     quota_bytes: AtomicUsize,
-    /// The one among them that is larger than a share.
+    /// Size of the one response that exceeds the quota, or 0.
     oversized_bytes: AtomicUsize,
-    /// Bytes of answers that go on.
+    /// Buffered bytes of streaming responses.
     streamed_bytes: AtomicUsize,
-    /// Milliseconds at which the client took something, or had nothing to take.
+    /// When the client last read data or had nothing to read, in milliseconds since the listener
+    /// started.
     last_progress_ms: AtomicU64,
     released: Notify,
 }
@@ -52,16 +56,17 @@ impl ResponseUsage {
         sized + self.streamed_bytes.load(Relaxed)
     }
 
-    /// Whether the client has something to take that ends.
+    /// Returns whether a known-length response is waiting to be read.
     pub(crate) fn has_sized_response(&self) -> bool {
         self.quota_bytes.load(Relaxed) + self.oversized_bytes.load(Relaxed) > 0
     }
 
-    /// Whether there is room for so many bytes, which they have then.
+    /// Reserves `bytes` if they fit, and returns whether they did.
     fn try_reserve(&self, bytes: usize) -> bool {
         let fits = |used: usize| (used + bytes <= CONNECTION_QUOTA).then_some(used + bytes);
         match bytes > CONNECTION_QUOTA {
-            // The state of a large cluster is beyond any share, and small answers pass beside it.
+            // The state of a large cluster exceeds any quota. Allow one such response at a time,
+            // without blocking small ones.
             true => {
                 let swapped = self
                     .oversized_bytes
@@ -84,7 +89,8 @@ impl ResponseUsage {
     }
 }
 
-/// The same answer, accounted to a connection, when there is room for it.
+/// Waits until the response fits in the connection's quota, then returns it with a body that is
+/// charged to the connection.
 pub(crate) async fn track_response(slot: &Arc<ConnectionSlot>, response: Response) -> Response {
     if response.body().is_end_stream() {
         return response;
@@ -107,11 +113,11 @@ pub(crate) async fn track_response(slot: &Arc<ConnectionSlot>, response: Respons
     })
 }
 
-/// Bytes that wait for a client.
+/// Response bytes charged to a connection until this value is dropped.
 struct BufferReservation {
     slot: Arc<ConnectionSlot>,
     bytes: usize,
-    /// They have room in the connection's share.
+    /// Whether the bytes have been reserved in the connection's quota.
     is_reserved: bool,
 }
 
@@ -149,19 +155,19 @@ impl Drop for BufferReservation {
     }
 }
 
-/// An answer's body.
+/// A response body that is sent in chunks and records the client's progress.
 struct TrackedBody {
     body: Body,
     unsent: Bytes,
-    /// Bytes of the part that leaves, when the length of all is not known.
+    /// Size of the frame being sent, if the total length is unknown.
     frame_bytes: usize,
     reservation: BufferReservation,
-    /// Whether it is one for which a connection stays.
+    /// Whether this response is counted in `active_responses`.
     is_active: bool,
 }
 
 impl TrackedBody {
-    /// Notes how much of a stream waits now, in the place of what did before.
+    /// Replaces the number of buffered bytes charged for this stream.
     fn set_streamed_bytes(&mut self, bytes: usize) {
         let slot = &self.reservation.slot;
         slot.usage()

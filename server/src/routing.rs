@@ -1,8 +1,8 @@
-//! Paths as libprocess had them, and what answers there.
+//! HTTP routing with libprocess-compatible paths.
 //!
-//! Every route belongs to an actor and is reachable as `/<actor>/<route>` and, for the main
-//! actor, as `/<route>`. Empty segments do not count, escapes are not decoded (but in the
-//! actor's own name), and a path with `..` does not exist.
+//! Every route belongs to an actor and is reachable as `/<actor>/<route>` and, for the main actor,
+//! as `/<route>`. Empty segments are ignored, percent-encoding is not decoded (except in the actor
+//! name), and a path with `..` matches no route.
 
 use crate::{
     access::{self, Authenticator, ClientIdentity, RouteAccess},
@@ -13,22 +13,22 @@ use axum::{body::Body, extract, response::Response};
 use http::request::Parts;
 use std::{pin::Pin, sync::Arc};
 
-/// A request that has found its route.
+/// A request that has been matched to a route.
 #[derive(Debug)]
 pub struct RoutedRequest {
     /// Method, path and headers.
     pub parts: Parts,
-    /// Not read yet.
+    /// The unread request body.
     pub body: Body,
-    /// What the path has beyond the route.
+    /// The part of the path after the route.
     pub subpath: String,
-    /// Who sent it, and has what the route asks for.
+    /// The client, which has passed the route's access check.
     pub client: ClientIdentity,
 }
 
 type HandlerFuture = Pin<Box<dyn Future<Output = Result<Response, HttpRejection>> + Send>>;
 
-/// A path, what it asks for, and what answers there.
+/// A path with its access requirement and handler.
 pub struct Route<A> {
     path: &'static str,
     access: RouteAccess,
@@ -37,8 +37,8 @@ pub struct Route<A> {
 }
 
 impl<A> Route<A> {
-    /// For what is only read. It answers with `.json` behind its name, too: many did until Mesos
-    /// 1.8, and tools that are older still ask so.
+    /// Creates a read-only route. It also matches with a `.json` suffix, which many endpoints
+    /// accepted until Mesos 1.8 and older tools still send.
     pub fn read<F>(
         path: &'static str,
         access: RouteAccess,
@@ -55,7 +55,7 @@ impl<A> Route<A> {
         }
     }
 
-    /// For all others.
+    /// Creates a route without the `.json` alias.
     pub fn call<F>(
         path: &'static str,
         access: RouteAccess,
@@ -71,20 +71,20 @@ impl<A> Route<A> {
     }
 }
 
-/// A request that has been let in.
+/// A request that has passed the access check and is ready for its handler.
 pub struct AdmittedRequest<'a, A> {
     route: &'a Route<A>,
-    /// As its handler will see it.
+    /// The request to be passed to the handler.
     pub request: RoutedRequest,
 }
 
 impl<A> AdmittedRequest<'_, A> {
-    /// As the table of routes has it.
+    /// Returns the path of the matched route, as it is registered.
     pub fn path(&self) -> &'static str {
         self.route.path
     }
 
-    /// The same without a body, for who may have to ask twice.
+    /// Returns a copy with an empty body, for callers that may have to retry the request.
     #[must_use]
     pub fn clone_without_body(&self) -> Self {
         AdmittedRequest {
@@ -98,27 +98,28 @@ impl<A> AdmittedRequest<'_, A> {
         }
     }
 
-    /// Has the handler answer.
+    /// Runs the route's handler and returns its response.
     pub async fn run_handler(self, app: Arc<A>) -> Response {
         let result = (self.route.handler)(app, self.request).await;
         result.unwrap_or_else(|rejection| *rejection)
     }
 }
 
-/// Everything that a process answers to, whichever of the ways to write a path a client takes.
+/// All routes of a process.
 pub struct RouteTable<A> {
-    /// Names of the actor that all routes belong to, plain and escaped.
+    /// Names of the actor that owns the routes, both plain and percent-encoded.
     actors: &'static [&'static str],
     routes: Vec<Route<A>>,
 }
 
 impl<A> RouteTable<A> {
-    /// The routes of an actor with these names, plain and escaped.
+    /// Creates the route table of an actor. `actors` lists its names, both plain and
+    /// percent-encoded.
     pub fn new(actors: &'static [&'static str], routes: Vec<Route<A>>) -> RouteTable<A> {
         RouteTable { actors, routes }
     }
 
-    /// Has the handler of its path answer a request, if the client has what the route asks for.
+    /// Routes a request, checks the client's access and runs the handler.
     pub async fn dispatch(&self, app: Arc<A>, request: extract::Request) -> Response
     where
         A: Authenticator,
@@ -129,10 +130,10 @@ impl<A> RouteTable<A> {
         }
     }
 
-    /// The first half of that: finds the route, and lets the client in.
+    /// Routes a request and checks the client's access, without running the handler.
     ///
     /// # Errors
-    /// 404, or the client has not what the route asks for.
+    /// 404 if no route matches, or the rejection from the access check.
     pub fn admit(
         &self,
         app: &A,
@@ -154,8 +155,8 @@ impl<A> RouteTable<A> {
         Ok(AdmittedRequest { route, request })
     }
 
-    /// The longest route that is the path or a parent of it, and what the path has beyond it.
-    /// `None` when there is nothing at this path.
+    /// Returns the longest route that equals `path` or is an ancestor of it, and the remaining
+    /// subpath. Returns `None` if no route matches.
     fn find(&self, path: &str) -> Option<(&Route<A>, String)> {
         let path = normalize_path(path, self.actors)?;
         let matches = self.routes.iter().filter_map(|route| {
@@ -173,8 +174,8 @@ impl<A> RouteTable<A> {
     }
 }
 
-/// A path below the main actor: its segments, joined by `/`, without a slash at either end.
-/// `None` for a path that no route can have.
+/// Strips the actor prefix and empty segments from `path`, leaving no slash at either end. Returns
+/// `None` if the path contains `/..`.
 fn normalize_path(path: &str, actors: &[&str]) -> Option<String> {
     if path.contains("/..") {
         return None;
@@ -187,14 +188,14 @@ fn normalize_path(path: &str, actors: &[&str]) -> Option<String> {
     Some(rest.join("/"))
 }
 
-/// The first value of a query parameter, decoded.
+/// Returns the first value of the query parameter `name`, decoded.
 pub fn query_param(query: Option<&str>, name: &str) -> Option<String> {
     parse_urlencoded(query?)
         .find(|(key, _)| key == name)
         .map(|(_, value)| value)
 }
 
-/// The pairs of a query or a form, decoded.
+/// Parses a URL-encoded query string or form into decoded key-value pairs.
 pub fn parse_urlencoded(encoded: &str) -> impl Iterator<Item = (String, String)> {
     let decode = |part: &str| {
         let spaced = part.replace('+', " ");

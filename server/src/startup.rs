@@ -1,4 +1,4 @@
-//! What binaries do with their flags before anything else: logs, and `--check`.
+//! Startup steps shared by the daemons: logging setup and `--check`.
 
 use crate::{
     accounts::AuthConfig,
@@ -13,10 +13,11 @@ use std::{
     process::ExitCode,
 };
 
-/// Starts the log as the flags say, and names the settings of the original that nothing reads.
+/// Initializes logging from the flags, and warns about Mesos, Marathon or Chronos settings that are
+/// ignored.
 ///
 /// # Errors
-/// `--log_dir` cannot be written.
+/// `--log_dir` is not writable.
 pub fn init_logging(binary: &str, start: &StartupInfo) -> Result<(), logging::Error> {
     logging::init(binary, &start.common)?;
     if let Some(notice) = ignored_settings_notice(start) {
@@ -37,10 +38,10 @@ fn ignored_settings_notice(start: &StartupInfo) -> Option<String> {
     })
 }
 
-/// Names in the log what is open to everybody who reaches `address`, a line each.
+/// Logs one line for each realm that unauthenticated clients can access at `address`.
 pub fn log_unauthenticated_access(accounts: &AuthConfig, address: SocketAddr) {
     for warning in accounts.open_realm_warnings() {
-        // On loopback that is as it should be, for a first look.
+        // On loopback this is expected when trying Tepui out, so it is not a warning.
         match address.ip().is_loopback() {
             true => tracing::info!(%address, "{warning}"),
             false => tracing::warn!(%address, "{warning}"),
@@ -48,7 +49,7 @@ pub fn log_unauthenticated_access(accounts: &AuthConfig, address: SocketAddr) {
     }
 }
 
-/// Prints what `--check` has found; the exit status says whether the binary would start.
+/// Prints the result of `--check`. The exit code indicates whether the daemon would start.
 pub fn print_check_report(binary: &str, start: &StartupInfo, errors: &StartupErrors) -> ExitCode {
     let mut output = String::new();
     if let Some(notice) = ignored_settings_notice(start) {
@@ -64,7 +65,7 @@ pub fn print_check_report(binary: &str, start: &StartupInfo, errors: &StartupErr
             }
         }
     }
-    // Who reads may have gone.
+    // The reader may have closed the pipe.
     let _ = std::io::stdout().write_all(output.as_bytes());
     match messages.is_empty() {
         true => ExitCode::SUCCESS,
@@ -72,26 +73,26 @@ pub fn print_check_report(binary: &str, start: &StartupInfo, errors: &StartupErr
     }
 }
 
-/// Looks whether files can be made in the folder of a flag, if it is given.
+/// Checks that the directory named by `flag` is writable, if the flag is set.
 pub fn check_dir(flag: &str, path: Option<&Path>, errors: &mut StartupErrors) {
     if let Some(path) = path {
         errors.check(check_writable(path).map_err(|it| format!("--{flag}: {it}")));
     }
 }
 
-/// Looks whether the file of a flag can be read.
+/// Checks that the file named by `flag` is readable.
 pub fn check_file(flag: &str, path: &Path, errors: &mut StartupErrors) {
     errors.check(check_readable(path).map_err(|it| format!("--{flag}: {it}")));
 }
 
-/// Looks whether an address can be listened on; with port 0 any port will do.
+/// Checks that `address` can be bound. Port 0 stands for any free port.
 pub fn check_port(flag: &str, address: SocketAddr, errors: &mut StartupErrors) {
     let bound = TcpListener::bind(address)
         .map_err(|error| port_owner::describe_bind_error(address, &error));
     errors.check(bound.map(drop).map_err(|it| format!("--{flag}: {it}")));
 }
 
-/// A line on standard output, if anybody still reads it.
+/// Prints a line to standard output, ignoring errors such as a closed pipe.
 pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,13 +1,13 @@
-//! Everything that is wrong with a start, to be said at once.
+//! Collects configuration errors at startup, so that all of them are reported at once.
 
 use std::{error::Error, fmt, path::Path};
 
-/// What was found so far, a sentence each.
+/// The error messages collected so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StartupErrors(Vec<String>);
 
 impl StartupErrors {
-    /// Writes one down.
+    /// Records an error message, unless it is a duplicate.
     pub fn add(&mut self, message: impl Into<String>) {
         let message = message.into();
         if !self.0.contains(&message) {
@@ -15,7 +15,8 @@ impl StartupErrors {
         }
     }
 
-    /// The value; what is wrong with it is written down, and `instead` lets the search go on.
+    /// Returns the value of `result`. On error, records it and returns `fallback`, so that
+    /// validation can continue.
     pub fn unwrap_or<T, E>(&mut self, result: Result<T, E>, fallback: T) -> T
     where
         E: Into<Box<dyn Error + Send + Sync>>,
@@ -26,7 +27,7 @@ impl StartupErrors {
         })
     }
 
-    /// Writes down what is wrong, if something is.
+    /// Records the error of `result`, if any.
     pub fn check<E>(&mut self, result: Result<(), E>)
     where
         E: Into<Box<dyn Error + Send + Sync>>,
@@ -34,15 +35,15 @@ impl StartupErrors {
         self.unwrap_or(result, ());
     }
 
-    /// The sentences.
+    /// Returns the recorded messages.
     pub fn messages(&self) -> &[String] {
         &self.0
     }
 
-    /// An error with all of them, if there are any.
+    /// Converts the collection into a `Result`.
     ///
     /// # Errors
-    /// Itself, when it is not empty.
+    /// Returns `self` if any error was recorded.
     pub fn finish(self) -> Result<(), StartupErrors> {
         match self.0.is_empty() {
             true => Ok(()),
@@ -59,11 +60,14 @@ impl fmt::Display for StartupErrors {
 
 impl Error for StartupErrors {}
 
-/// Whether files can be made in a folder, or where the folder itself will be: by making one, which
-/// is removed at once. Rights alone do not tell (`/proc`, disks that can only be read).
+/// Checks that files can be created in `dir` or, if it does not exist yet, in its nearest existing
+/// ancestor.
+///
+/// Creates and removes a probe file, because permissions alone are not conclusive (`/proc`,
+/// read-only file systems).
 ///
 /// # Errors
-/// Why not.
+/// Returns a message with the path and the cause.
 pub fn check_writable(dir: &Path) -> Result<(), String> {
     let existing = dir.ancestors().find(|it| it.exists());
     let existing = existing.unwrap_or_else(|| Path::new("."));
@@ -81,10 +85,10 @@ pub fn check_writable(dir: &Path) -> Result<(), String> {
     })
 }
 
-/// Whether a file can be read.
+/// Checks that `file` can be opened for reading and is not a directory.
 ///
 /// # Errors
-/// Why not.
+/// Returns a message with the path and the cause.
 pub fn check_readable(file: &Path) -> Result<(), String> {
     let opened = std::fs::File::open(file).and_then(|it| it.metadata());
     match opened {

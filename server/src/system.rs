@@ -1,4 +1,4 @@
-//! Figures of the machine, for `/system/stats.json` and the metrics.
+//! Host information and statistics, for `/system/stats.json` and the metrics.
 
 use std::{
     collections::BTreeMap,
@@ -10,39 +10,40 @@ fn read_or_empty(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Lets this process have as many open files as the system grants: every client and every
-/// agent is one, and the customary 1024 are few.
+/// Raises the soft open-file limit to the hard limit. Every client and agent needs a file
+/// descriptor, and the usual 1024 are too few.
 pub fn raise_open_file_limit() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         limit.current = limit.maximum;
-        // What was granted before stays.
+        // On failure the previous limit stays in effect.
         if let Err(error) = setrlimit(Resource::Nofile, limit) {
             tracing::warn!(%error, "cannot raise the open-file limit (RLIMIT_NOFILE)");
         }
     }
 }
 
-/// How many files this process may have open.
+/// Returns the soft open-file limit of this process.
 pub(crate) fn open_file_limit() -> usize {
     use rustix::process::{Resource, getrlimit};
     let limit = getrlimit(Resource::Nofile).current;
     limit.map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX))
 }
 
-/// Seconds since the epoch.
+/// Returns the current time in seconds since the Unix epoch.
 pub fn now() -> f64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(0.0, |it| it.as_secs_f64())
 }
 
-/// The kernel's name of this machine.
+/// Returns the kernel's host name.
 pub(crate) fn hostname() -> String {
     read_or_empty("/proc/sys/kernel/hostname").trim().to_owned()
 }
 
-/// Whether this machine knows a name without asking the network.
+/// Returns whether `name` is the kernel's host name or is listed in `/etc/hosts`. Does not query
+/// DNS.
 pub(crate) fn is_local_hostname(name: &str) -> bool {
     let (hosts, kernel_hostname) = (read_or_empty("/etc/hosts"), hostname());
     let aliases = hosts.lines().flat_map(|line| {
@@ -53,15 +54,15 @@ pub(crate) fn is_local_hostname(name: &str) -> bool {
     known.any(|it| it.eq_ignore_ascii_case(name))
 }
 
-/// Whether the address is one of this machine: then, and only then, it can be bound.
+/// Returns whether `ip` is an address of this host, by trying to bind it.
 pub fn is_local(ip: IpAddr) -> bool {
     !ip.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok()
 }
 
-/// The address of this machine at which `others` (`host:port` each) find it: the one from which the
-/// first of them is reached, and loopback only when all are on this machine.
+/// Returns the local address at which `peers` (each `host:port`) can reach this host: the source
+/// address of the route to the first remote peer, or loopback if all peers are local.
 pub fn detect_own_ip(peers: &[String]) -> Option<IpAddr> {
-    // Connecting a datagram socket chooses a route and sends nothing.
+    // Connecting a UDP socket selects a route without sending anything.
     let route = |peer: &String| {
         let addresses = peer.to_socket_addrs().ok()?;
         addresses.into_iter().find_map(|it| {
@@ -79,9 +80,11 @@ pub fn detect_own_ip(peers: &[String]) -> Option<IpAddr> {
     non_loopback.or(source_ips.first()).copied()
 }
 
-/// The name under which others find this machine when `--hostname` does not say: the kernel's, but
-/// for one that is to be found at another address than the one `told` to others. Such a name is
-/// worth nothing to them, and the address is.
+/// Returns the host name to advertise when `--hostname` is not set.
+///
+/// This is the kernel's host name, unless that is empty, or the IP is advertised explicitly
+/// (`is_advertised`) and the name does not resolve to it. Such a name is useless to clients, so
+/// `advertised_ip` is returned instead.
 pub fn default_hostname(advertised_ip: IpAddr, is_advertised: bool) -> String {
     let name = hostname();
     let resolves_to_ip = || {
@@ -94,14 +97,14 @@ pub fn default_hostname(advertised_ip: IpAddr, is_advertised: bool) -> String {
     }
 }
 
-/// Load over 1, 5 and 15 minutes.
+/// Returns the 1, 5 and 15 minute load averages.
 fn load_averages() -> [f64; 3] {
     let text = read_or_empty("/proc/loadavg");
     let mut numbers = text.split_whitespace().map(|it| it.parse().unwrap_or(0.0));
     [0; 3].map(|_| numbers.next().unwrap_or(0.0))
 }
 
-/// Bytes of memory: all of it, and what is free.
+/// Returns total and free memory in bytes.
 fn total_and_free_memory() -> (f64, f64) {
     let text = read_or_empty("/proc/meminfo");
     let value = |name: &str| {
@@ -112,7 +115,8 @@ fn total_and_free_memory() -> (f64, f64) {
     (value("MemTotal:"), value("MemFree:"))
 }
 
-/// Bytes of memory that are used and could not be had by asking for them.
+/// Returns the bytes of memory that are in use and not reclaimable (`MemTotal` minus
+/// `MemAvailable`).
 pub fn memory_used() -> Option<u64> {
     let text = read_or_empty("/proc/meminfo");
     let value = |name: &str| {
@@ -123,7 +127,7 @@ pub fn memory_used() -> Option<u64> {
     Some(kilobytes << 10)
 }
 
-/// What the processors have done since the machine started, in ticks of all of them together.
+/// CPU time since boot in clock ticks, summed over all CPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CpuTimes {
     busy: u64,
@@ -132,7 +136,7 @@ pub struct CpuTimes {
 }
 
 impl CpuTimes {
-    /// As of now, if the system says so.
+    /// Reads the current counters from `/proc/stat`, if available.
     pub fn now() -> Option<CpuTimes> {
         CpuTimes::parse(&read_or_empty("/proc/stat"))
     }
@@ -141,11 +145,11 @@ impl CpuTimes {
         let mut lines = stat.lines().take_while(|it| it.starts_with("cpu"));
         let numbers = lines.next()?.split_whitespace().skip(1);
         let numbers: Vec<u64> = numbers.map_while(|it| it.parse().ok()).collect();
-        // What guests of this machine use is in the first two already.
+        // Guest time is already included in `user` and `nice`.
         let [user, nice, system, idle, iowait, irq, softirq, steal, ..] = numbers[..] else {
             return None;
         };
-        // What others took of a virtual machine's time was no work here.
+        // Steal time was used by other virtual machines, so it does not count as busy.
         let busy = user + nice + system + irq + softirq;
         Some(CpuTimes {
             busy,
@@ -154,9 +158,9 @@ impl CpuTimes {
         })
     }
 
-    /// How many processors worked on average since `before`.
+    /// Returns the average number of busy CPUs since `earlier`.
     pub fn busy_cpus_since(self, earlier: CpuTimes) -> Option<f64> {
-        // Counters of idle time may go back by a little.
+        // Idle counters may decrease slightly.
         let busy = self.busy.checked_sub(earlier.busy)?;
         let total = self.total.checked_sub(earlier.total).filter(|it| *it > 0)?;
         Some((busy as f64 / total as f64).min(1.0) * self.cpu_count as f64)
@@ -167,7 +171,7 @@ fn available_cpus() -> f64 {
     std::thread::available_parallelism().map_or(0.0, |it| it.get() as f64)
 }
 
-/// The `system/` metrics.
+/// Adds the `system/` metrics to `metrics`.
 pub fn export_metrics(metrics: &mut BTreeMap<String, f64>) {
     let [one, five, fifteen] = load_averages();
     let (total, free) = total_and_free_memory();
@@ -183,7 +187,7 @@ pub fn export_metrics(metrics: &mut BTreeMap<String, f64>) {
     }
 }
 
-/// `/system/stats.json`.
+/// Returns the body of `/system/stats.json`.
 pub fn stats_json() -> String {
     let [one, five, fifteen] = load_averages();
     let (total, free) = total_and_free_memory();
@@ -196,11 +200,12 @@ pub fn stats_json() -> String {
     )
 }
 
-/// From now on this process gets no transparent huge pages, which its allocator asks for: with them all room between what
-/// is used counts as well, 20 to 30 MB of a process that has little, and nothing was seen to be faster. Children inherit
-/// this, so it is not for agents.
+/// Disables transparent huge pages for this process, although the memory allocator requests them.
+///
+/// Huge pages make the gaps between allocations resident, which adds 20 to 30 MB to a small process
+/// with no measured speedup. Child processes inherit the setting, so agents must not call this.
 pub fn disable_transparent_huge_pages() {
-    // A kernel that does not know the word has none.
+    // A kernel that does not support this call has no transparent huge pages.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 

@@ -1,4 +1,5 @@
-//! What the flags say of TLS: for the port that everybody comes to, and for connections to masters.
+//! Builds the TLS configuration from the flags, for the listening port and for connections to
+//! masters.
 
 use crate::{
     flags::{CommonFlags, FlagValue, FlagValueError},
@@ -7,24 +8,24 @@ use crate::{
 use std::path::PathBuf;
 use tepui_tls::{Client, ClientAuth, Server, ServerConfig};
 
-/// Why TLS cannot be spoken; each names the flag.
+/// Invalid TLS configuration. Each message names the flags involved.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Half of what is needed.
+    /// A flag was given without another that it requires.
     #[error("--{given} requires --{missing}")]
     MissingFlag {
-        /// What there is.
+        /// The flag that was given.
         given: &'static str,
-        /// What there is not.
+        /// The flag that is missing.
         missing: &'static str,
     },
-    /// Masters could be anybody.
+    /// There is no CA file with which to verify the masters.
     #[error(
         "--tls_cert_file requires --tls_ca_file: the masters' certificates are always verified \
          against that CA"
     )]
     MissingCaFile,
-    /// A file is not what it should be.
+    /// A certificate, key or CA file is unreadable or invalid.
     #[error("cannot load --tls_cert_file, --tls_key_file or --tls_ca_file")]
     InvalidFiles(#[source] tepui_tls::Error),
 }
@@ -32,7 +33,7 @@ pub enum Error {
 impl FlagValue for ClientAuth {
     fn parse(text: &str) -> Result<ClientAuth, FlagValueError> {
         match text {
-            // As Mesos' variables have it.
+            // Booleans are accepted for compatibility with Mesos environment variables.
             "none" | "false" | "0" => Ok(ClientAuth::No),
             "optional" => Ok(ClientAuth::Optional),
             "required" | "true" | "1" => Ok(ClientAuth::Required),
@@ -41,23 +42,23 @@ impl FlagValue for ClientAuth {
     }
 }
 
-/// How a port speaks TLS.
+/// TLS configuration of a listening port.
 #[derive(Debug, Clone)]
 pub struct ListenerTls {
-    /// For the next connection.
+    /// Reloadable; a change applies to new connections.
     pub(crate) config: Reloadable<ServerConfig>,
-    /// Those that speak none are served as well.
+    /// Whether plaintext connections are also accepted.
     pub(crate) allows_plaintext: bool,
 }
 
 impl ListenerTls {
-    /// Whether clients may speak clear text as well.
+    /// Returns whether plaintext connections are also accepted.
     pub fn allows_plaintext(&self) -> bool {
         self.allows_plaintext
     }
 }
 
-/// How the addresses of a port begin.
+/// Returns the URL scheme of a port.
 pub fn scheme(tls: Option<&ListenerTls>) -> &'static str {
     match tls {
         Some(_) => "https",
@@ -65,7 +66,7 @@ pub fn scheme(tls: Option<&ListenerTls>) -> &'static str {
     }
 }
 
-/// The certificate that is shown, and its key, unless TLS is switched off.
+/// Returns the paths of this process's certificate and key, or `None` if TLS is off.
 fn cert_and_key(flags: &CommonFlags) -> Result<Option<(PathBuf, PathBuf)>, Error> {
     let missing = |given, missing| Err(Error::MissingFlag { given, missing });
     match (flags.tls, &flags.tls_cert_file, &flags.tls_key_file) {
@@ -77,7 +78,7 @@ fn cert_and_key(flags: &CommonFlags) -> Result<Option<(PathBuf, PathBuf)>, Error
     }
 }
 
-/// Whether clients of the port are asked for certificates.
+/// Returns whether the port requests or requires client certificates.
 pub fn client_cert_mode(flags: &CommonFlags) -> ClientAuth {
     match flags.tls {
         Some(false) => ClientAuth::No,
@@ -85,10 +86,10 @@ pub fn client_cert_mode(flags: &CommonFlags) -> ClientAuth {
     }
 }
 
-/// TLS for the port; nothing when it speaks clear text alone.
+/// Returns the TLS configuration of the listening port, or `None` if it serves only plaintext.
 ///
 /// # Errors
-/// The flags do not go together, or a file cannot be used.
+/// The flags are inconsistent, or a file cannot be loaded.
 pub fn listener_config(
     flags: &CommonFlags,
     reloader: &Reloader,
@@ -121,10 +122,10 @@ pub fn listener_config(
     }))
 }
 
-/// TLS for connections to masters; nothing when they are made in clear text.
+/// Returns the TLS configuration for connections to masters, or `None` if they use plaintext.
 ///
 /// # Errors
-/// The flags do not go together, or a file cannot be used.
+/// The flags are inconsistent, or a file cannot be loaded.
 pub fn client_config(flags: &CommonFlags) -> Result<Option<Client>, Error> {
     let identity = cert_and_key(flags)?;
     let client = match (flags.tls, &flags.tls_ca_file) {
@@ -137,7 +138,7 @@ pub fn client_config(flags: &CommonFlags) -> Result<Option<Client>, Error> {
         Some((certificate, key)) => client.with_client_cert(certificate, key),
         None => client,
     };
-    // Said now, and not at the first connection.
+    // Report invalid files at startup instead of on the first connection.
     client.settings(&[]).map_err(Error::InvalidFiles)?;
     Ok(Some(client))
 }

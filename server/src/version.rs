@@ -1,15 +1,16 @@
-//! Which version this is, in Mesos' terms: clients parse the number.
+//! Version information in the Mesos format, which clients parse.
 
 use tepui_proto::mesos::v1;
 
-/// The version of Mesos that the interfaces equal. Clients compare it to decide what a
-/// master can do.
+/// The Mesos version whose APIs Tepui implements. Clients compare it to determine which features a
+/// master supports.
 pub const MESOS: &str = "1.12.0";
 
-/// Our own version.
+/// The Tepui version.
 pub const TEPUI: &str = env!("CARGO_PKG_VERSION");
 
-/// `/version` and the beginning of `/state`: names and values as JSON, in order.
+/// Returns the fields of `/version`, which also begin `/state`, as ordered pairs of name and JSON
+/// value.
 pub fn fields() -> Vec<(&'static str, String)> {
     vec![
         ("version", format!("\"{MESOS}\"")),
@@ -20,7 +21,7 @@ pub fn fields() -> Vec<(&'static str, String)> {
     ]
 }
 
-/// The answer to GET_VERSION.
+/// Returns the response to GET_VERSION.
 pub fn info() -> v1::VersionInfo {
     v1::VersionInfo {
         version: MESOS.to_owned(),
@@ -33,7 +34,7 @@ pub fn info() -> v1::VersionInfo {
     }
 }
 
-/// `/version`.
+/// Returns the body of `/version`.
 pub fn json() -> String {
     let fields: Vec<String> = fields()
         .into_iter()

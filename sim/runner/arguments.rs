@@ -1,9 +1,9 @@
-//! What the command line says.
+//! Command-line parsing for `tepui-sim`.
 
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 use tepui_sim::generate::PlanProfile;
 
-/// How it is used.
+/// The help text.
 pub(crate) const USAGE: &str =
     "tepui-sim run [SEED | FIRST..LAST] [--minutes M] [--threads N] [--large | --services | --jobs]
               [--no-shrink] [--first] [--verbose]
@@ -18,7 +18,7 @@ tepui-sim mutations [NAME TREE]
 tepui-sim scenarios [NAME] [SEED | FIRST..LAST] [--trace]
     Runs all scenarios, or only scenario NAME.";
 
-/// What is to be done.
+/// The subcommand.
 #[derive(Debug, PartialEq)]
 pub(crate) enum SimCommand {
     Run,
@@ -28,13 +28,13 @@ pub(crate) enum SimCommand {
     Help,
 }
 
-/// Everything that was said.
+/// The parsed command line.
 #[derive(Debug)]
 pub(crate) struct SimArguments {
     pub(crate) command: SimCommand,
     pub(crate) name: Option<String>,
     pub(crate) source_tree: Option<PathBuf>,
-    /// Empty when none was named.
+    /// Empty if no seed was given.
     pub(crate) seeds: RangeInclusive<u64>,
     pub(crate) time_limit: Option<Duration>,
     pub(crate) threads: usize,
@@ -51,10 +51,10 @@ pub(crate) struct SimArguments {
 }
 
 impl SimArguments {
-    /// Reads the arguments behind the program's name.
+    /// Parses the arguments that follow the program name.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Returns a message that describes the invalid argument.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<SimArguments, String> {
         let command = match args.next().as_deref() {
             Some("run") => SimCommand::Run,
@@ -64,7 +64,7 @@ impl SimArguments {
             None | Some("help" | "--help") => SimCommand::Help,
             Some(other) => return Err(format!("unknown command {other:?}")),
         };
-        #[allow(clippy::reversed_empty_ranges)] // no seed was named
+        #[allow(clippy::reversed_empty_ranges)] // an empty range means that no seed was given
         let mut arguments = SimArguments {
             command,
             name: None,
@@ -142,7 +142,7 @@ impl SimArguments {
         Ok(())
     }
 
-    /// As the command line says the size.
+    /// Returns the flag that selects the plan size, with a leading space, or "" for the default.
     pub(crate) fn size_flag(&self) -> &'static str {
         match self.size {
             PlanProfile::Small => "",

@@ -1,7 +1,6 @@
-//! `tepui-sim`: runs seeds of the simulator, looks for the shortest history of those that fail,
-//! and plays histories again.
+//! `tepui-sim`: runs simulator seeds, shrinks the plans of failing seeds, and replays plans.
 
-#![allow(clippy::disallowed_types)] // What is simulated knows no clock; this one says how long it took.
+#![allow(clippy::disallowed_types)] // The simulation reads no real clock; the runner uses one to measure elapsed time.
 
 mod arguments;
 mod mutations;
@@ -23,11 +22,11 @@ use tepui_sim::{
     world::{RunOptions, RunOutcome, run},
 };
 
-/// Runs that the search for a shortest history may take.
+/// Maximum number of runs spent on shrinking a failing plan.
 const MAX_SHRINK_RUNS: usize = 250;
 
 fn main() -> ExitCode {
-    // Panics are violations here, and reported as such.
+    // Panics are caught and reported as violations, so the default hook is silenced.
     std::panic::set_hook(Box::new(|_| {}));
     let arguments = match SimArguments::parse(std::env::args().skip(1)) {
         Ok(parsed) => parsed,
@@ -104,7 +103,7 @@ fn run_seeds(arguments: &SimArguments) -> bool {
 
 fn random_seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    // Short enough to be typed.
+    // Keep the seed short enough to type.
     now.map_or(1, |it| it.as_nanos() as u64 % 1_000_000_007)
 }
 

@@ -1,11 +1,11 @@
-//! Bugs to be planted one at a time, so that the simulator can show that it finds them.
+//! Mutation testing: bugs that are injected one at a time to show that the simulator detects them.
 //!
-//! A mutation is a file in `sim/mutations`: what the bug is, the source that has it, and a text of
-//! that source, which must stand there exactly once, with the text that takes its place.
+//! A mutation is a file in `sim/mutations`. It holds a description of the bug, the path of a source
+//! file, a snippet that must occur exactly once in that file, and the snippet's replacement.
 
 use std::path::{Path, PathBuf};
 
-/// A bug that is not there.
+/// A bug that can be injected into the sources.
 #[derive(Debug)]
 pub(crate) struct Mutation {
     pub(crate) name: String,
@@ -32,10 +32,10 @@ impl Mutation {
         })
     }
 
-    /// The source with the bug in it.
+    /// Returns the path of the source file and its contents with the mutation applied.
     ///
     /// # Errors
-    /// Its text does not stand there exactly once.
+    /// The file cannot be read, or the snippet does not occur in it exactly once.
     pub(crate) fn apply(&self, tree: &Path) -> Result<(PathBuf, String), String> {
         let path = tree.join(&self.file);
         let source = std::fs::read_to_string(&path)
@@ -50,10 +50,10 @@ impl Mutation {
     }
 }
 
-/// All of them, by name.
+/// Loads all mutations, sorted by name.
 ///
 /// # Errors
-/// One cannot be read.
+/// A mutation file cannot be read or parsed.
 pub(crate) fn load_all() -> Result<Vec<Mutation>, String> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("mutations");
     let entries = std::fs::read_dir(&directory).map_err(|it| it.to_string())?;
@@ -69,8 +69,8 @@ pub(crate) fn load_all() -> Result<Vec<Mutation>, String> {
     Ok(mutations)
 }
 
-/// Lists them, or plants one. True when that failed.
-#[allow(dead_code)] // the test of the mutations only reads them
+/// Lists the mutations, or applies the named one to `tree`. Returns `true` on failure.
+#[allow(dead_code)] // unused in tests/mutations.rs, which includes this file
 pub(crate) fn run(name: Option<&str>, tree: Option<&Path>) -> bool {
     let outcome = load_all().and_then(|all| match (name, tree) {
         (Some(name), Some(tree)) => {

@@ -1,7 +1,8 @@
-//! An agent: the machine of production over a checkpoint log on a faulty disk, links to masters,
-//! and simulated containers.
+//! A simulated agent: the production state machine with a checkpoint log on a faulty disk, links to
+//! the masters, and simulated containers.
 //!
-//! The gate is that of production, too: what stands here is its disk and the world around it.
+//! The [`CheckpointBarrier`] is production code too. This module provides its disk and its I/O
+//! shell.
 
 mod executors;
 mod links;
@@ -26,50 +27,50 @@ use tepui_agent_machine::{
     output::{Outgoing, ProcessCommand, VolumeCommand},
 };
 
-/// What an agent has; see [`RESOURCES`].
+/// CPUs of each agent; see [`RESOURCES`].
 pub const CPUS: i64 = 8;
-/// Megabytes of memory of an agent.
+/// Memory of each agent, in MB.
 pub const MEM: i64 = 8192;
-/// Megabytes of disk of an agent.
+/// Disk space of each agent, in MB.
 pub const DISK: i64 = 20_000;
-/// The same as the flag says it.
+/// The resources of each agent, in the syntax of `--resources`.
 pub const RESOURCES: &str = "cpus:8;mem:8192;disk:20000;ports:[31000-31019]";
 
-/// First and longest wait between two tries to reach a master.
+/// Initial and maximum backoff between attempts to connect to a master.
 const INITIAL_BACKOFF: u64 = 100 * MILLI;
 const MAX_BACKOFF: u64 = 5 * SECOND;
-/// A master has this long to take a link.
+/// Timeout for a master to accept a link.
 const CONNECT_TIMEOUT: u64 = 5 * SECOND;
-/// Between two questions whether a quiet link is still there; a third of what production has.
+/// Interval between keep-alive pings on a link; a third of the production value.
 const KEEP_ALIVE_INTERVAL: u64 = 7 * SECOND;
-/// ... and this long to say whether it leads.
+/// Timeout for a master that has accepted a link to announce whether it is the leader.
 const LEADER_ANNOUNCEMENT_TIMEOUT: u64 = SECOND;
 
-/// What happens inside an agent.
+/// A timer or completion inside an agent.
 #[derive(Debug)]
 pub enum AgentEvent {
-    /// It starts.
+    /// The process starts.
     Start,
-    /// The containers of an earlier life have been looked for.
+    /// The scan for containers of a previous process has finished.
     Recover,
-    /// The machine's deadline, of this generation.
+    /// The state machine's deadline has arrived. Holds the timer generation.
     Wake(u64),
-    /// The disk has finished what it was asked for last.
+    /// The pending disk request has completed.
     DiskCompleted,
-    /// A link to this master is tried, of this try.
+    /// A connection attempt is due. Holds the master and the attempt number.
     Connect(usize, u64),
-    /// A link that is being opened has had its time.
+    /// The connect timeout of a link has expired.
     ConnectTimeout(ConnId),
-    /// A master that has taken a link says nothing of itself.
+    /// The time for a master to announce whether it is the leader has expired.
     AnnouncementTimeout(ConnId),
-    /// Is the other end of a link still there?
+    /// A keep-alive check of the link is due.
     KeepAlive(ConnId),
-    /// A container has a turn, in this boot of the machine.
+    /// A container transition is due. Holds the host's boot count and the container id.
     Container(u64, String, ContainerTransition),
 }
 
 impl AgentEvent {
-    /// For the trace.
+    /// Returns a digest of the event for the trace hash.
     pub fn kind(&self) -> u64 {
         match self {
             AgentEvent::Start => 1,
@@ -87,20 +88,20 @@ impl AgentEvent {
     }
 }
 
-/// How far the way to one master is open.
+/// The state of the connection to one master.
 #[derive(Debug)]
 struct MasterLink {
     conn: Option<ConnId>,
     open: bool,
-    /// The master has said something.
+    /// Whether the master has sent a message on this connection.
     has_received: bool,
-    /// When anything last came on the link.
+    /// When the last frame arrived.
     last_received_at: u64,
-    /// While the master leads: the machine's name for the link, and the term.
+    /// The state machine's link id and the leader term, while this master is the leader.
     session: Option<(LinkId, u64)>,
     backoff: u64,
     attempt: u64,
-    /// The machine said how long: news does not make it shorter.
+    /// The state machine set the reconnect delay, so a hint about a new leader must not shorten it.
     has_mandatory_delay: bool,
 }
 
@@ -111,55 +112,56 @@ struct AgentProcess {
     master_by_conn: BTreeMap<ConnId, usize>,
     links: BTreeMap<LinkId, ConnId>,
     links_created: u64,
-    /// Not taken yet, oldest first.
+    /// Unprocessed inputs, oldest first.
     input_queue: VecDeque<AgentInput>,
-    /// Inputs are being taken: what they lead to waits for its turn.
+    /// Reentrancy guard: inputs that arise while others are being processed are queued.
     busy: bool,
-    /// What the disk is at.
+    /// The disk request in flight.
     disk_request: Option<DiskRequest>,
-    /// The deadline that it will be woken for, the newest of so many.
+    /// The deadline of the current timer. Timers of an older `timer_generation` are ignored.
     wakes_at: Option<Instant>,
     timer_generation: u64,
     stopped: bool,
 }
 
-/// The room that an agent keeps for the last words on a full disk.
+/// The state of the disk space that an agent reserves for its final records on a full disk.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum DiskReserve {
     Released,
-    /// Nothing was written since it is there: what is written next may have been said before.
+    /// Nothing has been written since the allocation, so the next write may hold records produced
+    /// before it.
     JustAllocated,
     Allocated,
 }
 
-/// An agent with its machine.
+/// A simulated agent and its host.
 #[derive(Debug)]
 pub struct SimAgent {
-    /// Its number.
+    /// Index of the agent.
     pub number: usize,
-    /// Of its processes; rises.
+    /// Process epoch, incremented at each crash.
     pub epoch: u64,
-    /// Boots of the machine.
+    /// Number of host reboots.
     pub boot_count: u64,
-    /// Its clock.
+    /// The host's clock.
     pub clock: SimClock,
-    /// Nothing can be written but into the room that the reserve had.
+    /// Whether the disk is full. Writes then fit only into the space of the released reserve.
     pub disk_full: bool,
-    /// Records that still fit into that.
+    /// Number of records that still fit into the released reserve.
     free_records: usize,
     reserve: DiskReserve,
-    /// Its containers.
+    /// The containers on the host.
     pub containers: SimContainers,
-    // Durable records, encoded.
+    // The durable checkpoint records, encoded.
     records: Vec<Bytes>,
-    /// How many there were when they were written anew.
+    /// Number of records after the last compaction.
     compacted_len: usize,
     executors: ExecutorShim,
     process: Option<AgentProcess>,
 }
 
 impl SimAgent {
-    /// An agent that was never started.
+    /// Creates an agent that has not been started.
     pub fn new(core: &mut SimContext, number: usize) -> SimAgent {
         let drift = core.shape.drift;
         let span = 2 * drift.unsigned_abs();
@@ -185,30 +187,31 @@ impl SimAgent {
         SimHost::Agent(self.number)
     }
 
-    /// Whether its process runs.
+    /// Returns whether the process is running.
     pub fn is_up(&self) -> bool {
         self.process.is_some()
     }
 
-    /// The id that a master gave it; empty when none did.
+    /// Returns the agent id assigned by a master, or an empty string if there is none.
     pub fn id(&self) -> String {
         let process = self.process.as_ref();
         process.map_or_else(String::new, |it| it.barrier.machine().view().agent_id)
     }
 
-    /// Totals of resources as the agent has them on its disk.
+    /// Returns the agent's checkpointed total resources.
     pub fn total(&self) -> Vec<wire::Resource> {
         let process = self.process.as_ref();
         process.map_or_else(Vec::new, |it| it.barrier.machine().view().total)
     }
 
-    /// Whether it runs nothing because it is to be emptied.
+    /// Returns whether the agent is draining.
     pub fn is_draining(&self) -> bool {
         let process = self.process.as_ref();
         process.is_some_and(|it| it.barrier.machine().view().drain.is_some())
     }
 
-    /// What it has on its disk and waits to be told that it was heard, in words.
+    /// Describes a checkpointed task or operation update that is still unacknowledged, if there is
+    /// one.
     pub fn describe_unacknowledged(&self) -> Option<String> {
         use link::record::Kind;
         let machine = self.process.as_ref()?.barrier.machine();
@@ -223,12 +226,12 @@ impl SimAgent {
         })
     }
 
-    /// Whether it has kept room for its last words.
+    /// Returns whether the disk reserve is allocated.
     pub fn has_reserve(&self) -> bool {
         self.reserve != DiskReserve::Released
     }
 
-    /// Starts the process in a while.
+    /// Starts the process after `delay`.
     pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
         self.schedule(core, delay, AgentEvent::Start);
     }
@@ -237,7 +240,7 @@ impl SimAgent {
         core.schedule_after(delay, WorldEvent::Agent(self.number, self.epoch, event));
     }
 
-    /// Says what no agent should, on every link to a leader.
+    /// Sends invalid messages on every link to a leader.
     pub fn send_invalid_messages(&mut self, core: &mut SimContext) {
         use link::agent_message::Kind;
         let Some(process) = &self.process else { return };
@@ -295,7 +298,7 @@ impl SimAgent {
         }
     }
 
-    /// The process dies. What it was writing may be on the disk or not.
+    /// Kills the process. A write in flight may or may not reach the disk.
     pub fn crash(&mut self, core: &mut SimContext) {
         let Some(process) = self.process.take() else {
             return;
@@ -308,12 +311,12 @@ impl SimAgent {
         }
         note!(core, self.host(), "crashes");
         core.resume(self.host());
-        // Whoever starts it again wakes its machine.
+        // Restarting the agent implies that its host is no longer suspended.
         self.clock.set_suspended(core.now, false);
         core.close_connections(self.host());
     }
 
-    /// The machine is booted: the containers are dead, the disk is as it was.
+    /// Reboots the host: the containers die and the disk is preserved.
     pub fn reboot(&mut self, core: &mut SimContext) {
         self.crash(core);
         self.boot_count += 1;
@@ -321,7 +324,7 @@ impl SimAgent {
         self.containers.destroy_all(core, self.number);
     }
 
-    /// Somebody removes the containers while no agent looks after them.
+    /// Kills the agent and removes its containers while it is down.
     pub fn prune(&mut self, core: &mut SimContext) {
         self.crash(core);
         core.checkers.tasks.on_agent_rebooted(self.number);
@@ -337,7 +340,7 @@ impl SimAgent {
         self.containers.destroy_all(core, self.number);
     }
 
-    /// Everything that it had is deleted.
+    /// Reboots the host and deletes all of the agent's data.
     pub fn wipe(&mut self, core: &mut SimContext) {
         self.reboot(core);
         self.records.clear();
@@ -406,7 +409,7 @@ impl SimAgent {
                 "RESOURCE_PROVIDER",
                 "RESIZE_VOLUME",
                 "AGENT_OPERATION_FEEDBACK",
-                // What stands for the containerizer runs them; see `Executors`.
+                // Custom executors are emulated outside the state machine; see `ExecutorShim`.
                 "TEPUI_CUSTOM_EXECUTOR",
             ]
             .map(str::to_owned)
@@ -471,11 +474,11 @@ impl SimAgent {
         self.schedule(core, delay, AgentEvent::Recover);
     }
 
-    /// Something happens inside, in the life in which it was begun.
+    /// Handles an event that was scheduled in the current process epoch.
     pub fn handle(&mut self, core: &mut SimContext, event: AgentEvent) {
         match event {
             AgentEvent::Start => self.start(core),
-            // Containers live without the agent.
+            // Containers keep running while the agent is down.
             AgentEvent::Container(boot, id, transition) => {
                 if boot == self.boot_count {
                     let (event, scheduled) =
@@ -523,7 +526,7 @@ impl SimAgent {
         let event = AgentEvent::Container(self.boot_count, scheduled.id, scheduled.transition);
         let epoch = match scheduled.by_agent {
             true => self.epoch,
-            // In every life of the agent.
+            // Delivered even if the agent restarts in the meantime.
             false => ANY_EPOCH,
         };
         core.schedule_after(
@@ -543,7 +546,7 @@ impl SimAgent {
         }
     }
 
-    // ------------------------------------------------------------ the loop
+    // ------------------------------------------------------------ event loop
 
     fn enqueue_input(&mut self, core: &mut SimContext, input: AgentInput) {
         if let Some(process) = &mut self.process {
@@ -552,8 +555,8 @@ impl SimAgent {
         }
     }
 
-    /// Hands to the gate what the disk answers and all inputs that wait, until nothing does. What
-    /// comes of them meanwhile waits for its turn.
+    /// Feeds the disk result and all queued inputs to the barrier, until the queue is empty or the
+    /// barrier is full. Inputs that arise meanwhile join the queue.
     fn drain_inputs(
         &mut self,
         core: &mut SimContext,
@@ -608,7 +611,8 @@ impl SimAgent {
         }
     }
 
-    /// An input for the machine. One of a leader of before must change nothing.
+    /// Steps the state machine with an input, and checks that a message from a stale leader changes
+    /// nothing.
     fn handle_input(&mut self, core: &mut SimContext, input: AgentInput) {
         let agent = self.number;
         let snapshot = |it: &SimAgent| {
@@ -639,7 +643,7 @@ impl SimAgent {
         }
     }
 
-    /// Steps the gate and does what it says.
+    /// Steps the barrier and executes its output.
     fn step(&mut self, core: &mut SimContext, input: checkpoint_barrier::BarrierInput) {
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
         let Some(process) = &mut self.process else {
@@ -678,7 +682,7 @@ impl SimAgent {
         core.report_if_err("volumes", verdict);
     }
 
-    /// What becomes of an order.
+    /// Applies a request to the simulated disk and returns the result.
     fn execute_disk_request(
         &mut self,
         core: &mut SimContext,
@@ -708,7 +712,7 @@ impl SimAgent {
                 self.reserve = DiskReserve::Released;
                 self.free_records = core.shape.limits.reserve_records;
             }
-            // What is there already is written over.
+            // An existing reserve is overwritten in place, which succeeds even on a full disk.
             DiskRequest::AllocateReserve
                 if self.disk_full && self.reserve == DiskReserve::Released =>
             {
@@ -784,7 +788,7 @@ impl SimAgent {
                     if let Some(process) = &mut self.process {
                         process.stopped = true;
                     }
-                    // Its supervisor starts it again; it is somebody new then.
+                    // The supervisor restarts the agent, which then registers under a new id.
                     self.crash(core);
                     self.containers.destroy_all(core, self.number);
                     self.start_after(core, 3 * SECOND);
@@ -797,7 +801,7 @@ impl SimAgent {
     // ------------------------------------------------------------ links
 }
 
-/// Containers outlive the agent's processes.
+/// Wildcard epoch for container events, since containers outlive agent processes.
 pub const ANY_EPOCH: u64 = u64::MAX;
 
 fn persistence_id(resource: &wire::Resource) -> String {
@@ -806,7 +810,7 @@ fn persistence_id(resource: &wire::Resource) -> String {
     persistence.map_or_else(String::new, |it| it.id.clone())
 }
 
-/// Whether a task is refused among these records because the disk is full.
+/// Returns whether these records reject a task because the disk is full.
 fn rejects_task_for_full_disk(records: &[link::Record]) -> bool {
     use link::record::Kind;
     let is_rejection = |it: &link::Record| {
@@ -816,12 +820,12 @@ fn rejects_task_for_full_disk(records: &[link::Record]) -> bool {
         let status = wire::TaskStatus::decode(it.status_payload.clone()).unwrap_or_default();
         status.reason() == wire::task_status::Reason::GcError
     };
-    // It is refused as soon as it is known.
+    // The rejection is written together with the task's first record.
     let is_new = |it: &link::Record| matches!(it.kind, Some(Kind::Task(_)));
     records.iter().any(is_new) && records.iter().any(is_rejection)
 }
 
-/// A frame of an agent in a line.
+/// Formats an agent message as one trace line.
 fn summarize_message(message: &link::AgentMessage) -> String {
     match &message.kind {
         Some(link::agent_message::Kind::TaskUpdate(it)) => {

@@ -1,33 +1,33 @@
-//! Clocks that go wrong, one for each process: a monotone one that runs too fast or too slow and
-//! leaps forward, and a wall clock that jumps both ways.
+//! Faulty per-process clocks: a monotonic clock that drifts and jumps forward, and a wall clock
+//! that jumps in both directions.
 
 use tepui_model::time::{Instant, WallTime};
 
-/// Nanoseconds of true time in a second.
+/// One second, in nanoseconds.
 pub const SECOND: u64 = 1_000_000_000;
-/// Nanoseconds of true time in a millisecond.
+/// One millisecond, in nanoseconds.
 pub const MILLI: u64 = 1_000_000;
 
-/// The wall time at which every simulation begins, in seconds since the epoch.
+/// The wall time at which every simulation starts, in seconds since the Unix epoch.
 const WALL_START: f64 = 1_700_000_000.0;
 
-/// What one process takes for the time.
+/// The local clocks of one process, as a function of true (simulated) time.
 #[derive(Clone, Debug)]
 pub struct SimClock {
-    // Since this true time ...
+    // The true time of the last adjustment.
     anchor: u64,
-    // ... at which the local clock showed this, ...
+    // The local time at `anchor`.
     local: u64,
-    // ... it gains this many nanoseconds a second, or loses them.
+    // Nanoseconds gained per second since `anchor`; negative if the clock is slow.
     drift: i64,
-    // Seconds by which the wall clock is wrong.
+    // Error of the wall clock, in seconds.
     wall_offset: f64,
-    // Its machine sleeps.
+    // The host is suspended, so the monotonic clock is stopped.
     suspended: bool,
 }
 
 impl SimClock {
-    /// A clock that shows `local` nanoseconds at the true time `now`.
+    /// Creates a clock that reads `local` nanoseconds at the true time `now`.
     pub fn new(now: u64, local: u64, drift: i64) -> SimClock {
         SimClock {
             anchor: now,
@@ -38,7 +38,7 @@ impl SimClock {
         }
     }
 
-    /// What it shows.
+    /// Returns the monotonic time at the true time `now`.
     pub fn now(&self, now: u64) -> Instant {
         if self.suspended {
             return Instant(self.local);
@@ -48,46 +48,48 @@ impl SimClock {
         Instant(self.local + u64::try_from(local_elapsed).unwrap_or(0))
     }
 
-    /// The true time at which it will show `at`; `now` when it does already.
+    /// Returns the true time at which the clock reaches `at`, or just after `now` if it already
+    /// has.
     pub fn true_time(&self, now: u64, at: Instant) -> u64 {
         let wait = at.0.saturating_sub(self.now(now).0);
         self.true_duration(wait)
             .map_or(u64::MAX, |it| now.saturating_add(it))
     }
 
-    /// How long a local span lasts, rounded up so that it has passed then.
+    /// Converts a local duration to true time, rounding up so that it has fully elapsed.
     fn true_duration(&self, local: u64) -> Option<u64> {
         let rate = i128::from(SECOND) + i128::from(self.drift);
         let span = i128::from(local) * i128::from(SECOND) / rate.max(1);
         u64::try_from(span + 1).ok()
     }
 
-    /// What the wall clock shows.
+    /// Returns the wall time at the true time `now`.
     pub fn wall(&self, now: u64) -> WallTime {
         WallTime(WALL_START + now as f64 / 1e9 + self.wall_offset)
     }
 
-    /// The process lost sight of the time for a while: a suspended machine, say.
+    /// Advances the monotonic clock by `by`, as after a host suspension that the process did not
+    /// notice.
     pub fn jump_forward(&mut self, now: u64, by: u64) {
         self.local = self.now(now).0 + by;
         self.anchor = now;
     }
 
-    /// The machine falls asleep, and the steady clock with it, while others go on; or it wakes.
+    /// Suspends or resumes the host. Its monotonic clock stops while it is suspended.
     pub fn set_suspended(&mut self, now: u64, suspended: bool) {
         self.local = self.now(now).0;
         self.anchor = now;
         self.suspended = suspended;
     }
 
-    /// The clock runs at another speed from now on.
+    /// Changes the drift from `now` on.
     pub fn set_drift(&mut self, now: u64, drift: i64) {
         self.local = self.now(now).0;
         self.anchor = now;
         self.drift = drift;
     }
 
-    /// Somebody set the wall clock.
+    /// Sets the error of the wall clock.
     pub fn set_wall_offset(&mut self, seconds: f64) {
         self.wall_offset = seconds;
     }

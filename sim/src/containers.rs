@@ -1,5 +1,5 @@
-//! Containers of one simulated machine: they live without the agent, end when their task does,
-//! and die with a boot.
+//! The containers of one simulated host. They keep running while the agent is down, exit when their
+//! task ends, and die on reboot.
 
 use crate::{
     clock::{MILLI, SECOND},
@@ -15,80 +15,81 @@ use tepui_agent_machine::{
 };
 use tepui_model::probes::{Probe, ProbeStatus};
 
-/// How a container stands.
+/// The lifecycle state of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SimContainerState {
-    /// It is being prepared.
+    /// The container is being prepared.
     Launching,
-    /// It runs.
+    /// The container is running.
     Running,
-    /// It ended, or never ran.
+    /// The container has exited or failed to launch.
     Terminated {
-        /// It ran.
+        /// Whether it ever ran.
         ran: bool,
-        /// Exit status zero.
+        /// Whether the exit status was zero.
         success: bool,
-        /// Somebody killed it.
+        /// Whether it was killed.
         killed: bool,
     },
 }
 
-/// A container.
+/// A simulated container.
 #[derive(Clone, Debug)]
 pub struct SimContainer {
-    /// Its task.
+    /// The task id.
     pub task: String,
-    /// How it stands.
+    /// The lifecycle state.
     pub state: SimContainerState,
     killed: bool,
-    // The executor that it is under.
+    // The id of the task's custom executor, if any.
     executor: Option<String>,
-    // Its probes, and how often one of them was asked.
+    // The task's probes, which run round robin, and the number of runs so far.
     probes: Vec<Probe>,
     probe_count: usize,
 }
 
-/// What happens to a container of itself.
+/// An asynchronous event in the lifecycle of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContainerTransition {
-    /// It comes up.
+    /// The container starts.
     Started,
-    /// Its task has done its work.
+    /// The task exits by itself.
     Finished,
     /// A kill takes effect.
     Killed,
-    /// A health check has a result.
+    /// A check or health check completes.
     Health,
-    /// So has the next of its probes.
+    /// The next probe completes.
     Probe,
 }
 
-/// A turn that is to come.
+/// A transition to be scheduled.
 #[derive(Clone, Debug)]
 pub struct ScheduledTransition {
-    /// After this long.
+    /// The delay, in nanoseconds.
     pub delay: u64,
-    /// Which container.
+    /// The container id.
     pub id: String,
-    /// What.
+    /// The transition.
     pub transition: ContainerTransition,
-    /// The agent's process does it: it does not come when that has died.
+    /// Whether the agent process performs the transition, so that a crash cancels it.
     pub by_agent: bool,
 }
 
-/// All of them.
+/// The containers of one host.
 #[derive(Clone, Debug, Default)]
 pub struct SimContainers {
     by_id: BTreeMap<String, SimContainer>,
 }
 
 impl SimContainers {
-    /// Each with its id.
+    /// Iterates over the containers and their ids.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &SimContainer)> {
         self.by_id.iter()
     }
 
-    /// Obeys an order; what is known at once, and what comes later.
+    /// Executes a container command. Returns an immediate event and a transition to schedule, if
+    /// any.
     pub fn execute(
         &mut self,
         core: &mut SimContext,
@@ -105,7 +106,7 @@ impl SimContainers {
                     Some(it) if !matches!(it.state, SimContainerState::Terminated { .. }) => {
                         it.killed = true;
                         core.checkers.launches.on_kill_requested(&container_id);
-                        // Who does not listen to TERM gets KILL from the agent.
+                        // A task that ignores SIGTERM needs a SIGKILL from the agent.
                         let by_agent = core.random.chance(500);
                         let scheduled = ScheduledTransition {
                             delay: core.random.between(MILLI, SECOND / 2),
@@ -116,7 +117,7 @@ impl SimContainers {
                         (None, Some(scheduled))
                     }
                     _ => {
-                        // It is not there, so it is over.
+                        // An unknown or terminated container is reported as killed.
                         let event = ContainerEvent::LaunchFailed {
                             killed: true,
                             cause: LaunchFailureCause::Failed,
@@ -145,7 +146,7 @@ impl SimContainers {
         launches.set_container_agent_id(&launch.container_id, &launch.agent_id);
         let id = launch.container_id.clone();
         if self.by_id.contains_key(&id) {
-            // The machine may repeat itself.
+            // The state machine may repeat a launch command.
             return None;
         }
         let task = launch.task.task_id.value.clone();
@@ -185,7 +186,7 @@ impl SimContainers {
                 probe_count: 0,
             },
         );
-        // What it is made of may have to be fetched.
+        // Occasionally the launch is slow, as when an image must be fetched.
         let max_delay = match core.random.chance(50) {
             true => 4 * SECOND,
             false => 200 * MILLI,
@@ -198,7 +199,7 @@ impl SimContainers {
         })
     }
 
-    /// A turn comes; what the agent is told of it, and what comes after.
+    /// Applies a transition. Returns the event for the agent and the transitions to schedule next.
     pub fn apply_transition(
         &mut self,
         core: &mut SimContext,
@@ -287,7 +288,7 @@ impl SimContainers {
                         ..wire::CheckStatusInfo::default()
                     }),
                     healthy => {
-                        // It failed too often: its agent kills it.
+                        // The health check has failed too often, so the agent kills the task.
                         let kill = healthy == 1 && core.random.chance(200);
                         if kill {
                             core.checkers.tasks.on_kill_requested(&container.task);
@@ -316,7 +317,8 @@ impl SimContainers {
         }
     }
 
-    /// What is found of those expected; all others are removed.
+    /// Returns the states of the `expected` containers that exist, and removes all others as
+    /// orphans.
     pub fn recover(
         &mut self,
         core: &mut SimContext,
@@ -346,7 +348,7 @@ impl SimContainers {
             .collect()
     }
 
-    /// The machine is booted, or everything is deleted: nothing runs any more.
+    /// Terminates and removes all containers, as on a reboot or wipe.
     pub fn destroy_all(&mut self, core: &mut SimContext, agent: usize) {
         let ids: Vec<String> = self.by_id.keys().cloned().collect();
         for id in ids {
@@ -374,16 +376,16 @@ impl SimContainers {
     }
 }
 
-/// Until the first result of a probe.
+/// Delay before the first result of each probe.
 const INITIAL_PROBE_DELAY: u64 = 50 * MILLI;
 
 impl SimContainer {
-    /// What the next probe finds, and when the one after it is asked.
+    /// Runs the next probe. Returns its result and the delay until the following one.
     fn run_probe(&mut self, core: &mut SimContext) -> (ContainerEvent, u64) {
         let probe = &self.probes[self.probe_count % self.probes.len()];
         self.probe_count += 1;
         let fails = !core.workload_stopped && core.random.chance(100);
-        // It failed too often: its agent kills it.
+        // The probe has failed too often, so the agent kills the task.
         let kill = fails && probe.kill() && core.random.chance(300);
         if kill {
             core.checkers.tasks.on_kill_requested(&self.task);
@@ -405,7 +407,8 @@ impl SimContainer {
         (event, next_delay)
     }
 
-    /// Its executor had nothing else to do. One that never came up leaves its volumes, too.
+    /// Releases the task's volumes, even if it never started, and ends its executor, which has no
+    /// other tasks.
     fn release_resources(&mut self, core: &mut SimContext, agent: usize) {
         core.checkers.volumes.on_task_ended(&self.task);
         if let Some(executor) = self.executor.take() {
@@ -422,7 +425,8 @@ fn started_event() -> ContainerEvent {
     }
 }
 
-/// What ended a task that failed; the same whenever anybody asks.
+/// Returns the limit that a failed task exceeded, if any. It derives from the task id, so it is
+/// stable.
 fn exceeded_limit(task: &str) -> Option<ExceededLimit> {
     match bytes_hash(task.as_bytes()) % 6 {
         0 => Some(ExceededLimit::Memory(Some(64))),

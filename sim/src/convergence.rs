@@ -1,4 +1,5 @@
-//! The end of a run: everything is mended, and everything must come to what it should be.
+//! The convergence phase at the end of a run: all faults are healed and the liveness properties are
+//! checked.
 
 use crate::{
     checkers::updates::is_terminal,
@@ -18,12 +19,12 @@ use tepui_model::{
 };
 use tepui_state::ClusterState;
 
-/// After everything is mended, somebody leads within two election time-outs and what processes
-/// need to start.
+/// Time after healing within which a leader must be elected: two election timeouts plus process
+/// startup.
 const ELECTION_DEADLINE: u64 = 2 * MAX_ELECTION_TIMEOUT + SECOND;
 
 impl World {
-    /// Mends everything and waits for what must become true.
+    /// Heals all faults and waits for the cluster to converge.
     pub(crate) fn converge(&mut self) {
         self.heal();
         let healed = self.core.now;
@@ -46,7 +47,7 @@ impl World {
                 return;
             }
         }
-        // Those who can still begin something new do so for a while.
+        // Let the workloads start new work for a little longer.
         if !self.run_until(self.core.now + 3 * SECOND) {
             return;
         }
@@ -83,7 +84,7 @@ impl World {
         Some((leader, leader_term.machine().state()))
     }
 
-    /// What is not yet as it must become.
+    /// Returns why the cluster has not converged, or `None` if it has.
     fn unconverged(&self) -> Option<String> {
         let Some((leader, state)) = self.leader_state() else {
             return Some("there is no leader".to_owned());
@@ -209,7 +210,7 @@ impl World {
             }
             let known = framework.store.tasks.get(id);
             match known {
-                // An agent that never comes back under this name is unreachable for ever.
+                // A task stays unreachable forever if its agent never returns with the same ID.
                 Some(it)
                     if last_update == Some(TaskState::TaskUnreachable)
                         && self.agents.iter().all(|agent| agent.id() != it.agent_id) => {}
@@ -296,7 +297,7 @@ impl World {
                 .volumes_on(agent.number)
                 .into_iter()
                 .collect();
-            // Data of an agent that is no more is not destroyed either.
+            // Volumes from a previous agent ID on the host are not destroyed either.
             let renamed = self.core.checkers.tasks.has_agent_id_changed(agent.number);
             if !(volumes == directories || renamed && volumes.is_subset(&directories)) {
                 return Some(format!(
@@ -308,7 +309,8 @@ impl World {
         None
     }
 
-    /// Every operation has an id, so that its framework hears of its end and says so.
+    /// Checks that no operation remains. Every operation has an ID, so its framework must receive
+    /// and acknowledge its terminal update.
     fn unconverged_operations(&self, state: &ClusterState) -> Option<String> {
         let is_present = |agent: &str| self.agents.iter().any(|it| it.id() == agent);
         let mut remaining = state.operations().filter(|it| is_present(&it.agent_id));
@@ -348,7 +350,7 @@ impl World {
         frameworks.find_map(|it| it.unconverged_scheduler(&self.core, state))
     }
 
-    /// Somebody new who takes whatever there is must be offered everything that is free.
+    /// Checks that a new framework that holds all its offers is offered every free resource.
     fn probe_offers(&mut self) {
         let number = self.frameworks.len();
         let spec = FrameworkSpec {
@@ -378,7 +380,7 @@ impl World {
         }
     }
 
-    /// What nobody uses and nobody is offered.
+    /// Describes a resource that is neither used nor offered, if there is one.
     fn unoffered_resources(&self) -> Option<String> {
         let Some((leader, state)) = self.leader_state() else {
             return Some("there is no leader".to_owned());
@@ -390,9 +392,9 @@ impl World {
                 continue;
             }
             let offers = &self.core.checkers.offers;
-            // What Mesos takes for too little to be offered is left out.
+            // Ignore amounts below the minimum that Mesos offers.
             let min = [("cpus", 10), ("mem", 32_000)];
-            // Disks and ports come with cpus and memory.
+            // Disk and ports are offered only together with CPUs or memory.
             let min = match offers.is_offered_to(leader, id, "probe") {
                 true => &[("cpus", 10), ("mem", 32_000), ("disk", 1_000), ("ports", 1)][..],
                 false => &min[..],

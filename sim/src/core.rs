@@ -1,5 +1,5 @@
-//! What every part of the simulated world shares: the time, the queue of events, chance, the
-//! network, the trace, and what the checkers know.
+//! State shared by all simulated components: the time, the event queue, the random generator, the
+//! network, the trace and the checkers.
 
 use crate::{
     checkers::Checkers,
@@ -17,64 +17,64 @@ use std::{
 };
 use tepui_replication_node::{NodeId, OutgoingMessage, SnapshotMeta};
 
-/// What may happen next.
+/// An event in the simulation's queue.
 #[derive(Debug)]
 pub enum SimEvent {
-    /// A frame has come through the network.
+    /// A frame arrives from the network.
     Frame {
-        /// On which connection.
+        /// The connection.
         conn: ConnId,
-        /// Towards which end.
+        /// The receiving end.
         to: ConnEnd,
-        /// What.
+        /// The frame.
         frame: SimFrame,
     },
-    /// A frame reaches its process, which was paused.
+    /// A frame is delivered directly to a process, after a pause or a connection reset.
     Delivery {
-        /// The process' host.
+        /// The receiving host.
         host: SimHost,
-        /// On which connection.
+        /// The connection.
         conn: ConnId,
-        /// What.
+        /// The frame.
         frame: SimFrame,
     },
-    /// A connection that stalled has done so for long enough to break.
+    /// A stalled connection times out.
     StallTimeout(ConnId),
-    /// A message between masters has come through the network.
+    /// A Raft message arrives from the network.
     Raft {
-        /// From which node.
+        /// The sender.
         from: NodeId,
-        /// To which node.
+        /// The receiver.
         to: NodeId,
-        /// What.
+        /// The encoded message.
         message: Bytes,
-        /// The rows that it promises.
+        /// The snapshot that the message announces, if any.
         snapshot_meta: Option<SnapshotMeta>,
     },
-    /// Something inside a master, in this life of it.
+    /// An event inside a master, with the master's index and process epoch.
     Master(usize, u64, crate::master::MasterEvent),
-    /// Something inside an agent.
+    /// An event inside an agent, with the agent's index and process epoch.
     Agent(usize, u64, crate::agent::AgentEvent),
-    /// Something inside a framework's scheduler.
+    /// An event inside a scheduler, with the framework's index and process epoch.
     Framework(usize, u64, crate::framework::FrameworkEvent),
-    /// Something that the operator waits for.
+    /// A timer of the operator.
     Operator(crate::operator::SimOperatorEvent),
-    /// Something that a client of the state service waits for.
+    /// A timer of a state service client.
     StateClient(usize, crate::state_workload::StateWorkloadEvent),
-    /// The plan has something, by number.
+    /// The part of the plan with this index is due.
     PlanStep(usize),
-    /// A cut ends.
+    /// A network partition heals.
     HealPartition(u64),
-    /// A paused process goes on.
+    /// A paused process resumes.
     Resume(SimHost, u64),
-    /// A fault of the plan passes.
+    /// The fault with this index in the plan ends.
     FaultExpired(usize),
-    /// The checkers look at everything.
+    /// The periodic checks are due.
     PeriodicCheck,
 }
 
 impl SimEvent {
-    /// For the trace.
+    /// Returns a digest of the event for the trace hash.
     fn kind(&self) -> u64 {
         match self {
             SimEvent::Frame { conn, frame, .. } | SimEvent::Delivery { conn, frame, .. } => {
@@ -135,20 +135,20 @@ impl PartialOrd for QueuedEvent {
     }
 }
 impl Ord for QueuedEvent {
-    // The heap gives out its greatest: the earliest event, then by priority, then the one made first.
+    // Reversed for the max-heap: earliest time first, then by priority, then in insertion order.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.due, other.priority, other.sequence).cmp(&(self.due, self.priority, self.sequence))
     }
 }
 
-/// Something that must never happen, and did.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Violation {
-    /// When, in nanoseconds.
+    /// The simulated time, in nanoseconds.
     pub at: u64,
-    /// Which checker saw it.
+    /// The name of the checker that detected it.
     pub checker: &'static str,
-    /// What is wrong.
+    /// A description of the violation.
     pub message: String,
 }
 
@@ -159,39 +159,39 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// How much of what is slow to look at is looked at.
+/// How often the expensive invariant checks of the state machines run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvariantCheckMode {
-    /// Invariants of the machines after a sample of steps.
+    /// After a sample of the steps.
     Sampled,
     /// After every step.
     EveryStep,
 }
 
-/// What every part of the world shares.
+/// The state shared by all simulated components.
 #[derive(Debug)]
 pub struct SimContext {
-    /// True time in nanoseconds.
+    /// The true (simulated) time, in nanoseconds.
     pub now: u64,
-    /// What is simulated.
+    /// The configuration of the simulated cluster.
     pub shape: Rc<ClusterSpec>,
-    /// Of processes: delays inside of them, their own seeds.
+    /// The random generator for delays inside processes and for their seeds.
     pub random: SimRng,
     /// The network.
     pub net: SimNetwork,
-    /// What happened.
+    /// The trace of the run.
     pub trace: Trace,
-    /// What they know.
+    /// The invariant checkers.
     pub checkers: Checkers,
-    /// How often the machines check themselves.
+    /// How often the state machines check their own invariants.
     pub check_mode: InvariantCheckMode,
-    /// The host of each node of the replicated log, now and before.
+    /// The master index of every current or former Raft node.
     pub nodes: BTreeMap<NodeId, usize>,
-    /// Faults are over: nothing new goes wrong.
+    /// All faults are healed, and no new ones are injected.
     pub healed: bool,
-    /// The workload is over: nothing new is begun.
+    /// The workload has stopped, and no new work is started.
     pub workload_stopped: bool,
-    /// What went wrong first.
+    /// The first violation of the run.
     pub violation: Option<Violation>,
     queue: BinaryHeap<QueuedEvent>,
     sequence: u64,
@@ -202,7 +202,7 @@ pub struct SimContext {
 }
 
 impl SimContext {
-    /// Time zero.
+    /// Creates the context at time zero.
     pub fn new(
         shape: Rc<ClusterSpec>,
         keep_lines: bool,
@@ -231,7 +231,7 @@ impl SimContext {
         }
     }
 
-    /// Something must never happen, and did. The first word counts.
+    /// Reports a violation. Only the first one of a run is kept.
     pub fn report_violation(&mut self, checker: &'static str, message: String) {
         if self.violation.is_none() {
             note!(self, "CHECKER", "{checker}: {message}");
@@ -243,24 +243,24 @@ impl SimContext {
         }
     }
 
-    /// Takes over what a checker says.
+    /// Reports a checker's error as a violation.
     pub fn report_if_err(&mut self, checker: &'static str, result: Result<(), String>) {
         if let Err(text) = result {
             self.report_violation(checker, text);
         }
     }
 
-    /// Whether a machine is to check itself after this step.
+    /// Counts a step and returns whether the state machine should check its invariants after it.
     pub fn should_check_invariants(&mut self) -> bool {
         self.step_count += 1;
-        // What a machine checks of itself grows with the cluster.
+        // The cost of the check grows with the cluster, so larger clusters are sampled less often.
         let interval = 61 * (self.shape.agents as u64).div_ceil(4);
         self.check_mode == InvariantCheckMode::EveryStep || self.step_count.is_multiple_of(interval)
     }
 
     // ------------------------------------------------------------ events
 
-    /// Something will happen at a time.
+    /// Schedules an event for the time `due`.
     pub fn schedule_at(&mut self, due: u64, event: SimEvent) {
         self.enqueue(due, Priority::Normal, event);
     }
@@ -275,12 +275,12 @@ impl SimContext {
         });
     }
 
-    /// Something will happen after a while.
+    /// Schedules an event after `delay`.
     pub fn schedule_after(&mut self, delay: u64, event: SimEvent) {
         self.schedule_at(self.now.saturating_add(delay), event);
     }
 
-    /// The next event up to `end`, and its time becomes now.
+    /// Pops the next event that is due by `end`, and advances the time to it.
     pub fn next_event(&mut self, end: u64) -> Option<SimEvent> {
         if self.queue.peek()?.due > end {
             return None;
@@ -293,39 +293,39 @@ impl SimContext {
 
     // ------------------------------------------------------------ hosts
 
-    /// Which process of a master is the one of now.
+    /// Returns the current process epoch of a master.
     pub fn master_epoch(&self, master: usize) -> u64 {
         self.master_epochs.get(&master).copied().unwrap_or(0)
     }
 
-    /// A process of a master has ended.
+    /// Sets a master's process epoch after its process has ended.
     pub fn set_master_epoch(&mut self, master: usize, epoch: u64) {
         self.master_epochs.insert(master, epoch);
     }
 
-    /// A process stops where it is.
+    /// Pauses a process.
     pub fn pause(&mut self, host: SimHost) {
         self.paused.entry(host).or_default();
     }
 
-    /// A paused process goes on with what has come meanwhile.
+    /// Resumes a paused process and requeues the events that arrived meanwhile.
     pub fn resume(&mut self, host: SimHost) {
         for event in self.paused.remove(&host).unwrap_or_default() {
             self.enqueue(self.now, Priority::PausedBacklog, event);
         }
     }
 
-    /// Every process that stands still.
+    /// Returns the hosts whose processes are paused.
     pub fn paused_hosts(&self) -> Vec<SimHost> {
         self.paused.keys().copied().collect()
     }
 
-    /// Whether a process stands still.
+    /// Returns whether a host's process is paused.
     pub fn is_paused(&self, host: SimHost) -> bool {
         self.paused.contains_key(&host)
     }
 
-    /// Keeps an event for a process that stands still; gives it back when it does not.
+    /// Defers the event if the process is paused; otherwise returns it.
     pub fn defer_if_paused(&mut self, host: SimHost, event: SimEvent) -> Option<SimEvent> {
         match self.paused.get_mut(&host) {
             Some(backlog) => {
@@ -336,7 +336,8 @@ impl SimContext {
         }
     }
 
-    /// A host without power answers nothing, not even with a refusal.
+    /// Powers a host off or on. A host that is off does not respond, not even by refusing
+    /// connections.
     pub fn set_powered_off(&mut self, host: SimHost, powered_off: bool) {
         match powered_off {
             true => self.powered_off.insert(host),
@@ -344,14 +345,14 @@ impl SimContext {
         };
     }
 
-    /// Whether a host is without power.
+    /// Returns whether a host is powered off.
     pub fn is_powered_off(&self, host: SimHost) -> bool {
         self.powered_off.contains(&host)
     }
 
-    // ------------------------------------------------------------ the network
+    // ------------------------------------------------------------ network
 
-    /// Opens a connection to a master and says what is wanted.
+    /// Opens a connection to a master and sends the initial request.
     pub fn open(
         &mut self,
         client: SimHost,
@@ -363,7 +364,7 @@ impl SimContext {
         conn
     }
 
-    /// Sends a frame; on a connection that is over it is lost.
+    /// Sends a frame. It is dropped if the connection is closed.
     pub fn send(&mut self, conn: ConnId, to: ConnEnd, frame: SimFrame) {
         if let Some(arrival) = self.net.send(self.now, conn, to, frame) {
             self.schedule_arrival(arrival, Priority::Normal);
@@ -380,21 +381,21 @@ impl SimContext {
         self.enqueue(due, priority, SimEvent::Frame { conn, to, frame });
     }
 
-    /// A cut ends; what it held up arrives.
+    /// Heals a partition and delivers the frames that it held up.
     pub fn heal_partition(&mut self, number: u64) {
         for arrival in self.net.heal(number, self.now) {
             self.schedule_arrival(arrival, Priority::StalledFrame);
         }
     }
 
-    /// All cuts end.
+    /// Heals all partitions.
     pub fn heal_all_partitions(&mut self) {
         for arrival in self.net.heal_all(self.now) {
             self.schedule_arrival(arrival, Priority::StalledFrame);
         }
     }
 
-    /// Breaks a connection: each end learns of it in its own time.
+    /// Resets a connection. Each end is notified after its own delay.
     pub fn reset_connection(&mut self, conn: ConnId) {
         if let Some((client, server)) = self.net.reset(conn) {
             for host in [client, server] {
@@ -405,14 +406,14 @@ impl SimContext {
         }
     }
 
-    /// Every connection of a host ends, as when its process is killed.
+    /// Closes all connections of a host, as when its process is killed.
     pub fn close_connections(&mut self, host: SimHost) {
         for (conn, other) in self.net.connections_of(host) {
             self.send(conn, other, SimFrame::Closed);
         }
     }
 
-    /// A message between masters. Says whether it was sent on its way at all.
+    /// Sends a Raft message, which may be lost or duplicated. Returns `false` if it was lost.
     pub fn send_raft(&mut self, from: NodeId, outgoing: OutgoingMessage) -> bool {
         let quality = self.net.quality;
         let copies = match (

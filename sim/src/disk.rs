@@ -1,8 +1,8 @@
-//! Disks that persist late, forget at a crash what was not synced, and fail.
+//! Simulated disks, which persist with a delay, lose unsynced writes in a crash, and fail.
 //!
-//! A master has two stores, as in production: the log, written in groups of batches each of which
-//! survives a crash wholly or not at all, and the rows, written behind. What a crash leaves of
-//! unsynced groups is a prefix, as a log with check sums leaves it.
+//! As in production, a master has two stores. The Raft log is written in groups of batches, and
+//! each group survives a crash entirely or not at all. The record store is written behind the log.
+//! A crash preserves a prefix of the unsynced groups, as in a checksummed log.
 
 use crate::clock::SECOND;
 use bytes::Bytes;
@@ -11,18 +11,18 @@ use tepui_replication_node::{
     FlushRequest, LogBatch, LogReadError, LogReader, SnapshotOrigin, StoredLog,
 };
 
-/// So many times as slow as others, a disk hangs.
+/// The slowdown factor that represents a hung disk.
 pub const HUNG_DISK_FACTOR: u64 = 1 << 20;
 
-/// The longest write: a disk that hangs comes back.
+/// Maximum duration of a write, so that a hung disk eventually recovers.
 pub const MAX_WRITE_LATENCY: u64 = 6 * SECOND;
 
-/// Entries and the record beside them.
+/// The contents of a log: its entries and the Raft state stored with them.
 #[derive(Clone, Debug, Default)]
 pub struct LogImage {
     /// Encoded entries by index.
     pub entries: BTreeMap<u64, Bytes>,
-    /// The newest record.
+    /// The latest encoded Raft state.
     pub state: Option<Bytes>,
 }
 
@@ -43,19 +43,19 @@ impl LogImage {
     }
 }
 
-/// The log's store.
+/// A simulated Raft log store.
 #[derive(Clone, Debug, Default)]
 pub struct LogStore {
-    // As the process sees it.
+    // The contents as the process sees them.
     current: LogImage,
-    // As a crash leaves it at least.
+    // The contents that are guaranteed to survive a crash.
     durable: LogImage,
-    // Written since the last sync, oldest first.
+    // The groups written since the last sync, oldest first.
     unsynced: Vec<Vec<LogBatch>>,
 }
 
 impl LogStore {
-    /// A group has been written; with a sync it and all before it are durable.
+    /// Writes a group. With `sync`, it and all earlier groups become durable.
     pub fn write(&mut self, group: Vec<LogBatch>, sync: bool) {
         for batch in &group {
             self.current.write(batch);
@@ -70,7 +70,7 @@ impl LogStore {
         }
     }
 
-    /// The power goes: of what was not synced, `keep` groups survive.
+    /// Simulates a power failure that preserves the first `keep` unsynced groups.
     pub fn crash(&mut self, keep: usize) {
         for group in self.unsynced.drain(..).take(keep) {
             for batch in &group {
@@ -80,28 +80,28 @@ impl LogStore {
         self.current = self.durable.clone();
     }
 
-    /// Groups that a crash may take.
+    /// Returns the number of groups that a crash may lose.
     pub fn unsynced_count(&self) -> usize {
         self.unsynced.len()
     }
 
-    /// The newest record, if a crash now would leave it.
+    /// Returns the latest durable Raft state.
     pub fn durable_state(&self) -> Option<&Bytes> {
         self.durable.state.as_ref()
     }
 
-    /// The entry under an index, if a crash now would leave it.
+    /// Returns the entry at `index` if it is durable.
     pub fn durable_entry(&self, index: u64) -> Option<&Bytes> {
         self.durable.entries.get(&index)
     }
 }
 
-/// The log as the node reads it back.
+/// A shared handle through which the Raft node reads its log.
 #[derive(Clone, Debug, Default)]
 pub struct SharedLog(pub Rc<RefCell<LogStore>>);
 
 impl SharedLog {
-    /// What a starting node is told.
+    /// Returns the stored state that a Raft node starts from.
     pub fn stored_log(&self, snapshot_origin: Option<SnapshotOrigin>) -> StoredLog {
         let store = self.0.borrow();
         StoredLog {
@@ -135,21 +135,22 @@ impl LogReader for SharedLog {
     }
 }
 
-/// The rows' store: every write is one, synced.
+/// A simulated record store. Every write is atomic and synced.
 #[derive(Clone, Debug, Default)]
 pub struct RecordStore {
-    /// Rows by key.
+    /// The records by key.
     pub records: BTreeMap<Bytes, Bytes>,
-    /// As of which entry they are; 0 at the beginning.
+    /// The index of the last entry that the records reflect; initially 0.
     pub applied: u64,
-    /// That entry, its term, and the members as of it.
+    /// The index, term and membership of that entry.
     pub applied_origin: Option<SnapshotOrigin>,
-    /// They came from another master, and nothing was applied since ([`Flush::fetched`]).
+    /// Whether the records are another master's snapshot with nothing applied since
+    /// ([`FlushRequest::from_snapshot`]).
     pub from_snapshot: bool,
 }
 
 impl RecordStore {
-    /// Writes changed rows with what they stand for.
+    /// Writes changed records together with the log position that they reflect.
     pub fn write(&mut self, changes: Vec<(Bytes, Option<Bytes>)>, flush: FlushRequest) {
         for (key, record) in changes {
             match record {
@@ -162,7 +163,7 @@ impl RecordStore {
         self.from_snapshot = flush.from_snapshot;
     }
 
-    /// What a starting node is told of rows that came from another master.
+    /// Returns the snapshot's origin for a starting node, if the records came from another master.
     pub fn origin(&self) -> Option<SnapshotOrigin> {
         self.applied_origin.clone().filter(|_| self.from_snapshot)
     }

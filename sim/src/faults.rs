@@ -1,4 +1,5 @@
-//! What the plan does to the world, and how it passes.
+//! Fault injection: applies the plan's faults and operator actions to the cluster, and heals the
+//! faults.
 
 use crate::{
     clock::{MILLI, SECOND},
@@ -18,10 +19,10 @@ use tepui_model::{
 };
 use tepui_replication_node::{MemberChange, NodeId, RaftMembership};
 
-/// A node whose disk is gone, and the one that takes its place.
+/// A pending replacement of a Raft node that lost its disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemberReplacement {
-    // None when a member joins beside those that are there.
+    // `None` if the new node joins without replacing a member.
     old: Option<NodeId>,
     new: NodeId,
 }
@@ -245,13 +246,13 @@ impl World {
             .schedule_after(duration, SimEvent::HealPartition(number));
     }
 
-    /// A fault that lasts is over.
+    /// Ends the fault with this index in the plan.
     pub(crate) fn end_fault(&mut self, number: usize) {
         match self.plan.steps.get(number).map(|it| it.1.clone()) {
             Some(PlanStep::Fault(Fault::SlowReader { framework, .. })) => {
                 self.resume_reading(framework)
             }
-            // Whoever led then may not lead now.
+            // The leader may have changed since the fault began, so reset all masters.
             Some(PlanStep::Fault(Fault::SlowDisk { .. })) => {
                 self.masters
                     .iter_mut()
@@ -267,7 +268,7 @@ impl World {
         }
     }
 
-    /// A process goes on, and with it the clock of its machine.
+    /// Resumes a paused process and its host's clock.
     pub(crate) fn resume(&mut self, host: SimHost) {
         let now = self.core.now;
         if let Some(clock) = self.clock_of(host) {
@@ -294,7 +295,7 @@ impl World {
         }
     }
 
-    /// Everything that goes wrong is over; whoever is down comes up.
+    /// Heals all faults and restarts every process that is down.
     pub(crate) fn heal(&mut self) {
         note!(self.core, "PLAN", "all faults are healed");
         self.core.healed = true;
@@ -333,7 +334,7 @@ impl World {
     // ------------------------------------------------------------ members
 
     fn lose_disk(&mut self, master: usize, duration: u64) {
-        // One after the other: with more disks gone than a quorum can bear, data is gone.
+        // Lose one disk at a time: losing more than the quorum tolerates would lose data.
         let down = self.masters.iter().filter(|it| !it.is_up()).count();
         if !self.replacements.is_empty() || down > 0 || self.masters.len() < 3 {
             return;
@@ -373,7 +374,7 @@ impl World {
         }
     }
 
-    /// What was decided since the backup is forgotten, and the checkers know it.
+    /// Restores the backup, and tells the checkers that later decisions are lost.
     fn restore(&mut self, duration: u64) {
         let Some(backup) = self.backup.clone() else {
             return;
@@ -402,7 +403,7 @@ impl World {
         }
     }
 
-    /// The operator brings the members to what they should be, step by step.
+    /// Performs the next step of the first pending member replacement, as an operator would.
     pub(crate) fn replace_members(&mut self) {
         let Some(MemberReplacement { old, new }) = self.replacements.first().copied() else {
             return;
@@ -424,7 +425,7 @@ impl World {
         let changes = match members.learners.contains(&new) {
             false => vec![MemberChange::AddLearner(new)],
             true => {
-                // It votes once it has nearly everything.
+                // Promote the learner once it has almost caught up.
                 let leader_index = node.last_index();
                 let learner = self
                     .core
@@ -446,12 +447,12 @@ impl World {
         self.masters[leader].change_members(&mut self.core, &changes);
     }
 
-    // ------------------------------------------------------------ the operator
+    // ------------------------------------------------------------ operator actions
 
     pub(crate) fn run_operator_action(&mut self, action: OperatorAction) {
         let request = match action {
             OperatorAction::RaiseVersion => {
-                // As the shell does: only what every master knows.
+                // Like the I/O shell, request only a version that every master supports.
                 let versions = self.masters.iter().map(|it| it.host.supported_version);
                 OperatorRequest::RaiseClusterVersion {
                     version: versions.min().unwrap_or(1),
@@ -513,7 +514,7 @@ impl World {
             },
             OperatorAction::Schedule { agents } => {
                 let machines: BTreeSet<usize> = agents;
-                // The rule wants those that are down to stay in.
+                // A valid schedule must still include the hosts that are down.
                 let machines: BTreeSet<usize> = machines
                     .union(&self.operator.down_agents)
                     .copied()
@@ -589,7 +590,8 @@ impl World {
         self.operator.submit(&mut self.core, request);
     }
 
-    /// At the end every machine is up and none is scheduled.
+    /// Takes one step toward bringing all hosts up and clearing the maintenance schedule, at the
+    /// end of a run.
     pub(crate) fn clear_maintenance(&mut self) {
         if self.core.checkers.operator_requests.pending_count() > 0 {
             return;
@@ -622,7 +624,7 @@ impl World {
         self.operator.submit(&mut self.core, request);
     }
 
-    /// At the end nothing is kept for anybody.
+    /// Removes all quota guarantees at the end of a run.
     pub(crate) fn clear_quota_guarantees(&mut self) {
         if self.core.checkers.operator_requests.pending_count() > 0 {
             return;
@@ -672,7 +674,7 @@ fn reserved_half_cpu(role: &str) -> wire::Resource {
     cpus.with_reservation(reservation).to_wire()
 }
 
-/// The machine of an agent, by its name.
+/// Returns the maintenance machine id of an agent's host.
 pub(crate) fn machine_id(agent: usize) -> wire::MachineId {
     wire::MachineId {
         hostname: Some(format!("host{agent}")),

@@ -1,8 +1,9 @@
-//! A framework's scheduler: finds the leader, subscribes, answers offers in its own way,
-//! acknowledges, reconciles, fails over.
+//! A simulated framework scheduler: it finds the leader, subscribes, responds to offers by its
+//! strategy, acknowledges updates, reconciles and fails over.
 //!
-//! It speaks with our session or as foreign clients do; over HTTP, one call after the other, each on
-//! a connection of its own, or over gRPC, on the stream of the subscription without an answer.
+//! It uses either Tepui's client session or an emulated third-party client. Over HTTP, calls are
+//! sent one at a time, each on its own connection. Over gRPC, they are sent on the subscription
+//! stream and get no response.
 
 mod jobs;
 mod leader;
@@ -47,40 +48,40 @@ use tepui_scheduler_machine::{
 };
 use third_party_client::ThirdPartyClient;
 
-/// A master has this long to answer.
+/// Timeout for a master's response.
 const REQUEST_TIMEOUT: u64 = 5 * SECOND;
-/// Until a scheduler whose session has ended is started again.
+/// Delay before a scheduler is restarted after its session has ended.
 const RESTART_DELAY: u64 = 100 * MILLI;
 
-/// What happens inside a scheduler.
+/// A timer or deferred action inside a scheduler.
 #[derive(Debug)]
 pub enum FrameworkEvent {
-    /// It starts.
+    /// The scheduler starts.
     Start,
-    /// It tries to subscribe, of this try.
+    /// The subscription attempt with this number is due.
     Subscribe(u64),
-    /// What it waits for on this connection has had its time.
+    /// The request on this connection has timed out.
     RequestTimeout(ConnId),
-    /// Its session is due, at the time for which this was set.
+    /// The session's timer fires. Holds the deadline that it was set for.
     SessionTimer(u64),
-    /// Its own clock.
+    /// The scheduler's periodic work is due.
     Tick,
-    /// It acknowledges what it heard a while ago.
+    /// A delayed acknowledgement of a task status update is due.
     Acknowledge(Box<call::Acknowledge>),
-    /// The same of an operation.
+    /// A delayed acknowledgement of an operation status update is due.
     AcknowledgeOperation(Box<call::AcknowledgeOperationStatus>),
-    /// It answers offers that it kept.
+    /// The delayed response to these offers is due.
     RespondToOffers(Vec<wire::Offer>),
-    /// It answers all that it has.
+    /// The response to all held offers is due.
     RespondToHeldOffers,
-    /// It reads its events again.
+    /// A slow scheduler resumes reading events.
     ResumeReading,
-    /// Something of a scheduler of ours.
+    /// An event of a built-in scheduler.
     Leader(leader::LeaderEvent),
 }
 
 impl FrameworkEvent {
-    /// For the trace.
+    /// Returns a digest of the event for the trace hash.
     pub fn kind(&self) -> u64 {
         match self {
             FrameworkEvent::Start => 1,
@@ -98,74 +99,74 @@ impl FrameworkEvent {
     }
 }
 
-/// What a framework remembers of a task, also when its scheduler dies.
+/// A framework's record of a task, which survives scheduler crashes.
 #[derive(Clone, Debug)]
 pub struct TaskEntry {
-    /// The agent's id.
+    /// The id of the task's agent.
     pub agent_id: String,
-    /// What was heard last.
+    /// The last state received.
     pub state: Option<TaskState>,
-    /// It wants the task to end.
+    /// Whether the framework wants the task killed.
     pub kill_requested: bool,
-    /// The master took note of that.
+    /// Whether the master acknowledged the KILL.
     pub kill_acknowledged: bool,
 }
 
-/// What a framework has on a disk of its own, which never fails.
+/// A framework's persistent state, kept on a disk that never fails.
 #[derive(Clone, Debug, Default)]
 pub struct FrameworkStore {
-    /// As the master named it.
+    /// The framework id assigned by the master.
     pub id: Option<String>,
-    /// Tasks that have not ended as far as is known.
+    /// The tasks that are not known to be terminal.
     pub tasks: BTreeMap<String, TaskEntry>,
-    /// Tasks made so far.
+    /// Number of task ids generated.
     pub tasks_created: u64,
-    /// Its volumes, and what they are used for.
+    /// The framework's persistent volumes, by id.
     pub volumes: BTreeMap<String, offer_strategies::VolumeUsage>,
 }
 
-/// What a call is about, for when its answer comes.
+/// The context needed to handle the response to a call.
 #[derive(Clone, Debug)]
 pub(crate) enum CallContext {
-    /// Offers are answered.
+    /// An ACCEPT or DECLINE.
     OfferResponse {
-        /// Tasks that are launched.
+        /// The ids of the launched tasks.
         tasks: Vec<String>,
-        /// Offers of its own.
+        /// The ids of the framework's own offers in the call.
         offers: Vec<String>,
     },
-    /// This one is to end.
+    /// A KILL of this task.
     Kill(String),
-    /// This is refused for long.
+    /// A DECLINE of this offer with a long filter.
     LongDecline(Box<wire::Offer>),
-    /// What it wants offers for.
+    /// A change of roles or suppression.
     DemandChange(RoleDemand),
-    /// Nothing that needs an answer.
+    /// A call whose response is ignored.
     Untracked,
 }
 
-/// For which roles a framework wants offers.
+/// The roles for which a framework wants offers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RoleDemand {
     roles: Vec<String>,
-    /// For none of them.
+    /// Whether all roles are suppressed.
     suppressed: bool,
 }
 
-/// What a scheduler hears.
+/// An event that a client delivers to its scheduler.
 #[derive(Debug)]
 enum ClientEvent {
-    /// An event, with the receipt that its session wants back.
+    /// A scheduler event, with the receipt to return to the session once it is handled.
     FrameworkEvent(Box<machine::Event>, Option<EventReceipt>),
-    /// What became of a call: its status, unless the answer is lost.
+    /// The HTTP status of a call, or `None` if the response was lost.
     Response(CallContext, Option<u16>),
-    /// An ERROR, which is the last event of its stream.
+    /// An ERROR event, which ends its stream.
     Error(String),
     /// The session has ended.
     SessionEnded(String),
 }
 
-/// Which life of which framework something is for.
+/// Identifies one scheduler process: the framework's index and the process epoch.
 #[derive(Clone, Copy, Debug)]
 struct FrameworkHandle {
     number: usize,
@@ -182,7 +183,7 @@ impl FrameworkHandle {
     }
 }
 
-/// Reads an event.
+/// Decodes a scheduler event and records the contact with the checker.
 fn decode_event(
     core: &mut SimContext,
     handle: FrameworkHandle,
@@ -202,7 +203,7 @@ fn decode_event(
     }
 }
 
-/// Agents of one rack.
+/// Returns an offer constraint that selects the agents of one rack.
 fn rack_constraint(rack: usize) -> RoleConstraints {
     let selector = Selector::AttributeName("rack".to_owned());
     let value = rack.to_string();
@@ -222,7 +223,7 @@ fn rack_constraint(rack: usize) -> RoleConstraints {
     }
 }
 
-/// How a scheduler speaks to the masters.
+/// The client through which a scheduler talks to the masters.
 #[derive(Debug)]
 enum SchedulerClient {
     Native(Box<NativeClient>),
@@ -233,49 +234,49 @@ enum SchedulerClient {
 struct SchedulerProcess {
     client: SchedulerClient,
     reconcile_at: u64,
-    /// Offers that it will answer together, in a while.
+    /// Offers that are held to be answered together later.
     held_offers: Vec<wire::Offer>,
-    /// It said that it wants no offers.
+    /// Whether the framework has asked to suppress offers.
     suppressed: bool,
-    /// ... when it subscribed, and nothing else since.
+    /// Whether it subscribed with all roles suppressed and has sent no change since.
     suppressed_since_subscribe: bool,
-    /// Roles that it has or may have had since it subscribed.
+    /// The roles that it has, or may have had, since it subscribed.
     roles: BTreeSet<String>,
-    /// What the master took last of that.
+    /// The last demand that the master acknowledged.
     acknowledged_demand: RoleDemand,
-    /// Calls that change it and are not answered.
+    /// Number of calls that change the demand and await a response.
     pending_changes: usize,
     /// Whether such a call was sent while events were unread, so that they may predate it.
     changed_while_slow: bool,
 }
 
-/// A framework.
+/// A simulated framework.
 #[derive(Debug)]
 pub struct SimFramework {
-    /// Its number.
+    /// Index of the framework.
     pub number: usize,
-    /// Its ways.
+    /// The framework's behavior.
     pub style: FrameworkSpec,
-    /// Of its schedulers; rises.
+    /// Process epoch, incremented whenever a scheduler crashes or is replaced.
     pub epoch: u64,
-    /// What outlives a scheduler.
+    /// The state that survives scheduler crashes.
     pub store: FrameworkStore,
-    /// It does not read what comes.
+    /// Whether the scheduler has stopped reading events.
     pub is_slow_reader: bool,
-    /// It wants no more.
+    /// Whether the framework is finished and must not be restarted.
     pub retired: bool,
     random: SimRng,
-    /// It has our session, and is no foreign client.
+    /// Whether it uses Tepui's client session rather than the third-party client.
     uses_native_client: bool,
     process: Option<SchedulerProcess>,
-    /// What decides in it, if it is a scheduler of ours.
+    /// The leader state, if this is a built-in scheduler.
     leader: Option<Box<LeaderProcess>>,
 }
 
 impl SimFramework {
-    /// A framework that was never there.
+    /// Creates a framework that has not been started.
     pub fn new(core: &SimContext, number: usize, style: FrameworkSpec) -> SimFramework {
-        // Nobody talks nonsense with it, or chooses among agents.
+        // Invalid calls and offer constraints need the third-party client.
         let can_use_native = style.kind != WorkloadKind::Hostile && style.rack.is_none();
         let uses_native_client = style.kind.is_built_in()
             || can_use_native
@@ -309,12 +310,12 @@ impl SimFramework {
         self.framework_handle().schedule(core, delay, event);
     }
 
-    /// Whether a scheduler runs.
+    /// Returns whether a scheduler is running.
     pub fn is_up(&self) -> bool {
         self.process.is_some() || self.leader.is_some()
     }
 
-    /// Whether it is subscribed.
+    /// Returns whether the scheduler is subscribed.
     pub fn is_subscribed(&self) -> bool {
         self.process.as_ref().is_some_and(|it| match &it.client {
             SchedulerClient::Native(client) => client.is_subscribed(),
@@ -322,7 +323,7 @@ impl SimFramework {
         })
     }
 
-    /// Calls that wait for an answer or for their turn.
+    /// Returns the number of calls that are queued or await a response.
     pub fn pending_calls(&self) -> usize {
         self.process.as_ref().map_or(0, |it| match &it.client {
             SchedulerClient::Native(client) => client.open_calls(),
@@ -330,12 +331,12 @@ impl SimFramework {
         })
     }
 
-    /// Starts a scheduler in a while.
+    /// Starts a scheduler after `delay`.
     pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
         self.schedule(core, delay, FrameworkEvent::Start);
     }
 
-    /// The scheduler dies.
+    /// Kills the scheduler process.
     pub fn crash(&mut self, core: &mut SimContext) {
         if self.stop_scheduler() {
             self.epoch += 1;
@@ -346,8 +347,8 @@ impl SimFramework {
         }
     }
 
-    /// Another scheduler of the same framework subscribes while the first one is there: as a
-    /// process it is the first one's successor, and the first one is forgotten here.
+    /// Fails over to a new scheduler while the old one is still connected. The new process succeeds
+    /// the old one, which is not simulated further.
     pub fn take_over(&mut self, core: &mut SimContext) {
         if self.stop_scheduler() {
             self.epoch += 1;
@@ -357,7 +358,7 @@ impl SimFramework {
         }
     }
 
-    /// Answers whether there was anything.
+    /// Drops the scheduler's state. Returns whether one was running.
     fn stop_scheduler(&mut self) -> bool {
         let (session, leader) = (self.process.take(), self.leader.take());
         session.is_some() || leader.is_some()
@@ -415,7 +416,7 @@ impl SimFramework {
         self.schedule(core, SECOND / 2, FrameworkEvent::Tick);
     }
 
-    /// A session of ours that asks `first` first.
+    /// Creates a native client that contacts master `first` first.
     fn new_native_client(
         &mut self,
         core: &SimContext,
@@ -427,7 +428,8 @@ impl SimFramework {
             true => demand.roles.clone(),
             false => Vec::new(),
         };
-        // Our schedulers acknowledge what is stored, and ask for what they do not know.
+        // Built-in schedulers acknowledge an update only once it is stored, and reconcile by
+        // themselves.
         let is_built_in = self.style.kind.is_built_in();
         let settings = SessionConfig {
             masters: addresses(core.shape.masters, first),
@@ -447,7 +449,7 @@ impl SimFramework {
         NativeClient::new(settings, self.random.next()).map(Box::new)
     }
 
-    /// Something happens inside, in the life in which it was begun.
+    /// Handles an event that was scheduled in the current process epoch.
     pub fn handle(&mut self, core: &mut SimContext, event: FrameworkEvent) {
         let event = match event {
             FrameworkEvent::Start => return self.start(core),
@@ -458,7 +460,7 @@ impl SimFramework {
             event => event,
         };
         if let FrameworkEvent::ResumeReading = event {
-            // One of ours may have no session yet.
+            // Cleared before the check below, since a built-in scheduler may have no session yet.
             self.is_slow_reader = false;
         }
         let handle = self.framework_handle();
@@ -494,7 +496,7 @@ impl SimFramework {
         self.poll_client(core);
     }
 
-    // ------------------------------------------------------------ the subscription
+    // ------------------------------------------------------------ subscription
 
     fn framework_info(&self, roles: Vec<String>) -> wire::FrameworkInfo {
         let mut capabilities = vec![
@@ -525,12 +527,12 @@ impl SimFramework {
         }
     }
 
-    /// Who it is to the master.
+    /// Returns the framework's principal.
     pub fn principal(&self) -> String {
         format!("principal{}", self.number)
     }
 
-    /// Its role; one of rough manners has a second one below it now and then.
+    /// Picks the roles: the configured one, and for an erratic framework sometimes also a subrole.
     fn draw_roles(&mut self) -> Vec<String> {
         let first = self.style.role.clone();
         match self.style.kind == WorkloadKind::Rough && self.random.chance(500) {
@@ -546,7 +548,8 @@ impl SimFramework {
         }
     }
 
-    /// A foreign client may say something else each time.
+    /// Subscribes through the third-party client, which may ask for different roles on each
+    /// attempt.
     fn subscribe(&mut self, core: &mut SimContext, attempt: u64) {
         let demand = self.draw_demand();
         let (handle, info) = (
@@ -583,7 +586,7 @@ impl SimFramework {
 
     // ------------------------------------------------------------ calls
 
-    /// Sends a call, now or when those before it are answered.
+    /// Sends a call, or queues it until earlier calls have their responses.
     pub(crate) fn send_call(
         &mut self,
         core: &mut SimContext,
@@ -629,7 +632,7 @@ impl SimFramework {
                 }
             }
             CallContext::Kill(task) if accepted => {
-                // One that is away was not told.
+                // The KILL does not reach an unreachable task.
                 let is_reachable = |it: &&mut TaskEntry| {
                     it.kill_requested && it.state != Some(TaskState::TaskUnreachable)
                 };
@@ -651,7 +654,7 @@ impl SimFramework {
                             process.acknowledged_demand.suppressed = demand.suppressed;
                         }
                         true => process.acknowledged_demand = demand,
-                        // It tries again.
+                        // Roll back, so that the change is retried.
                         false => process.suppressed = process.acknowledged_demand.suppressed,
                     }
                 }
@@ -660,7 +663,7 @@ impl SimFramework {
         }
     }
 
-    // ------------------------------------------------------------ its own clock
+    // ------------------------------------------------------------ periodic work
 
     fn handle_tick(&mut self, core: &mut SimContext) {
         if self.leader.is_some() {
@@ -696,7 +699,7 @@ impl SimFramework {
         }
     }
 
-    /// It wants no offers for a while, or some again.
+    /// Randomly suppresses offers, revives them, or changes roles.
     fn vary_demand(&mut self, core: &mut SimContext) {
         let Some(process) = &mut self.process else {
             return;
@@ -717,7 +720,8 @@ impl SimFramework {
             false => machine::call::suppress(Vec::new()),
         };
         let demand = RoleDemand {
-            // Unchanged. An UPDATE_FRAMEWORK that is still queued may replace them before this call.
+            // Empty means unchanged. A queued UPDATE_FRAMEWORK may replace the roles before this
+            // call.
             roles: Vec::new(),
             suppressed: !process.suppressed,
         };
@@ -740,7 +744,7 @@ impl SimFramework {
         self.send_call(core, call, CallContext::DemandChange(demand));
     }
 
-    /// It has these roles, too, from now on.
+    /// Adds roles to those that the framework is known to have.
     fn add_roles(&mut self, roles: &[String]) {
         if let Some(process) = &mut self.process {
             process.roles.extend(roles.iter().cloned());
@@ -770,7 +774,7 @@ impl SimFramework {
         }
     }
 
-    /// Asks what became of everything that has not ended.
+    /// Reconciles all non-terminal tasks.
     fn reconcile(&mut self, core: &mut SimContext) {
         self.schedule_reconcile(core);
         let tasks = self
@@ -783,7 +787,7 @@ impl SimFramework {
                     value: entry.agent_id.clone(),
                 }),
             });
-        // An empty one asks for everything: also for what was taken for lost.
+        // An empty list requests implicit reconciliation, which also covers tasks presumed lost.
         let tasks: Vec<_> = match self.random.chance(500) {
             true => Vec::new(),
             false => tasks.collect(),
@@ -799,7 +803,7 @@ impl SimFramework {
         }
     }
 
-    /// The same of its operations: of all that are not over, or of those that made volumes.
+    /// Reconciles operations: either all pending ones, or those that created volumes.
     fn reconcile_operations(&mut self, core: &mut SimContext) {
         let agent = self.store.tasks.values().next();
         let agent_id = agent.map(|it| wire::AgentId {
@@ -845,7 +849,7 @@ impl SimFramework {
                 }
             }
         }
-        // Only what the master took note of is never asked for again.
+        // Retry every KILL that the master has not acknowledged.
         let unacknowledged: Vec<String> = self
             .store
             .tasks
@@ -860,7 +864,7 @@ impl SimFramework {
         }
     }
 
-    /// Asks for the end of a task.
+    /// Requests that a task be killed.
     pub fn kill(&mut self, core: &mut SimContext, task: &str) {
         let Some(entry) = self.store.tasks.get_mut(task) else {
             return;
@@ -869,8 +873,8 @@ impl SimFramework {
         let agent = entry.agent_id.clone();
         core.checkers.tasks.on_kill_requested(task);
         if self.random.chance(200) {
-            // A task that has no executor of its own is named like it. No answer says that it was
-            // there: a KILL follows.
+            // A command task's executor has the task's id. The response to SHUTDOWN does not
+            // confirm that the executor existed, so a KILL follows later.
             note!(core, self.host(), "shuts down executor {task}");
             let shutdown = call::Shutdown {
                 executor_id: wire::ExecutorId {
@@ -901,7 +905,7 @@ impl SimFramework {
 
     // ------------------------------------------------------------ frames
 
-    /// A frame of a master.
+    /// Handles a frame from a master.
     pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
         let handle = self.framework_handle();
         let Some(frame) = self.handle_state_frame(core, conn, frame) else {
@@ -923,14 +927,14 @@ impl SimFramework {
         self.poll_client(core);
     }
 
-    /// Hears what there is to hear; no events while it does not read.
+    /// Handles the client's pending output. A slow reader gets no scheduler events.
     fn poll_client(&mut self, core: &mut SimContext) {
         self.drain_client_events(core);
         if let Some(process) = &mut self.process {
             process.changed_while_slow &= self.is_slow_reader;
         }
         if self.leader.is_some() {
-            // What was answered makes room for more.
+            // Responses free up capacity for more calls.
             self.send_pending_calls(core);
         }
     }
@@ -965,7 +969,8 @@ impl SimFramework {
         }
     }
 
-    /// What comes next; no events for who does not read, or has no room.
+    /// Returns the client's next output. Scheduler events are withheld while the scheduler is slow
+    /// or applies backpressure.
     fn next_client_event(&mut self) -> Option<ClientEvent> {
         let is_full = self.leader.as_ref().is_some_and(|it| it.is_full());
         let slow = self.is_slow_reader || is_full;
@@ -1044,7 +1049,7 @@ impl SimFramework {
             && process.pending_changes == 0
             && !process.changed_while_slow
         {
-            // The session says what it said before.
+            // The session resubscribes with the last acknowledged roles and suppression.
             process.suppressed_since_subscribe = process.acknowledged_demand.suppressed;
             process.roles = process.acknowledged_demand.roles.iter().cloned().collect();
         }
@@ -1061,13 +1066,13 @@ impl SimFramework {
             );
         }
         match is_resubscription {
-            // The session has asked.
+            // The session has already reconciled.
             true => self.schedule_reconcile(core),
             false => self.reconcile(core),
         }
     }
 
-    /// An ERROR is the last event of its stream.
+    /// Handles an ERROR event or the end of the session.
     fn handle_error(&mut self, core: &mut SimContext, text: &str) {
         note!(core, self.host(), "receives an error: {text}");
         if text.contains("has been removed") {

@@ -1,4 +1,4 @@
-//! Plans from a seed: the shape of a cluster, and what is done to it.
+//! Generates plans from a seed: a cluster configuration, faults and operator actions.
 
 use crate::{
     clock::{MILLI, SECOND},
@@ -10,26 +10,27 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// What a plan is drawn for.
+/// The kind of cluster for which a plan is generated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlanProfile {
-    /// A few seconds of computing for hundreds of them.
+    /// A small cluster; hundreds of runs take a few seconds.
     Small,
     /// Five masters, a hundred agents, ten frameworks.
     Large,
-    /// A small one in which our scheduler of services works.
+    /// A small cluster with the Marathon scheduler.
     Services,
-    /// The same with our scheduler of jobs, on whose machine somebody sets the clock.
+    /// A small cluster with the Chronos scheduler, whose host's wall clock is changed.
     Jobs,
 }
 
 impl SimPlan {
-    /// A plan with faults of every kind.
+    /// Generates a plan with faults of every kind.
     pub fn draw(seed: u64, profile: PlanProfile) -> SimPlan {
         let mut random = SimRng::new(seed, "plan");
         let mut cluster = draw_cluster(seed, profile, &mut random);
         let mut steps = Vec::new();
-        // Half of the faults of a run are of a few kinds, so that the rare ones meet themselves.
+        // Half of a run's faults come from three kinds, so that rare faults also overlap with
+        // themselves.
         let favorites: Vec<u64> = (0..3).map(|_| random.below(FAULT_KINDS)).collect();
         let mean = *random.pick(&[SECOND / 2, SECOND, 2 * SECOND, 4 * SECOND]);
         let mut at = 2 * SECOND;
@@ -127,7 +128,7 @@ fn initial_version(seed: u64) -> u64 {
     }
 }
 
-/// A scheduler of ours, and others that leave room in the end.
+/// Returns a built-in scheduler plus other frameworks that eventually release their resources.
 fn with_other_frameworks(built_in: FrameworkSpec, random: &mut SimRng) -> Vec<FrameworkSpec> {
     let others = [
         WorkloadKind::Batch,
@@ -140,7 +141,7 @@ fn with_other_frameworks(built_in: FrameworkSpec, random: &mut SimRng) -> Vec<Fr
     vec![built_in, FrameworkSpec::batch(), other]
 }
 
-/// Somebody sets the clock by which jobs are due.
+/// Draws changes to the wall clock by which jobs are scheduled.
 fn draw_clock_changes(cluster: &ClusterSpec, random: &mut SimRng) -> Vec<(u64, PlanStep)> {
     let count = random.below(4);
     let clocks = (0..count).map(|_| {
@@ -153,7 +154,7 @@ fn draw_clock_changes(cluster: &ClusterSpec, random: &mut SimRng) -> Vec<(u64, P
     clocks.collect()
 }
 
-/// Kinds of faults.
+/// The number of fault kinds.
 const FAULT_KINDS: u64 = 30;
 
 fn draw_host(cluster: &ClusterSpec, random: &mut SimRng) -> SimHost {
@@ -174,7 +175,7 @@ fn draw_partition(random: &mut SimRng, all: &[SimHost]) -> (BTreeSet<SimHost>, B
     (from, to)
 }
 
-/// How long something lasts: mostly short against the time-outs, sometimes long.
+/// Draws a fault's duration: usually short compared with the timeouts, sometimes long.
 fn draw_duration(random: &mut SimRng) -> u64 {
     match random.below(10) {
         0..=3 => random.between(50 * MILLI, SECOND),
@@ -246,7 +247,7 @@ fn draw_fault(kind: u64, cluster: &ClusterSpec, random: &mut SimRng) -> Fault {
             duration,
         },
         15 => {
-            // One agent away from everybody, or from everybody's point of view.
+            // Partition one agent from all masters, in one or both directions.
             let agents: BTreeSet<SimHost> = [SimHost::Agent(agent)].into();
             let masters: BTreeSet<SimHost> = masters.into_iter().collect();
             let (from, to) = match random.chance(500) {

@@ -1,5 +1,5 @@
-//! What clients and operators get wrong. All of it has the right form and is refused by the leader,
-//! each for a reason of its own; whoever makes mistakes makes them one after the other.
+//! Invalid requests from frameworks and operators. Each is well-formed, and the leader rejects each
+//! for a different reason. A client cycles through them in order.
 
 use crate::{
     core::SimContext,
@@ -16,12 +16,12 @@ use tepui_model::{
     wire::{self, offer::operation::Type, resource::disk_info::source::Type as DiskType},
 };
 
-/// What makes a task that could run one that nobody may launch.
+/// Edits that each turn a valid launch into an invalid one.
 const INVALID_LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
     |it| task(it).agent_id.value = "no agent".to_owned(),
     |it| task(it).command = None,
     |it| task(it).resources.clear(),
-    // Of a call one of whose launches cannot be read, no task runs.
+    // If one launch in a call cannot be parsed, none of the call's tasks runs.
     |it| task(it).resources[0].scalar = Some(wire::value::Scalar { value: -1.0 }),
     |it| task(it).max_completion_time = Some(wire::DurationInfo { nanoseconds: -1 }),
     |it| task(it).check = Some(wire::CheckInfo::default()),
@@ -31,9 +31,9 @@ const INVALID_LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
         let limit = wire::value::Scalar { value: 9.0 };
         task(it).limits = [("cpus".to_owned(), limit)].into();
     },
-    // Its framework hears of tasks by their own updates.
+    // A launch may not have an operation ID: tasks have their own status updates.
     |it| it.id = Some(operation_id()),
-    // No agent runs groups yet.
+    // Agents do not support task groups.
     |it| {
         let tasks = it.launch.take().unwrap_or_default().task_infos;
         it.r#type = Some(Type::LaunchGroup as i32);
@@ -52,7 +52,7 @@ const INVALID_LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
     },
 ];
 
-/// What cannot be done with an offer; each gets more reserved disk than any agent has.
+/// Invalid offer operations. Each is given more reserved disk than any agent has.
 const INVALID_OPERATIONS: &[fn(Resource) -> OperationKind] = &[
     |it| OperationKind::Reserve {
         source: Resources::new(),
@@ -66,7 +66,7 @@ const INVALID_OPERATIONS: &[fn(Resource) -> OperationKind] = &[
         volume: it.clone(),
         addition: it,
     },
-    // No agent has disks of providers yet.
+    // Agents do not support resource provider disks.
     |mut it| {
         let source = wire::resource::disk_info::Source {
             r#type: DiskType::Raw as i32,
@@ -95,7 +95,7 @@ fn operation_id() -> wire::OperationId {
     }
 }
 
-/// Answers an offer with the next mistake.
+/// Responds to an offer with the next invalid call.
 pub(crate) fn respond_to_offer(
     core: &mut SimContext,
     number: usize,
@@ -147,7 +147,7 @@ pub(crate) fn respond_to_offer(
     OfferResponse { call, tasks }
 }
 
-/// What no master obeys.
+/// Operator requests that the master must reject.
 pub(crate) const INVALID_OPERATOR_REQUESTS: &[fn() -> OperatorRequest] = &[
     || OperatorRequest::RaiseClusterVersion { version: 0 },
     || OperatorRequest::RaiseClusterVersion { version: u64::MAX },
@@ -204,7 +204,7 @@ fn weights(weights: &[(&str, u64)]) -> OperatorRequest {
     }
 }
 
-/// Roles with their limits and guarantees.
+/// Builds a quota update from `(role, limit, guarantee)` tuples.
 fn quotas(quotas: &[(&str, Option<u64>, Option<u64>)]) -> OperatorRequest {
     let configs = quotas.iter();
     let configs = configs.map(|(role, limit, guarantee)| quota(role, *limit, *guarantee));
@@ -214,7 +214,7 @@ fn quotas(quotas: &[(&str, Option<u64>, Option<u64>)]) -> OperatorRequest {
     }
 }
 
-/// Whole cpus that a role may have, and that are kept for it.
+/// Builds a role's quota, with the limit and guarantee in whole CPUs.
 pub(crate) fn quota(
     role: &str,
     limit: Option<u64>,
@@ -238,7 +238,7 @@ fn machine_id(hostname: &str, ip: Option<&str>) -> wire::MachineId {
     }
 }
 
-/// Machines of each window, and how long it is.
+/// Builds a maintenance schedule from each window's host names and duration.
 fn schedule(windows: &[(&[&str], i64)]) -> OperatorRequest {
     let window = |(machines, nanoseconds): &(&[&str], i64)| wire::maintenance::Window {
         machine_ids: machines.iter().map(|it| machine_id(it, None)).collect(),

@@ -1,25 +1,27 @@
-//! The whole cluster in one thread and one seed: masters, agents, frameworks and an operator on a
-//! network, disks and clocks that go wrong.
+//! Deterministic simulator: runs masters, agents, frameworks and an operator in one thread, from
+//! one seed, with fault injection in the network, disks and clocks.
 //!
-//! The machines, the allocator, the state, the replicated log's node, the outbox and every encoding
-//! are those of production. Simulated is what the shells do around them: sockets, disks, clocks,
-//! containers. A run follows a [`plan::Plan`], drawn from a seed before the first event, through a
-//! queue of events ordered by time and number. It ends with the first thing that must never happen
-//! ([`core::Violation`]) or, after everything was mended, when all is as it should be (`settle`).
+//! The state machines, the allocator, the replicated state, the Raft node, the outbox and all
+//! encodings are the production code. Only what the I/O shells provide is simulated: sockets,
+//! disks, clocks and containers. A run follows a [`plan::SimPlan`], generated from the seed before
+//! the first event, through an event queue ordered by time and sequence number. It ends at the
+//! first invariant violation ([`core::Violation`]), or when the cluster has converged after all
+//! faults are healed (`convergence`).
 //!
-//! Where is what:
-//! - [`world`] lets events happen; [`core`] is what all hosts share; [`network`], [`disk`] and
-//!   [`clock`] go wrong; `faults` is how.
-//! - [`master`], [`agent`] (with [`containers`]), [`framework`] (with [`choices`],
-//!   `mistakes` and [`workload`]), [`keeper`] and [`operator`] are the hosts.
-//! - [`checkers`] judge; [`shrink`] looks for the shortest history that fails.
+//! Modules:
+//! - [`world`] dispatches events, and [`core`] holds the state that all hosts share. [`network`],
+//!   [`disk`] and [`clock`] model failures; `faults` injects them.
+//! - [`master`], [`agent`] (with [`containers`]), [`framework`] (with [`offer_strategies`],
+//!   `invalid_requests` and [`workload`]), [`state_workload`] and [`operator`] are the hosts.
+//! - [`checkers`] verify invariants; [`shrink`] minimizes a failing plan.
 //!
 //! # Invariants
-//! - No clock, file, thread, socket or chance but the seed's: equal plans have equal traces.
-//! - No checker believes a machine: it believes what was asked for, what containers did, and what
-//!   is on the disks.
-//! - Nothing that is simulated reaches into a machine past its inputs and outputs; checkers may
-//!   read the state of one.
+//! - There are no real clocks, files, threads or sockets, and all randomness derives from the seed,
+//!   so equal plans produce equal traces.
+//! - Checkers do not trust the state machines. They rely on the requests sent, on what containers
+//!   did, and on the contents of the disks.
+//! - Simulated components use a state machine only through its inputs and outputs. Checkers may
+//!   read its state.
 
 pub mod agent;
 pub mod checkers;

@@ -1,9 +1,8 @@
-//! The network between hosts: delays, cuts that stall or break, and connections whose bytes
-//! arrive in order or not at all.
+//! The simulated network: latency, partitions and ordered connections.
 //!
-//! A connection behaves as TCP does: first in, first out; a cut stalls it, and a cut that lasts
-//! breaks it; a break loses what is under way, and each end learns of it in its own time. What
-//! masters say to each other may be lost, doubled and overtaken one message at a time.
+//! Connections behave like TCP. Frames arrive in order; a partition stalls a connection and a long
+//! partition resets it. A reset loses the frames in flight, and each end notices it at a different
+//! time. Raft messages between masters can be individually lost, duplicated and reordered.
 
 use crate::{
     clock::{MILLI, SECOND},
@@ -19,7 +18,7 @@ use tepui_master_machine::{
     output::{StateEvent, StateResponse},
 };
 
-/// Who sits on the network.
+/// A host on the simulated network.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum SimHost {
     /// A master, by number.
@@ -28,7 +27,7 @@ pub enum SimHost {
     Agent(usize),
     /// A framework's scheduler, by number.
     Framework(usize),
-    /// Who operates the cluster.
+    /// The cluster operator.
     Operator,
     /// A client of the state service, by number.
     StateClient(usize),
@@ -46,19 +45,19 @@ impl fmt::Display for SimHost {
     }
 }
 
-/// Where a master is to its clients.
+/// Returns the address that clients use for a master.
 pub fn address(master: usize) -> String {
     format!("master{master}:5050")
 }
 
-/// Where all masters are, `first` first.
+/// Returns the addresses of all masters, starting with `first`.
 pub fn addresses(masters: usize, first: usize) -> Vec<String> {
     (0..masters)
         .map(|it| address((first + it) % masters))
         .collect()
 }
 
-/// The master at an address that was made here.
+/// Returns the number of the master at an address produced by [`address`].
 pub fn master_at(address: &str) -> usize {
     let number = address
         .strip_prefix("master")
@@ -66,59 +65,59 @@ pub fn master_at(address: &str) -> usize {
     number.and_then(|it| it.parse().ok()).unwrap_or_default()
 }
 
-/// Names a connection for ever.
+/// A connection ID, never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnId(pub u64);
 
 /// One end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConnEnd {
-    /// Who opened it.
+    /// The host that opened the connection.
     Client,
     /// The master.
     Server,
 }
 
-/// What a client wants of a master.
+/// The request with which a client opens a connection.
 #[derive(Clone, Debug)]
 pub enum OpenRequest {
-    /// An agent's link.
+    /// An agent link.
     AgentLink,
-    /// A scheduler's subscription: the call, and whether further calls ride on the same stream.
+    /// A scheduler's subscription.
     Subscribe {
         /// Encoded `mesos.v1.scheduler.Call`.
         call: Bytes,
-        /// As gRPC does.
+        /// Whether later calls use the same stream, as with gRPC.
         streams_calls: bool,
     },
-    /// A scheduler's call on a connection of its own.
+    /// A scheduler call on its own connection.
     Call {
         /// Encoded `mesos.v1.scheduler.Call`.
         call: Bytes,
         /// `Mesos-Stream-Id`.
         stream_id: String,
     },
-    /// A write of the operator; which one is known by its number.
+    /// An operator request, identified by its number.
     OperatorRequest(usize),
     /// A request to the state service.
     State {
-        /// Who authenticated.
+        /// The authenticated principal.
         principal: &'static str,
-        /// What.
+        /// The request.
         request: Box<StateRequest>,
     },
-    /// A watch of the state service.
+    /// A watch on the state service.
     Watch,
 }
 
-/// What travels on a connection.
+/// A message on a simulated connection.
 #[derive(Clone, Debug)]
 pub enum SimFrame {
-    /// The first one: what the client wants.
+    /// The first frame, with the client's request.
     Open(OpenRequest),
-    /// The master takes the link or the subscription; with a `Mesos-Stream-Id`.
+    /// The master accepts the link or subscription. Carries the `Mesos-Stream-Id`.
     Accepted(String),
-    /// The master does not lead; it names who does, when it knows.
+    /// The master is not the leader. Carries the leader's number, if known.
     NotLeader(Option<usize>),
     /// Encoded `tepui.agent.v1.AgentMessage`.
     FromAgent(Bytes),
@@ -128,22 +127,22 @@ pub enum SimFrame {
     Call(Bytes),
     /// Encoded `mesos.v1.scheduler.Event`.
     Event(Bytes),
-    /// The answer of a call: HTTP status and text.
+    /// The response to a call: HTTP status and body.
     Response(u16, String),
-    /// The answer of the state service.
+    /// A response from the state service.
     StateResponse(Box<StateResponse>),
-    /// To a watch of the state service.
+    /// An event on a state service watch.
     WatchEvent(Box<StateEvent>),
-    /// Is anybody there? As HTTP/2 asks on a quiet connection.
+    /// A keep-alive probe, like an HTTP/2 PING on an idle connection.
     Ping,
-    /// Somebody is.
+    /// The reply to a ping.
     Pong,
-    /// The other end is gone.
+    /// The peer closed the connection.
     Closed,
 }
 
 impl SimFrame {
-    /// For the trace.
+    /// Returns the value that identifies this frame in the trace hash.
     pub fn digest(&self) -> u64 {
         use crate::trace::bytes_hash;
         match self {
@@ -172,23 +171,23 @@ impl SimFrame {
     }
 }
 
-/// How well the network works.
+/// Latency and loss parameters of the network.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkQuality {
-    /// Shortest way of a message.
+    /// Minimum message latency.
     pub delay_min: u64,
-    /// Longest way of a message, most of the time.
+    /// Maximum message latency, apart from delay spikes.
     pub delay_max: u64,
-    /// Messages between masters that are lost, in a thousand.
+    /// Raft messages lost, per thousand.
     pub loss: u64,
-    /// Messages between masters that come twice, in a thousand.
+    /// Raft messages duplicated, per thousand.
     pub duplication: u64,
-    /// Messages that take ten times as long, in a thousand.
+    /// Messages with ten times the latency, per thousand.
     pub delay_spikes: u64,
 }
 
 impl NetworkQuality {
-    /// A quiet network in one room.
+    /// A fast local network without loss.
     pub const RELIABLE: NetworkQuality = NetworkQuality {
         delay_min: MILLI / 20,
         delay_max: MILLI / 2,
@@ -198,7 +197,7 @@ impl NetworkQuality {
     };
 }
 
-/// A cut between two groups of hosts.
+/// A partition between two groups of hosts.
 #[derive(Clone, Debug)]
 struct Partition {
     number: u64,
@@ -209,11 +208,11 @@ struct Partition {
 
 #[derive(Debug, Default)]
 struct ConnDirection {
-    // Nothing overtakes what was sent before.
+    // Arrival time of the latest frame; later frames never arrive before it.
     last_due: u64,
-    // Waits for a cut to end.
+    // Frames held until a partition heals.
     stalled: VecDeque<SimFrame>,
-    // Sent and not read.
+    // Number of frames sent but not yet read.
     unread: usize,
 }
 
@@ -241,38 +240,38 @@ impl ConnState {
     }
 }
 
-/// A frame that is to arrive later, or an end that is to hear of a break.
+/// A scheduled arrival of a frame, which may be a close notification.
 #[derive(Debug)]
 pub struct FrameArrival {
-    /// When.
+    /// The arrival time.
     pub due: u64,
-    /// On which connection.
+    /// The connection.
     pub conn: ConnId,
-    /// At which end.
+    /// The receiving end.
     pub to: ConnEnd,
-    /// What.
+    /// The frame.
     pub frame: SimFrame,
 }
 
-/// What happens to a frame at its arrival.
+/// The outcome of a frame's arrival.
 #[derive(Debug)]
 pub enum ArrivalOutcome {
-    /// The host there gets it.
+    /// The frame is delivered to the host.
     Deliver(SimHost, SimFrame),
-    /// A cut holds it up; the first of a connection begins its time-out.
+    /// A partition holds the frame.
     Stalled {
-        /// Whether a time-out is to be begun.
+        /// Whether it is the connection's first stalled frame, which starts the stall timeout.
         starts_timeout: bool,
     },
-    /// It is lost.
+    /// The frame is dropped.
     Lost,
 }
 
-/// The network.
+/// The simulated network.
 #[derive(Debug)]
 pub struct SimNetwork {
     random: SimRng,
-    /// As it is now.
+    /// The current latency and loss parameters.
     pub quality: NetworkQuality,
     partitions: Vec<Partition>,
     connections: BTreeMap<ConnId, ConnState>,
@@ -280,13 +279,13 @@ pub struct SimNetwork {
     last_partition_id: u64,
 }
 
-/// A connection that is cut off breaks after this long, at the earliest.
+/// Minimum time after which a stalled connection is reset.
 pub const MIN_STALL_TIMEOUT: u64 = 15 * SECOND;
-/// ... and at the latest.
+/// Maximum time after which a stalled connection is reset.
 pub const MAX_STALL_TIMEOUT: u64 = 40 * SECOND;
 
 impl SimNetwork {
-    /// A whole network.
+    /// Creates a network without partitions.
     pub fn new(seed: u64, quality: NetworkQuality) -> SimNetwork {
         SimNetwork {
             random: SimRng::new(seed, "network"),
@@ -298,7 +297,7 @@ impl SimNetwork {
         }
     }
 
-    /// How long a message is under way.
+    /// Draws the latency of a message.
     pub fn delay(&mut self) -> u64 {
         let quality = self.quality;
         let delay = self.random.between(quality.delay_min, quality.delay_max);
@@ -308,12 +307,12 @@ impl SimNetwork {
         }
     }
 
-    /// A draw of the network's own.
+    /// Returns the network's random number generator.
     pub fn rng(&mut self) -> &mut SimRng {
         &mut self.random
     }
 
-    /// Whether nothing gets from one host to the other.
+    /// Returns whether a partition blocks traffic from `from` to `to`.
     pub fn is_partitioned(&self, from: SimHost, to: SimHost) -> bool {
         self.partitions.iter().any(|partition| {
             (partition.from.contains(&from) && partition.to.contains(&to))
@@ -323,7 +322,7 @@ impl SimNetwork {
         })
     }
 
-    /// Cuts one group off from another; returns the cut's number.
+    /// Partitions one group of hosts from another and returns the partition's ID.
     pub fn partition(
         &mut self,
         from: BTreeSet<SimHost>,
@@ -340,14 +339,14 @@ impl SimNetwork {
         self.last_partition_id
     }
 
-    /// Ends a cut; what it held up arrives.
+    /// Heals a partition and returns the frames that it held.
     pub fn heal(&mut self, number: u64, now: u64) -> Vec<FrameArrival> {
         self.partitions
             .retain(|partition| partition.number != number);
         self.release_stalled(now)
     }
 
-    /// Ends all cuts.
+    /// Heals all partitions and returns the frames that they held.
     pub fn heal_all(&mut self, now: u64) -> Vec<FrameArrival> {
         self.partitions.clear();
         self.release_stalled(now)
@@ -368,7 +367,8 @@ impl SimNetwork {
                 let Some(connection) = self.connections.get_mut(&conn) else {
                     continue;
                 };
-                // They are at the door: what is still on its way does not overtake them.
+                // Stalled frames are due immediately, so that frames still in flight do not
+                // overtake them.
                 for frame in std::mem::take(&mut connection.direction(to).stalled) {
                     arrivals.push(FrameArrival {
                         due: now,
@@ -382,7 +382,7 @@ impl SimNetwork {
         arrivals
     }
 
-    /// Opens a connection. Whether anybody is there, the first frame finds out.
+    /// Opens a connection. A missing listener is detected only when the first frame arrives.
     pub fn open(&mut self, client: SimHost, server: usize) -> ConnId {
         self.last_conn_id += 1;
         let conn = ConnId(self.last_conn_id);
@@ -398,7 +398,7 @@ impl SimNetwork {
         conn
     }
 
-    /// Sends a frame towards one end; nothing when the connection is over.
+    /// Sends a frame to one end. Returns `None` if the connection is closed.
     pub fn send(
         &mut self,
         now: u64,
@@ -419,19 +419,19 @@ impl SimNetwork {
         })
     }
 
-    /// Who opened a connection.
+    /// Returns the host that opened a connection.
     pub fn client(&self, conn: ConnId) -> Option<SimHost> {
         self.connections.get(&conn).map(|it| it.client)
     }
 
-    /// Frames sent towards an end and not read there.
+    /// Returns the number of frames sent to an end that it has not read.
     pub fn unread(&mut self, conn: ConnId, to: ConnEnd) -> usize {
         self.connections
             .get_mut(&conn)
             .map_or(0, |it| it.direction(to).unread)
     }
 
-    /// An end has read a frame.
+    /// Records that an end has read a frame.
     pub fn mark_read(&mut self, conn: ConnId, to: ConnEnd) {
         if let Some(connection) = self.connections.get_mut(&conn) {
             let direction = connection.direction(to);
@@ -439,7 +439,7 @@ impl SimNetwork {
         }
     }
 
-    /// A frame has come as far as the other side's door.
+    /// Decides the outcome of a frame that has reached the receiving end.
     pub fn arrive(&mut self, conn: ConnId, to: ConnEnd, frame: SimFrame) -> ArrivalOutcome {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return ArrivalOutcome::Lost;
@@ -462,21 +462,22 @@ impl SimNetwork {
         ArrivalOutcome::Deliver(host, frame)
     }
 
-    /// A connection that was stalled when the time-out began: whether it still is.
+    /// Returns whether a connection still has stalled frames. Called when its stall timeout
+    /// expires.
     pub fn is_stalled(&self, conn: ConnId) -> bool {
         self.connections
             .get(&conn)
             .is_some_and(|it| !it.to_client.stalled.is_empty() || !it.to_server.stalled.is_empty())
     }
 
-    /// Breaks a connection: what is under way is lost; both hosts, which learn of it by
-    /// themselves, are returned.
+    /// Resets a connection, dropping the frames in flight. Returns both hosts so that the caller
+    /// can notify them.
     pub fn reset(&mut self, conn: ConnId) -> Option<(SimHost, SimHost)> {
         let connection = self.connections.remove(&conn)?;
         Some((connection.client, connection.server))
     }
 
-    /// Connections of a host, oldest first, with the end that is not the host's.
+    /// Returns a host's connections, oldest first, each with its remote end.
     pub fn connections_of(&self, host: SimHost) -> Vec<(ConnId, ConnEnd)> {
         let other = |(conn, connection): (&ConnId, &ConnState)| {
             if connection.client == host {

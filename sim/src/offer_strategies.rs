@@ -1,4 +1,4 @@
-//! What frameworks do with an offer.
+//! Strategies by which simulated frameworks respond to offers.
 
 use crate::{
     agent::DISK,
@@ -19,22 +19,22 @@ use tepui_model::{
     },
 };
 
-/// How far a volume's life has come.
+/// A framework's record of one of its persistent volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VolumeUsage {
-    /// Tasks that were started on it.
+    /// Number of tasks launched on the volume.
     pub launch_count: u64,
-    /// Several tasks may use it at a time.
+    /// Whether several tasks may use the volume at once.
     pub shared: bool,
 }
 
-/// What to send.
+/// The call that responds to offers, and the ids of the tasks that it launches.
 pub(crate) struct OfferResponse {
     pub(crate) call: scheduler::Call,
     pub(crate) tasks: Vec<String>,
 }
 
-/// What of an offer nobody has reserved.
+/// The unreserved resources in a set of offers.
 #[derive(Debug, Default)]
 struct UnreservedResources {
     cpus: i64,
@@ -67,7 +67,7 @@ impl UnreservedResources {
     }
 }
 
-/// Answers one offer.
+/// Builds the response to one offer.
 pub(crate) fn respond_to_offer(
     core: &mut SimContext,
     style: &FrameworkSpec,
@@ -149,7 +149,7 @@ pub(crate) fn respond_to_offer(
     OfferResponse { call, tasks }
 }
 
-/// Agents are known by the names of their machines.
+/// Returns the index of an offer's agent, parsed from its host name.
 pub(crate) fn agent_index_of(offer: &wire::Offer) -> usize {
     parse_agent_index(&offer.hostname)
 }
@@ -160,7 +160,7 @@ pub(crate) fn parse_agent_index(hostname: &str) -> usize {
     number.unwrap_or(usize::MAX)
 }
 
-/// ACCEPT, or DECLINE when there is nothing to do.
+/// Builds an ACCEPT, or a DECLINE if there are no operations.
 pub(crate) fn accept_or_decline(
     core: &mut SimContext,
     offer_ids: Vec<wire::OfferId>,
@@ -189,18 +189,18 @@ pub(crate) fn accept_or_decline(
     }
 }
 
-/// For which role an offer is.
+/// Returns the role that an offer is allocated to.
 pub(crate) fn role_of(offer: &wire::Offer) -> String {
     let allocation = offer.allocation_info.clone().unwrap_or_default();
     allocation.role.unwrap_or_default()
 }
 
-/// Of which agent and for which role an offer is.
+/// Returns the agent id and role of an offer.
 pub(crate) fn agent_and_role(offer: &wire::Offer) -> (String, String) {
     (offer.agent_id.value.clone(), role_of(offer))
 }
 
-/// Answers several offers at once, and not always as it should.
+/// Builds one response to several offers, which is sometimes invalid on purpose.
 pub(crate) fn respond_erratically(
     core: &mut SimContext,
     style: &FrameworkSpec,
@@ -211,7 +211,7 @@ pub(crate) fn respond_erratically(
 ) -> OfferResponse {
     let first = &offers[0];
     let offer_ids = offers.iter().map(|it| it.id.clone()).collect();
-    // Offers of one agent and role go together, and nobody else's.
+    // An ACCEPT is valid only if all offers share one agent and role and belong to the framework.
     let is_mixed = offers
         .iter()
         .any(|it| agent_and_role(it) != agent_and_role(first));
@@ -264,7 +264,7 @@ pub(crate) fn respond_erratically(
     OfferResponse { call, tasks }
 }
 
-/// The checkers and the framework's own disk know of a task before it is asked for.
+/// Registers a task with the checkers and the framework's store before its launch is sent.
 pub(crate) fn register_task(
     core: &mut SimContext,
     store: &mut FrameworkStore,
@@ -369,7 +369,7 @@ pub(crate) fn launch_operation(
     }
 }
 
-/// A framework with data.
+/// The offer strategy of a framework that uses reservations and persistent volumes.
 struct VolumeStrategy<'a> {
     number: usize,
     principal: &'a str,
@@ -377,13 +377,13 @@ struct VolumeStrategy<'a> {
     agent: usize,
 }
 
-/// Megabytes of a volume.
+/// Initial size of a volume.
 const VOLUME_SIZE_MB: i64 = 128;
-/// Tasks on a volume before it is destroyed.
+/// Number of tasks launched on a volume before it is destroyed.
 const LAUNCHES_PER_VOLUME: u64 = 3;
 
 impl VolumeStrategy<'_> {
-    #[allow(clippy::too_many_arguments)] // the parts of one choice
+    #[allow(clippy::too_many_arguments)] // the inputs and outputs of one response
     fn respond_to_offer(
         &self,
         core: &mut SimContext,
@@ -398,13 +398,13 @@ impl VolumeStrategy<'_> {
             let persistence = it.disk.as_ref()?.persistence.as_ref()?;
             Some((persistence.id.clone(), it.clone()))
         });
-        // What a volume was made smaller by.
+        // Unreserve the disk space that shrinking a volume has freed.
         let leftovers = offer.resources.iter();
         for leftover in leftovers.filter(|it| it.disk.is_none() && self.is_own_reservation(it)) {
             operations.push(self.unreserve("rest", leftover.clone()));
         }
         for (id, resource) in volumes.collect::<Vec<_>>() {
-            // Another framework of the role may have volumes, too.
+            // The volume may belong to another framework in the same role.
             let Some(VolumeUsage {
                 launch_count,
                 shared,
@@ -425,7 +425,7 @@ impl VolumeStrategy<'_> {
             if core.workload_stopped || free.cpus < 500 || free.mem < 64 || store.tasks.len() >= 4 {
                 continue;
             }
-            // Each of them needs half a cpu.
+            // Each task needs half a CPU.
             let count = if shared { (free.cpus / 500).min(3) } else { 1 };
             for _ in 0..count {
                 store.tasks_created += 1;
@@ -498,13 +498,13 @@ impl VolumeStrategy<'_> {
         )
     }
 
-    /// Whether it reserved this itself: operators reserve for its role, too.
+    /// Returns whether this framework made the reservation; operators also reserve for its role.
     fn is_own_reservation(&self, resource: &wire::Resource) -> bool {
         let reservation = resource.reservations.last();
         reservation.is_some_and(|it| it.principal.as_deref() == Some(self.principal))
     }
 
-    /// Makes a volume larger by half of what it was at first, or smaller.
+    /// Returns the operations that grow or shrink a volume by half of its initial size.
     fn resize(&self, volume: &wire::Resource, grows: bool) -> Vec<wire::offer::Operation> {
         let half = Scalar::from_units(VOLUME_SIZE_MB / 2);
         let disk = Resource {
@@ -586,7 +586,7 @@ fn invalid_framework_info(store: &FrameworkStore) -> wire::FrameworkInfo {
     }
 }
 
-/// A call that no framework in its senses sends.
+/// Returns a random call that is malformed or refers to nonexistent objects.
 pub(crate) fn invalid_call(random: &mut SimRng, store: &FrameworkStore) -> scheduler::Call {
     let task = match random.chance(500) {
         true => store.tasks.keys().next().cloned(),

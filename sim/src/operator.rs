@@ -1,4 +1,4 @@
-//! Who operates the cluster: one order after the other, to whoever leads.
+//! The simulated operator, which sends requests to the leader one at a time.
 
 use crate::{
     checkers::operator_requests::OperatorRequestOutcome,
@@ -10,22 +10,22 @@ use crate::{
 use std::collections::{BTreeSet, VecDeque};
 use tepui_master_machine::input::OperatorRequest;
 
-/// A master has this long to answer.
+/// Timeout for a master's response.
 const REQUEST_TIMEOUT: u64 = 5 * SECOND;
 
-/// What the operator waits for.
+/// A timer event of the operator.
 #[derive(Debug)]
 pub enum SimOperatorEvent {
-    /// The next order, or the same one again.
+    /// Send the next request or retry the current one.
     SendNext,
-    /// The answer has had its time.
+    /// The request on this connection timed out.
     Timeout(ConnId),
 }
 
-/// See the module's documentation.
+/// The simulated operator.
 #[derive(Debug, Default)]
 pub struct SimOperator {
-    /// Agents whose machines it believes to be down.
+    /// Agents whose hosts the operator has taken down for maintenance.
     pub(crate) down_agents: BTreeSet<usize>,
     queue: VecDeque<usize>,
     in_flight: Option<(usize, ConnId)>,
@@ -33,7 +33,7 @@ pub struct SimOperator {
 }
 
 impl SimOperator {
-    /// Something is to be done; the number of the order.
+    /// Queues a request and returns its number.
     pub fn submit(&mut self, core: &mut SimContext, request: OperatorRequest) -> usize {
         note!(core, SimHost::Operator, "submits {request:?}");
         let number = core.checkers.operator_requests.on_request_sent(request);
@@ -62,7 +62,7 @@ impl SimOperator {
         }
     }
 
-    /// Something that it waited for.
+    /// Handles a timer event.
     pub fn handle(&mut self, core: &mut SimContext, event: SimOperatorEvent) {
         match event {
             SimOperatorEvent::SendNext => self.send_next(core),
@@ -92,7 +92,7 @@ impl SimOperator {
         }
     }
 
-    /// A frame of a master.
+    /// Handles a frame from a master.
     pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
         core.net.mark_read(conn, ConnEnd::Client);
         if self.in_flight.is_none_or(|it| it.1 != conn) {
@@ -104,7 +104,7 @@ impl SimOperator {
             }
             SimFrame::Response(..) => self.finish_request(core, OperatorRequestOutcome::Rejected),
             SimFrame::NotLeader(leader) => {
-                // It was not taken: the same again, elsewhere.
+                // The request was not processed, so retry it at another master.
                 self.in_flight = None;
                 let masters = core.shape.masters;
                 self.target = leader.unwrap_or((self.target + 1) % masters);

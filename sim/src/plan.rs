@@ -1,5 +1,5 @@
-//! A plan: what is simulated, and everything that is done to it, drawn from the seed before the
-//! first event. A shorter history is a plan with fewer of its parts.
+//! Simulation plans. A plan holds the cluster configuration and all faults and operator actions,
+//! and is drawn from the seed before the first event. Shrinking removes steps from it.
 
 use crate::{
     clock::{MILLI, SECOND},
@@ -8,60 +8,60 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// What is simulated.
+/// The configuration of a simulated cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
-    /// Of everything that is drawn.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// Masters at the beginning, all of them voters.
+    /// The initial number of masters, all of them voters.
     pub masters: usize,
     /// The newest cluster version that masters support until they are upgraded.
     pub initial_version: u64,
-    /// Agents.
+    /// The number of agents.
     pub agents: usize,
-    /// What each framework does.
+    /// The behavior of each framework.
     pub frameworks: Vec<FrameworkSpec>,
-    /// How often a clock leaps forward, by a second at most.
+    /// The number of forward clock jumps in the plan, each of at most one second.
     pub clock_jumps: u64,
-    /// Clients of the state service.
+    /// The number of state service clients.
     pub state_clients: usize,
-    /// How long there are faults and new work, in nanoseconds.
+    /// Duration of the phase with faults and new work, in nanoseconds.
     pub duration: u64,
-    /// How long there is time afterwards to bring everything to its end.
+    /// Time allowed for the cluster to converge afterward.
     pub convergence_timeout: u64,
-    /// The network.
+    /// Network latency and loss.
     pub network: NetworkQuality,
-    /// Shortest and longest sync of a disk.
+    /// Minimum and maximum fsync latency.
     pub sync_latency: (u64, u64),
-    /// Clocks gain or lose up to this many nanoseconds a second.
+    /// Maximum clock drift, in nanoseconds per second.
     pub drift: i64,
-    /// Clocks of the machines.
+    /// Timeouts and intervals of the state machines.
     pub timing: ClusterTiming,
-    /// Limits inside of the shells.
+    /// Limits of the I/O shells.
     pub limits: ShellLimits,
 }
 
-/// Clocks of the machines, as the flags of the same names set them.
+/// Timeouts and intervals of the state machines, which flags set in production.
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterTiming {
-    /// Between two HEARTBEATs.
+    /// Interval between HEARTBEAT events.
     pub heartbeat_interval: u64,
-    /// Between two pings of an agent.
+    /// Interval between agent pings.
     pub ping_timeout: u64,
-    /// Pings without an answer until an agent is unreachable.
+    /// Number of unanswered pings after which an agent is unreachable.
     pub max_ping_timeouts: u32,
-    /// How long an agent may stay away.
+    /// Time within which a disconnected agent must reregister.
     pub reregister_timeout: u64,
-    /// Age at which an offer is taken back.
+    /// Age at which an offer is rescinded.
     pub offer_timeout: Option<u64>,
-    /// Shortest time that a refusal holds.
+    /// The allocation interval, which is also the minimum duration of a decline filter.
     pub allocation_interval: u64,
-    /// First and last wait of an agent for an acknowledgement.
+    /// Initial and maximum time that an agent waits for an acknowledgement.
     pub update_retry_backoff: (u64, u64),
 }
 
 impl ClusterTiming {
-    /// Mesos' values divided by about six, so that minutes hold what hours would.
+    /// The Mesos defaults divided by about six, so that short runs reach the timeouts.
     pub const QUICK: ClusterTiming = ClusterTiming {
         heartbeat_interval: 2 * SECOND,
         ping_timeout: 2 * SECOND,
@@ -73,35 +73,35 @@ impl ClusterTiming {
     };
 }
 
-/// Limits inside of the shells; small, so that they are met.
+/// Limits of the I/O shells. Small values make runs reach them.
 #[derive(Clone, Copy, Debug)]
 pub struct ShellLimits {
-    /// Messages that may wait for a slow reader.
+    /// Maximum number of messages queued for a slow reader.
     pub stream_queue: usize,
-    /// Steps of one drain.
+    /// Maximum number of steps in one log entry.
     pub max_entry_steps: usize,
-    /// Bytes proposed and not committed before stepping pauses.
+    /// Uncommitted bytes at which the leader pauses stepping.
     pub max_in_flight_bytes: usize,
-    /// Bytes of the log kept behind the rows.
+    /// Bytes of log retained behind the state store.
     pub log_retention_bytes: u64,
-    /// Between two flushes of rows.
+    /// Interval between flushes of the state store.
     pub flush_interval: u64,
-    /// Bytes of entries in one message between masters.
+    /// Maximum bytes of entries in one Raft message.
     pub max_message_bytes: u64,
-    /// Records of an agent's log until it is written anew.
+    /// Number of records at which an agent's checkpoint log is compacted.
     pub compaction_records: usize,
-    /// Records that an agent holds for a disk that refuses until inputs wait.
+    /// Number of records that an agent buffers for a failing disk before it pauses inputs.
     pub max_held_records: usize,
-    /// Records that fit into the reserve of an agent.
+    /// Number of records that fit in an agent's reserved disk space.
     pub reserve_records: usize,
-    /// Agents that are invited to a new leader at a time.
+    /// Maximum number of agents that a new leader invites at a time.
     pub max_invitations: usize,
-    /// Work of one slice of an allocation.
+    /// Work budget of one allocation slice.
     pub allocation_budget: u32,
 }
 
 impl ShellLimits {
-    /// Of production, roughly.
+    /// Approximately the production limits.
     pub const PRODUCTION: ShellLimits = ShellLimits {
         stream_queue: 32_768,
         max_entry_steps: 512,
@@ -116,7 +116,7 @@ impl ShellLimits {
         allocation_budget: 20_000,
     };
 
-    /// Met all the time.
+    /// Limits that are reached constantly.
     pub const TIGHT: ShellLimits = ShellLimits {
         stream_queue: 400,
         max_entry_steps: 4,
@@ -132,320 +132,320 @@ impl ShellLimits {
     };
 }
 
-/// Something that goes wrong.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fault {
-    /// A master's process dies; `lead` for whoever leads then. It is started again after a while.
+    /// A master's process crashes and is restarted later.
     CrashMaster {
-        /// Which, unless the leader is meant.
+        /// The master to crash, unless the leader is targeted.
         master: usize,
-        /// Whoever leads.
+        /// Crash the current leader instead, if there is one.
         target_leader: bool,
-        /// With its machine: its peers and clients hear nothing.
+        /// The host loses power, so peers and clients are not notified.
         power_loss: bool,
-        /// For how long.
+        /// The downtime.
         duration: u64,
     },
-    /// A process stands still.
+    /// A process is paused.
     Pause {
-        /// Whose.
+        /// The host of the process.
         host: SimHost,
-        /// Whoever leads, in its place.
+        /// Pause the current leader instead, if there is one.
         target_leader: bool,
-        /// For how long.
+        /// The length of the pause.
         duration: u64,
     },
-    /// Whole machines stand still together, with everything that runs on them.
+    /// Several hosts freeze at once, with all their processes.
     Freeze {
         /// The hosts.
         hosts: BTreeSet<SimHost>,
-        /// Their steady clocks stand still as well, as those of a suspended machine do.
+        /// Their monotonic clocks stop too, as on a suspended host.
         suspended: bool,
-        /// For how long.
+        /// The length of the freeze.
         duration: u64,
     },
-    /// A master's timers ring late, as on a machine whose cores are all busy; what comes through the
-    /// network is read in time.
+    /// A master's timers fire late, as on a host with saturated CPUs. Network input is still read
+    /// on time.
     LateTimers {
-        /// Whose, unless the leader is meant.
+        /// The affected master, unless the leader is targeted.
         master: usize,
-        /// Whoever leads.
+        /// Target the current leader instead, if there is one.
         target_leader: bool,
-        /// At most by so much.
+        /// The maximum delay.
         by: u64,
-        /// For how long.
+        /// How long the fault lasts.
         duration: u64,
     },
-    /// An agent's process dies; its containers live on.
+    /// An agent's process crashes; its containers keep running.
     CrashAgent {
-        /// Which.
+        /// The agent's number.
         agent: usize,
-        /// For how long.
+        /// The downtime.
         duration: u64,
     },
-    /// An agent's machine is booted: its containers are dead.
+    /// An agent's host reboots, which kills its containers.
     RebootAgent {
-        /// Which.
+        /// The agent's number.
         agent: usize,
-        /// For how long.
+        /// The downtime.
         duration: u64,
     },
     /// An agent's containers are removed while its process is down.
     PruneAgent {
-        /// Which.
+        /// The agent's number.
         agent: usize,
-        /// For how long.
+        /// The downtime.
         duration: u64,
     },
-    /// An agent's work folder and containers are deleted.
+    /// An agent's work directory and containers are deleted.
     WipeAgent {
-        /// Which.
+        /// The agent's number.
         agent: usize,
-        /// For how long it is down.
+        /// The downtime.
         duration: u64,
     },
-    /// A scheduler dies and another one takes its place.
+    /// A scheduler crashes and is restarted later.
     CrashFramework {
-        /// Which.
+        /// The framework's number.
         framework: usize,
-        /// For how long there is none.
+        /// The downtime.
         duration: u64,
     },
-    /// A second scheduler of the same framework subscribes while the first one lives.
+    /// A second scheduler of the same framework subscribes while the first is still running.
     SchedulerFailover {
-        /// Which.
+        /// The framework's number.
         framework: usize,
     },
     /// A scheduler stops reading its events.
     SlowReader {
-        /// Which.
+        /// The framework's number.
         framework: usize,
-        /// For how long.
+        /// How long the fault lasts.
         duration: u64,
     },
-    /// Nothing gets from one group of hosts to the other.
+    /// A network partition blocks traffic from one group of hosts to another.
     Partition {
-        /// From these.
+        /// The sending hosts.
         from: BTreeSet<SimHost>,
-        /// To these.
+        /// The receiving hosts.
         to: BTreeSet<SimHost>,
-        /// And not back either.
+        /// Block the reverse direction too.
         symmetric: bool,
-        /// For how long.
+        /// How long the partition lasts.
         duration: u64,
     },
-    /// Whoever leads is cut off from the other masters, and from the clients if `clients`.
+    /// The current leader is partitioned from the other masters.
     PartitionLeader {
-        /// From clients as well.
+        /// Partition it from all other hosts too.
         clients: bool,
-        /// Messages still come in.
+        /// The leader still receives messages.
         one_way: bool,
-        /// For how long.
+        /// How long the partition lasts.
         duration: u64,
     },
-    /// Every connection of a host breaks.
+    /// All connections of a host are reset.
     ResetConnections {
-        /// Whose.
+        /// The affected host.
         host: SimHost,
     },
-    /// A master's disk becomes slow; `lead` for whoever leads then.
+    /// A master's disk becomes slow.
     SlowDisk {
-        /// Whose, unless the leader's is meant.
+        /// The affected master, unless the leader is targeted.
         master: usize,
-        /// Whoever leads.
+        /// Target the current leader instead, if there is one.
         target_leader: bool,
-        /// How many times as slow; [`crate::disk::HANGS`] when it hangs.
+        /// The slowdown factor; [`crate::disk::HUNG_DISK_FACTOR`] makes the disk hang.
         factor: u64,
-        /// For how long.
+        /// How long the fault lasts.
         duration: u64,
     },
-    /// A master's next sync fails.
+    /// A master's next fsync fails.
     FailSync {
-        /// Whose.
+        /// The master's number.
         master: usize,
-        /// How long it is down then.
+        /// The downtime after the failure.
         duration: u64,
     },
     /// A disk is full.
     FullDisk {
-        /// Whose: a master's or an agent's.
+        /// The affected master or agent.
         host: SimHost,
-        /// For how long.
+        /// How long the disk stays full.
         duration: u64,
     },
-    /// A master dies, and its disk turns out to be damaged: it joins anew as somebody else.
+    /// A master crashes and loses its disk, then rejoins as a new node.
     LoseDisk {
-        /// Whose.
+        /// The master's number.
         master: usize,
-        /// For how long it is down.
+        /// The downtime.
         duration: u64,
     },
-    /// A process' clock leaps forward.
+    /// A host's clock jumps forward.
     ClockJump {
-        /// Whose.
+        /// The affected host.
         host: SimHost,
-        /// By how much.
+        /// The size of the jump.
         by: u64,
     },
-    /// A process' clock runs at another speed.
+    /// A host's clock changes its rate.
     ClockDrift {
-        /// Whose.
+        /// The affected host.
         host: SimHost,
-        /// Nanoseconds a second.
+        /// The drift in nanoseconds per second.
         drift: i64,
     },
-    /// Somebody sets a wall clock.
+    /// A host's wall clock is set.
     SetWallClock {
-        /// Whose.
+        /// The affected host.
         host: SimHost,
-        /// Seconds by which it is wrong then.
+        /// The resulting offset from true time, in seconds.
         error: i64,
     },
-    /// The leader is asked to hand its leadership over.
+    /// The leader is asked to transfer leadership.
     TransferLeadership {
-        /// To which master.
+        /// The number of the target master.
         to: usize,
     },
-    /// The leader gives up.
+    /// The leader steps down.
     StepDown,
-    /// The next step of the leader's machine panics.
+    /// The next step of the leader's state machine panics.
     Panic,
-    /// The operator makes a backup.
+    /// The operator takes a backup.
     Backup,
-    /// Every master and its disk is lost; the backup is restored, and other masters join.
+    /// All masters lose their disks. One restores the backup and the others join it.
     Restore {
-        /// How long nobody is there.
+        /// The downtime of all masters.
         duration: u64,
     },
-    /// An agent says what no agent should.
+    /// An agent sends a message that violates the protocol.
     InvalidAgentMessage {
-        /// Which.
+        /// The agent's number.
         agent: usize,
     },
-    /// A master is started again with a newer release.
+    /// A master restarts with a newer release.
     Upgrade {
-        /// Which.
+        /// The master's number.
         master: usize,
-        /// For how long it is down.
+        /// The downtime.
         duration: u64,
     },
 }
 
-/// Something that the operator does.
+/// An action of the simulated operator.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OperatorAction {
     /// Sets or removes a quota.
     Quota {
-        /// Of which role.
+        /// The role.
         role: String,
-        /// Limit in whole cpus.
+        /// The limit in whole CPUs.
         limit: Option<u64>,
-        /// Whole cpus that are kept for it.
+        /// The guarantee in whole CPUs.
         guarantee: Option<u64>,
-        /// Also below what the role has.
+        /// Apply the quota even if it is below the role's current usage.
         force: bool,
     },
-    /// Reserves half a cpu of an agent.
+    /// Reserves half a CPU on an agent.
     Reserve {
-        /// Which.
+        /// The agent's number.
         agent: usize,
-        /// For which role.
+        /// The role of the reservation.
         role: String,
     },
-    /// Gives a reserved half of a cpu back.
+    /// Unreserves half a CPU on an agent.
     Unreserve {
-        /// Which.
+        /// The agent's number.
         agent: usize,
-        /// Of which role.
+        /// The role of the reservation.
         role: String,
     },
     /// Sets a weight.
     Weight {
-        /// Of which role.
+        /// The role.
         role: String,
-        /// Millionths.
+        /// The weight in millionths.
         millionths: u64,
     },
     /// Drains an agent.
     Drain {
-        /// Which.
+        /// The agent's number.
         agent: usize,
-        /// Marks it gone at the end.
+        /// Mark the agent gone once it is drained.
         mark_gone: bool,
     },
-    /// Takes no more offers of an agent.
+    /// Stops offering an agent's resources.
     Deactivate {
-        /// Which.
+        /// The agent's number.
         agent: usize,
     },
-    /// Offers an agent again.
+    /// Resumes offering an agent's resources.
     Reactivate {
-        /// Which.
+        /// The agent's number.
         agent: usize,
     },
     /// Marks an agent gone.
     MarkGone {
-        /// Which.
+        /// The agent's number.
         agent: usize,
     },
     /// Removes a framework.
     Teardown {
-        /// Which.
+        /// The framework's number.
         framework: usize,
     },
     /// Kills a task of a framework.
     Kill {
-        /// Of which.
+        /// The framework's number.
         framework: usize,
     },
-    /// Schedules maintenance of the machines of some agents, and of no others.
+    /// Replaces the maintenance schedule with one for these agents' hosts.
     Schedule {
-        /// Which.
+        /// The agents' numbers.
         agents: BTreeSet<usize>,
     },
-    /// Takes the machine of an agent down.
+    /// Starts maintenance on an agent's host.
     MachineDown {
-        /// Which.
+        /// The agent's number.
         agent: usize,
     },
-    /// The machine of an agent is up again.
+    /// Ends maintenance on an agent's host.
     MachineUp {
-        /// Which.
+        /// The agent's number.
         agent: usize,
     },
-    /// Asks why offers are made as they are.
+    /// Requests an explanation of the allocator's decisions.
     Explain {
-        /// To which framework.
+        /// The framework to explain.
         framework: Option<usize>,
-        /// For which role.
+        /// The role to explain.
         role: Option<String>,
     },
-    /// Makes the mistake of this number.
+    /// Sends the invalid request with this index.
     InvalidRequest(usize),
-    /// Raises the version of the cluster, if every master knows the next one.
+    /// Raises the cluster version to the newest that all masters support.
     RaiseVersion,
 }
 
-/// One part of a plan.
+/// One step of a plan.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PlanStep {
-    /// Goes wrong.
+    /// A fault to inject.
     Fault(Fault),
-    /// Is done.
+    /// An operator action.
     Action(OperatorAction),
 }
 
-/// A whole plan.
+/// A complete simulation plan.
 #[derive(Clone, Debug)]
 pub struct SimPlan {
-    /// What is simulated.
+    /// The cluster configuration.
     pub cluster: ClusterSpec,
-    /// What is done to it and when, by time.
+    /// The steps with their times, in chronological order.
     pub steps: Vec<(u64, PlanStep)>,
 }
 
 impl SimPlan {
-    /// The same with some of its parts only.
+    /// Returns the plan with only the steps at the given indices.
     #[must_use]
     pub fn retain_steps(mut self, indices: &[usize]) -> SimPlan {
         let steps = std::mem::take(&mut self.steps).into_iter().enumerate();
@@ -454,7 +454,7 @@ impl SimPlan {
         self
     }
 
-    /// The same, ending earlier.
+    /// Returns the plan cut off at `duration`.
     #[must_use]
     pub fn truncate(mut self, duration: u64) -> SimPlan {
         self.cluster.duration = self.cluster.duration.min(duration);
@@ -462,7 +462,7 @@ impl SimPlan {
         self
     }
 
-    /// The same on a good network with good disks and clocks.
+    /// Returns the plan with a reliable network, fast disks and accurate clocks.
     #[must_use]
     pub fn with_reliable_environment(mut self) -> SimPlan {
         let healthy = ClusterSpec::healthy(self.cluster.seed);
@@ -474,7 +474,7 @@ impl SimPlan {
 }
 
 impl ClusterSpec {
-    /// A quiet cluster in which everything is as it should be.
+    /// Returns a cluster with a reliable network, fast disks and accurate clocks.
     pub fn healthy(seed: u64) -> ClusterSpec {
         ClusterSpec {
             seed,

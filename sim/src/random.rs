@@ -1,14 +1,14 @@
-//! Chance from the seed: the only one there is.
+//! Seeded random number generation, the simulator's only source of randomness.
 
 use tepui_allocator::random::SplitMix64;
 
-/// A generator of its own for every concern, so that a draw more in one of them leaves the others
-/// as they are.
+/// A labeled random stream. Each component has its own, so that an extra draw in one does not
+/// affect the others.
 #[derive(Clone, Debug)]
 pub struct SimRng(SplitMix64);
 
 impl SimRng {
-    /// The generator of one concern under a seed.
+    /// Creates the stream for a seed and a label. Changing a label changes what every seed does.
     pub fn new(seed: u64, label: &str) -> SimRng {
         let mut hash = seed ^ 0x9e37_79b9_7f4a_7c15;
         for byte in label.bytes() {
@@ -19,33 +19,33 @@ impl SimRng {
         random
     }
 
-    /// 64 bits.
-    #[allow(clippy::should_implement_trait)] // endless, and no iterator
+    /// Returns 64 random bits.
+    #[allow(clippy::should_implement_trait)] // never ends, and is not an iterator
     pub fn next(&mut self) -> u64 {
         self.0.next()
     }
 
-    /// Below `limit`; 0 when that is 0.
+    /// Returns a number below `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.0.below(limit)
     }
 
-    /// From `low` up to and including `high`.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// True `parts` times in a thousand.
+    /// Returns true with a probability of `per_mille` / 1000.
     pub fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
 
-    /// One of several, of which there is at least one.
+    /// Returns a random element of a non-empty slice.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
         &items[self.below(items.len() as u64) as usize]
     }
 
-    /// An index below `len`.
+    /// Returns an index below `len`.
     pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }

@@ -1,24 +1,24 @@
-//! The shortest history that still fails: a plan with fewer parts, less time, a better network.
+//! Shrinks a failing plan: removes steps, shortens the run and tries a reliable network.
 
 use crate::{clock::SECOND, core::Violation, plan::SimPlan};
 
-/// What is left of a plan; enough to make it again from its seed.
+/// The result of shrinking; together with the seed, enough to reproduce the shrunk plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ShrunkPlan {
-    /// Numbers of the parts of the whole plan that are needed.
+    /// Indices of the original plan's steps that the failure needs.
     pub step_indices: Vec<usize>,
-    /// When faults end, in nanoseconds.
+    /// The end of the fault phase, in nanoseconds.
     pub duration: u64,
-    /// It fails on a good network, too.
+    /// Whether the failure also occurs with a reliable network, disks and clocks.
     pub reliable_environment: bool,
-    /// How it fails.
+    /// The violation that the shrunk plan causes.
     pub violation: Violation,
-    /// Runs that the search took.
+    /// The number of runs used for shrinking.
     pub runs: usize,
 }
 
 impl ShrunkPlan {
-    /// Makes the short plan from the whole one.
+    /// Builds the shrunk plan from the original.
     pub fn apply_to(&self, plan: SimPlan) -> SimPlan {
         let plan = plan
             .retain_steps(&self.step_indices)
@@ -38,7 +38,7 @@ struct Shrinker<F> {
 }
 
 impl<F: Fn(&SimPlan) -> Option<Violation>> Shrinker<F> {
-    /// Whether a shorter plan fails the same checker; it is the best one then.
+    /// Runs a candidate and, if it fails the same checker, keeps it as the best and returns true.
     fn attempt(
         &mut self,
         step_indices: Vec<usize>,
@@ -67,7 +67,7 @@ impl<F: Fn(&SimPlan) -> Option<Violation>> Shrinker<F> {
         }
     }
 
-    /// Leaves out one run of parts after the other, longer ones first.
+    /// Tries removing consecutive chunks of steps, largest chunks first.
     fn drop_steps(&mut self) {
         let mut size = self.best.step_indices.len().div_ceil(2).max(1);
         loop {
@@ -93,7 +93,7 @@ impl<F: Fn(&SimPlan) -> Option<Violation>> Shrinker<F> {
     }
 }
 
-/// Looks for the shortest history of those that fail the same checker, in at most so many runs.
+/// Searches for the smallest plan that fails the same checker, using at most `max_runs` runs.
 pub fn shrink(
     original: &SimPlan,
     violation: Violation,
@@ -113,7 +113,7 @@ pub fn shrink(
         max_runs,
         fails,
     };
-    // What comes after the failure is not needed, if it did not take the end to see it.
+    // Drop everything after the failure, unless it was only detected during convergence.
     if violation.at < duration {
         let steps = original.steps.iter().enumerate();
         let before = steps.filter(|(_, (at, _))| *at <= violation.at);
@@ -123,7 +123,7 @@ pub fn shrink(
     let (step_indices, duration) = (shrinker.best.step_indices.clone(), shrinker.best.duration);
     shrinker.attempt(step_indices, duration, true);
     shrinker.drop_steps();
-    // Less time behind the last part.
+    // Shorten the time after the last step.
     for _ in 0..6 {
         let last = shrinker
             .best

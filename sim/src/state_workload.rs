@@ -1,8 +1,9 @@
-//! Clients of the state service: variables with compare-and-swap, leases, elections and a watch.
+//! State service workload: clients that use compare-and-swap variables, leases, leader election and
+//! a watch.
 //!
-//! All of them share one account, so that they meet. One call after the other, each on a
-//! connection of its own; where it goes, and when and under which mark it is sent again, says the
-//! machine that our library has, too.
+//! All clients share one principal so that they contend. Each sends one request at a time, on a new
+//! connection. The client library's production state machine chooses the master, the retry time and
+//! the idempotency key.
 
 use crate::{
     checkers::registers::{RegisterRequest, RegisterResponse, WriteEffect},
@@ -26,34 +27,34 @@ use tepui_scheduler_machine::{
     },
 };
 
-/// Who they authenticate as.
+/// The principal that all clients authenticate as.
 pub const PRINCIPAL: &str = "keepers";
-/// Variables that they meet at.
+/// The number of variables that the clients contend for.
 const VARIABLE_COUNT: u64 = 4;
-/// Whoever sets this one leads.
+/// The election variable; the client that creates it is the leader.
 const LEADER_KEY: &str = "seat";
-/// A master has this long to take a watch.
+/// Timeout for a master to accept a watch.
 const WATCH_TIMEOUT: u64 = 3 * SECOND;
-/// Between two questions whether a watch is still there.
+/// Interval between keep-alive pings on a watch.
 const KEEP_ALIVE_INTERVAL: u64 = 5 * SECOND;
 
-/// What a client waits for.
+/// A timer event of a client.
 #[derive(Debug)]
 pub enum StateWorkloadEvent {
-    /// Its next call.
+    /// Start the next request.
     NextRequest,
-    /// The same call elsewhere, or again.
+    /// Retry the pending request, possibly at another master.
     Retry,
-    /// What it waits for on this connection has had its time.
+    /// The request or watch on this connection timed out.
     Timeout(ConnId),
-    /// It begins to watch, of this try.
+    /// Open a watch, with the attempt number.
     StartWatch(u64),
-    /// Is the other end of this watch still there?
+    /// Check that the watch's connection is alive.
     KeepAlive(ConnId),
 }
 
 impl StateWorkloadEvent {
-    /// For the trace.
+    /// Returns the value that identifies this event in the trace hash.
     pub fn kind(&self) -> u64 {
         match self {
             StateWorkloadEvent::NextRequest => 1,
@@ -70,40 +71,39 @@ struct PendingRequest {
     number: usize,
     started_at: Instant,
     request: RoutedRequest,
-    // The connection, and the way to the master that it is.
+    // The connection, and the router's ID of the route that it represents.
     conn: Option<(ConnId, u64)>,
-    // For an election, and not for itself.
+    // Whether the request is part of a leader election.
     is_for_election: bool,
 }
 
-/// What came of a call.
+/// The result of a request.
 type RequestResult = Result<RegisterResponse, Error>;
 
-/// A client.
+/// A simulated client of the state service.
 #[derive(Debug)]
 pub struct StateWorkloadClient {
     number: usize,
     random: SimRng,
     router: RequestRouter,
     pending: Option<PendingRequest>,
-    // Whom it watches.
+    // The master to which the watch connects.
     watch_master: usize,
-    // The newest version of each variable that it saw.
+    // The latest version seen of each variable.
     versions: BTreeMap<String, u64>,
     lease: u64,
-    // What it does next to lead.
+    // The next step in the leader election.
     election_action: ElectionAction<Lease>,
     values_written: u64,
     watch: Option<ConnId>,
     watch_attempt: u64,
     next_revision: u64,
     last_received_at: u64,
-    /// What it knows by watching.
+    /// Variable versions as received through the watch.
     pub mirror: BTreeMap<String, u64>,
 }
 
-/// A client that has not asked anything yet, and asks any master first: clients do not agree on who
-/// leads.
+/// Creates a router that starts at a random master, so that clients disagree about the leader.
 fn new_router(random: &mut SimRng, masters: usize) -> RequestRouter {
     let first = random.index(masters);
     RequestRouter::new(&addresses(masters, first), random.next())
@@ -111,7 +111,7 @@ fn new_router(random: &mut SimRng, masters: usize) -> RequestRouter {
 }
 
 impl StateWorkloadClient {
-    /// A client that was never there.
+    /// Creates a client that has not started.
     pub fn new(core: &SimContext, number: usize) -> StateWorkloadClient {
         let mut random = SimRng::new(core.shape.seed, &format!("keeper {number}"));
         StateWorkloadClient {
@@ -140,23 +140,23 @@ impl StateWorkloadClient {
         core.schedule_after(delay, WorldEvent::StateClient(self.number, event));
     }
 
-    /// It begins in a while.
+    /// Starts the client after `delay`.
     pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
         self.later(core, delay, StateWorkloadEvent::NextRequest);
         self.later(core, delay, StateWorkloadEvent::StartWatch(0));
     }
 
-    /// Whether it waits for an answer.
+    /// Returns whether the client is waiting for a response.
     pub fn has_pending_request(&self) -> bool {
         self.pending.is_some()
     }
 
-    /// Whether it watches.
+    /// Returns whether the watch is open and has delivered its snapshot.
     pub fn is_watching(&self) -> bool {
         self.watch.is_some() && self.next_revision > 0
     }
 
-    /// Something that it waited for.
+    /// Handles a timer event.
     pub fn handle(&mut self, core: &mut SimContext, event: StateWorkloadEvent) {
         match event {
             StateWorkloadEvent::NextRequest => self.start_next_request(core),
@@ -213,9 +213,9 @@ impl StateWorkloadClient {
         self.later(core, wait, StateWorkloadEvent::StartWatch(number));
     }
 
-    // ------------------------------------------------------------ calls
+    // ------------------------------------------------------------ requests
 
-    /// Of one variable mostly, of several now and then.
+    /// Draws a commit, usually of one variable and sometimes of several.
     fn draw_commit(&mut self) -> RegisterRequest {
         let first = self.random.below(VARIABLE_COUNT);
         let name = |index| format!("x{}", (first + index) % VARIABLE_COUNT);
@@ -303,7 +303,7 @@ impl StateWorkloadClient {
         self.step(core, RequestInput::Due);
     }
 
-    /// Does for its call what the machine says.
+    /// Steps the router for the pending request and executes its action.
     fn step(&mut self, core: &mut SimContext, input: RequestInput) {
         let Some(pending) = self.pending.as_mut().filter(|it| it.conn.is_none()) else {
             return;
@@ -336,12 +336,12 @@ impl StateWorkloadClient {
             RequestAction::Wait(due) => {
                 self.later(core, due.0 - core.now, StateWorkloadEvent::Retry)
             }
-            // It may have taken effect.
+            // The request may still have taken effect.
             RequestAction::Over(error) => self.finish_request(core, Err(error)),
         }
     }
 
-    /// The way to the master that a call waits for on this connection.
+    /// Returns the route of the pending request if it uses this connection.
     fn route_of(&self, conn: ConnId) -> Option<u64> {
         let (pending_conn, route) = self.pending.as_ref()?.conn?;
         (pending_conn == conn).then_some(route)
@@ -391,7 +391,7 @@ impl StateWorkloadClient {
         self.finish_request(core, Ok(reply));
     }
 
-    /// A call has its answer, or will never have one.
+    /// Completes the pending request with a reply or a final error.
     fn finish_request(&mut self, core: &mut SimContext, result: RequestResult) {
         let Some(pending) = self.pending.take() else {
             return;
@@ -422,7 +422,7 @@ impl StateWorkloadClient {
 
     // ------------------------------------------------------------ elections
 
-    /// What is to be asked next to lead, or to go on leading.
+    /// Returns the next request needed to acquire or keep leadership.
     fn next_election_request(&mut self, core: &mut SimContext) -> Option<RegisterRequest> {
         let now = Instant(core.now);
         match &self.election_action {
@@ -454,7 +454,7 @@ impl StateWorkloadClient {
                 }
                 let lease = *lease;
                 if self.random.chance(50) {
-                    // It makes way, and does not lead from here on.
+                    // The client resigns and stops acting as leader immediately.
                     core.checkers.leaders.on_resigned(self.number);
                     self.election_action = ElectionAction::Withdraw(lease);
                     return self.next_election_request(core);
@@ -466,7 +466,7 @@ impl StateWorkloadClient {
         }
     }
 
-    /// What came of that.
+    /// Advances the election with the result of a request.
     fn handle_election_result(
         &mut self,
         core: &mut SimContext,
@@ -563,7 +563,7 @@ impl StateWorkloadClient {
 
     // ------------------------------------------------------------ frames
 
-    /// A frame of a master.
+    /// Handles a frame from a master.
     pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
         core.net.mark_read(conn, ConnEnd::Client);
         if self.watch == Some(conn) {
@@ -592,13 +592,13 @@ impl StateWorkloadClient {
         }
     }
 
-    /// What is watched comes in order, each change once.
+    /// Applies a watch event, checking that changes arrive in order and without duplicates.
     fn handle_watch_event(&mut self, core: &mut SimContext, event: StateEvent) {
         let (event_revision, is_first) = match &event {
             StateEvent::Snapshot { revision, .. } => (*revision, true),
             StateEvent::Change { revision, .. } => (*revision, false),
         };
-        // The snapshot of an account that is empty is as of 0.
+        // The snapshot of an empty namespace has revision 0.
         if is_first != (self.next_revision == 0) || !is_first && event_revision < self.next_revision
         {
             let message = format!(

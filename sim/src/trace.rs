@@ -1,4 +1,4 @@
-//! What happened: a hash over all of it, and, when somebody reads, lines of text.
+//! The trace of a run: a hash of all events and, optionally, readable lines.
 
 use crate::clock::{MILLI, SECOND};
 use std::{
@@ -6,17 +6,16 @@ use std::{
     rc::Rc,
 };
 
-/// What is left of a run that ends in a panic.
+/// The part of the trace that survives a panic.
 #[derive(Debug, Default)]
 pub struct TraceLog {
-    /// When the last event began.
+    /// The time of the latest event.
     pub now: Cell<u64>,
-    /// The lines that were kept.
+    /// The recorded lines.
     pub lines: RefCell<Vec<String>>,
 }
 
-/// The trace of one run. Equal seeds have equal hashes, or something depends on more than the
-/// seed.
+/// The trace of one run. Equal seeds must give equal hashes; a difference reveals nondeterminism.
 #[derive(Debug)]
 pub struct Trace {
     hash: u64,
@@ -26,7 +25,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// An empty trace, which keeps lines or only counts.
+    /// Creates an empty trace that records lines only if `keeps_lines` is set.
     pub fn new(keeps_lines: bool, log: Rc<TraceLog>) -> Trace {
         Trace {
             hash: 0xcbf2_9ce4_8422_2325,
@@ -36,12 +35,12 @@ impl Trace {
         }
     }
 
-    /// Whether lines are kept: text that nobody reads is not worth making.
+    /// Returns whether lines are recorded, so that callers can skip formatting them.
     pub fn keeps_lines(&self) -> bool {
         self.keeps_lines
     }
 
-    /// Keeps a line.
+    /// Records a line, if lines are enabled.
     pub fn push_line(&mut self, now: u64, source: &str, text: &str) {
         if self.keeps_lines {
             let (seconds, rest) = (now / SECOND, now % SECOND);
@@ -51,7 +50,7 @@ impl Trace {
         }
     }
 
-    /// An event begins.
+    /// Records the start of an event.
     pub fn record_event(&mut self, now: u64, kind: u64) {
         self.events += 1;
         self.log.now.set(now);
@@ -59,30 +58,30 @@ impl Trace {
         self.hash_word(kind);
     }
 
-    /// A number that is part of what happens.
+    /// Mixes a number into the hash.
     pub fn hash_word(&mut self, word: u64) {
         self.hash = (self.hash ^ word)
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)
             .rotate_left(29);
     }
 
-    /// Bytes that travel or are written.
+    /// Mixes sent or written bytes into the hash.
     pub fn hash_bytes(&mut self, bytes: &[u8]) {
         self.hash_word(bytes_hash(bytes));
     }
 
-    /// The hash so far.
+    /// Returns the current hash.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// Events so far.
+    /// Returns the number of events so far.
     pub fn events(&self) -> u64 {
         self.events
     }
 }
 
-/// A hash of bytes, eight at a time; good enough to tell histories apart.
+/// Hashes bytes eight at a time. Not cryptographic, but sufficient to distinguish runs.
 pub fn bytes_hash(bytes: &[u8]) -> u64 {
     let mut hash = 0x9ae1_6a3b_2f90_404f ^ bytes.len() as u64;
     let mut chunks = bytes.chunks_exact(8);
@@ -97,7 +96,7 @@ pub fn bytes_hash(bytes: &[u8]) -> u64 {
     hash ^ (hash >> 29)
 }
 
-/// Writes a line of the trace, if anybody reads it.
+/// Formats and records a trace line, if lines are enabled.
 macro_rules! note {
     ($core:expr, $who:expr, $($text:tt)*) => {
         if $core.trace.keeps_lines() {

@@ -1,74 +1,74 @@
-//! What frameworks do, and what their tasks are.
+//! Workloads: the behavior of simulated frameworks and their tasks.
 
 use crate::{
     clock::{MILLI, SECOND},
     random::SimRng,
 };
 
-/// What a framework is after.
+/// The workload of a framework. The `Debug` form of a variant is used as its default role name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkloadKind {
-    /// Short tasks, as many as fit.
+    /// Runs as many short tasks as fit.
     Batch,
-    /// Keeps this many tasks running, and replaces some now and then.
+    /// Keeps this many tasks running and occasionally replaces some.
     Service(usize),
-    /// Keeps offers for a long time before it answers.
+    /// Holds offers for a long time before responding.
     Hoarder,
-    /// Reserves, makes volumes, runs tasks on them, destroys them.
+    /// Reserves resources, creates volumes, runs tasks on them and destroys them.
     Reserver,
-    /// Never answers an offer.
+    /// Never responds to an offer.
     Silent,
-    /// Takes nothing and refuses for a long time.
+    /// Declines every offer with a long filter.
     Picky,
-    /// Tasks under executors of its own.
+    /// Runs tasks under custom executors.
     Executors,
-    /// Short tasks, and calls that make no sense.
+    /// Runs short tasks and sends nonsensical calls.
     Hostile,
-    /// Short tasks, and every mistake that there is.
+    /// Runs short tasks and sends every kind of invalid request.
     Careless,
-    /// Short tasks asked for in every way that the API allows, and in some that it does not: several
-    /// offers in one call, of several agents too, more than is offered, one task twice, offers of
-    /// others. It does not always want offers.
+    /// Launches short tasks in every way that the API allows and some that it does not: several
+    /// offers in one call (also from different agents), more resources than offered, duplicate task
+    /// IDs and other frameworks' offers. Sometimes suppresses offers.
     Rough,
-    /// Our scheduler of services: the machine of production decides, and people change their minds.
+    /// The production Marathon scheduler, driven by random user commands.
     Services {
-        /// One of them has volumes, which are where its instances are, or nowhere.
+        /// Whether one app has persistent volumes, which must exist only where its instances are.
         has_volumes: bool,
     },
-    /// Our scheduler of jobs, which have something to do every few seconds.
+    /// The production Chronos scheduler, with jobs due every few seconds.
     Jobs,
 }
 
 impl WorkloadKind {
-    /// Whether a machine of production decides.
+    /// Returns whether the framework runs a built-in scheduler's production state machine.
     pub fn is_built_in(self) -> bool {
         matches!(self, WorkloadKind::Services { .. } | WorkloadKind::Jobs)
     }
 }
 
-/// A framework's ways.
+/// The configuration of a simulated framework.
 #[derive(Clone, Debug)]
 pub struct FrameworkSpec {
-    /// What it is after.
+    /// The workload.
     pub kind: WorkloadKind,
-    /// Its role.
+    /// The framework's role.
     pub role: String,
-    /// Whether it knows the states of partitions.
+    /// Whether it has the `PARTITION_AWARE` capability.
     pub partition_aware: bool,
-    /// Seconds that it may be away.
+    /// The failover timeout in seconds.
     pub failover_timeout_secs: u64,
-    /// Its calls ride on the stream of its subscription.
+    /// Whether calls are sent on the subscription's stream, as with gRPC.
     pub streams_calls: bool,
-    /// Tasks alive at a time, at most.
+    /// Maximum number of concurrent tasks.
     pub max_tasks: usize,
-    /// Longest wait before an acknowledgement.
+    /// Maximum delay before acknowledging a status update.
     pub max_ack_delay: u64,
-    /// It wants offers of agents in this rack alone.
+    /// If set, restricts offers to agents in this rack.
     pub rack: Option<usize>,
 }
 
 impl FrameworkSpec {
-    /// Short tasks.
+    /// Returns a framework that runs short tasks.
     pub fn batch() -> FrameworkSpec {
         FrameworkSpec {
             kind: WorkloadKind::Batch,
@@ -82,7 +82,7 @@ impl FrameworkSpec {
         }
     }
 
-    /// Tasks that stay.
+    /// Returns a framework that keeps `count` tasks running.
     pub fn service(count: usize) -> FrameworkSpec {
         FrameworkSpec {
             kind: WorkloadKind::Service(count),
@@ -91,7 +91,7 @@ impl FrameworkSpec {
         }
     }
 
-    /// Our scheduler of services.
+    /// Returns the Marathon scheduler.
     pub fn services(has_volumes: bool) -> FrameworkSpec {
         FrameworkSpec {
             role: "services".to_owned(),
@@ -99,12 +99,12 @@ impl FrameworkSpec {
         }
     }
 
-    /// Our scheduler of jobs.
+    /// Returns the Chronos scheduler.
     pub fn jobs() -> FrameworkSpec {
         FrameworkSpec::with_kind(WorkloadKind::Jobs)
     }
 
-    /// Of another kind.
+    /// Returns a framework with the given workload and a role named after it.
     pub fn with_kind(kind: WorkloadKind) -> FrameworkSpec {
         FrameworkSpec {
             kind,
@@ -113,7 +113,7 @@ impl FrameworkSpec {
         }
     }
 
-    /// Drawn.
+    /// Draws a random framework configuration.
     pub fn draw(random: &mut SimRng, number: usize) -> FrameworkSpec {
         let kinds = [
             WorkloadKind::Batch,
@@ -130,7 +130,7 @@ impl FrameworkSpec {
             WorkloadKind::Rough,
         ];
         let kind = match number {
-            // Somebody works in every cluster.
+            // Every cluster has frameworks that run tasks.
             0 => WorkloadKind::Batch,
             1 => WorkloadKind::Service(4),
             _ => *random.pick(&kinds),
@@ -144,51 +144,51 @@ impl FrameworkSpec {
             streams_calls: random.chance(400),
             max_tasks: random.between(4, 16) as usize,
             max_ack_delay: *random.pick(&[0, 0, 50 * MILLI, 3 * SECOND]),
-            // Who changes its roles would have to say it again.
+            // A framework that changes its roles would have to resend its offer constraints.
             rack: (kind != WorkloadKind::Rough && random.chance(150)).then(|| random.index(RACKS)),
         }
     }
 }
 
-/// Racks that agents stand in, one after the other.
+/// The number of racks, to which agents are assigned round robin.
 pub const RACKS: usize = 2;
 
-/// Thousandths of a cpu of an executor.
+/// An executor's CPUs, in thousandths.
 pub const EXECUTOR_CPUS: i64 = 200;
-/// Megabytes of an executor.
+/// An executor's memory, in megabytes.
 pub const EXECUTOR_MEM: i64 = 64;
 
-/// A task as its framework means it, which is all that the checkers believe.
+/// A task as its framework specified it: the checkers' source of truth.
 #[derive(Clone, Debug)]
 pub struct TaskPlan {
-    /// Its id; no other task of the run has it.
+    /// The task ID, unique within the run.
     pub id: String,
-    /// Whose.
+    /// The framework's number.
     pub framework: usize,
-    /// On which agent.
+    /// The agent's number.
     pub agent: usize,
-    /// Thousandths of a cpu.
+    /// CPUs, in thousandths.
     pub cpus: i64,
-    /// Megabytes.
+    /// Memory, in megabytes.
     pub mem: i64,
-    /// A port.
+    /// The task's port, if any.
     pub port: Option<u64>,
-    /// A persistent volume.
+    /// The ID of its persistent volume, if any.
     pub volume: Option<String>,
-    /// An executor of its own, which has something, too.
+    /// The ID of its custom executor, if any, which uses additional resources.
     pub executor: Option<String>,
-    /// For ever when there is none.
+    /// How long the task runs; `None` means forever.
     pub runs_for: Option<u64>,
-    /// How it ends when it is left alone.
+    /// Whether the task exits successfully if it is not killed.
     pub succeeds: bool,
-    /// Its container does not come up.
+    /// Whether its container fails to start.
     pub fails_to_launch: bool,
-    /// When its health check first has a result.
+    /// The delay until its health check's first result, if it has one.
     pub first_health_result: Option<u64>,
 }
 
 impl TaskPlan {
-    /// A task that fits into what is free.
+    /// Draws a task with random resources, duration and outcome.
     pub fn draw(random: &mut SimRng, id: String, framework: usize, agent: usize) -> TaskPlan {
         TaskPlan {
             id,

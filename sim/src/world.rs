@@ -1,4 +1,4 @@
-//! The world: hosts, the network between them, and one loop that lets events happen.
+//! The simulated world: the hosts, the network and the event loop.
 
 use crate::{
     agent::{ANY_EPOCH, SimAgent},
@@ -20,61 +20,61 @@ use std::{
 };
 use tepui_replication_node::RaftMembership;
 
-/// How a run is looked at.
+/// Tracing and checking options of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct RunOptions {
-    /// Lines of text are kept.
+    /// Whether trace lines are recorded.
     pub record_lines: bool,
-    /// How often the machines check themselves.
+    /// How often the state machines check their invariants.
     pub thoroughness: InvariantCheckMode,
 }
 
 impl RunOptions {
-    /// As many seeds as possible.
+    /// Options for running as many seeds as possible.
     pub const FAST: RunOptions = RunOptions {
         record_lines: false,
         thoroughness: InvariantCheckMode::Sampled,
     };
 }
 
-/// What happened in a run, in numbers.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunStats {
-    /// Nanoseconds simulated.
+    /// Simulated time in nanoseconds.
     pub simulated_ns: u64,
-    /// Events.
+    /// Events processed.
     pub events: u64,
-    /// Entries of the log.
+    /// Log entries committed.
     pub entries: usize,
-    /// Terms with a leader.
+    /// Terms that had a leader.
     pub terms: usize,
-    /// Tasks that were asked for.
+    /// Task launches requested.
     pub tasks: usize,
     /// Tasks that ran.
     pub tasks_run: usize,
-    /// Offers.
+    /// Offers made.
     pub offers: u64,
-    /// Updates that frameworks heard.
+    /// Status updates received by frameworks.
     pub updates: u64,
 }
 
-/// The end of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct RunOutcome {
-    /// Of everything that happened.
+    /// The hash of the trace.
     pub hash: u64,
-    /// What must never happen, and did.
+    /// The first invariant violation, if any.
     pub violation: Option<Violation>,
-    /// How much happened.
+    /// The run's statistics.
     pub stats: RunStats,
-    /// What happened, if anybody reads it.
+    /// The trace lines, if they were recorded.
     pub lines: Vec<String>,
 }
 
-/// Everything that is simulated.
+/// The complete simulated cluster.
 #[derive(Debug)]
 pub struct World {
-    /// What all of it shares.
+    /// State shared by all hosts.
     pub core: SimContext,
     /// The masters.
     pub masters: Vec<SimMaster>,
@@ -84,7 +84,7 @@ pub struct World {
     pub frameworks: Vec<SimFramework>,
     /// The clients of the state service.
     pub state_clients: Vec<StateWorkloadClient>,
-    /// Who operates them.
+    /// The operator.
     pub operator: SimOperator,
     pub(crate) plan: SimPlan,
     pub(crate) replacements: Vec<crate::faults::MemberReplacement>,
@@ -93,12 +93,12 @@ pub struct World {
     trace_log: Rc<TraceLog>,
 }
 
-/// Runs a plan; a panic of whatever runs in it is a violation like any other.
+/// Runs a plan. A panic is reported as a violation.
 pub fn run(plan: SimPlan, options: RunOptions) -> RunOutcome {
     run_checked(plan, options, |_| Ok(()))
 }
 
-/// Runs a plan, and looks at the world at its end.
+/// Runs a plan and applies `check` to the final world.
 pub fn run_checked(
     plan: SimPlan,
     options: RunOptions,
@@ -106,7 +106,7 @@ pub fn run_checked(
 ) -> RunOutcome {
     let trace_log = Rc::<TraceLog>::default();
     let shared_log = trace_log.clone();
-    // Nothing of the world is looked at after a panic.
+    // The world is not accessed after a panic.
     let run = AssertUnwindSafe(move || {
         let mut world = World::with_trace_log(plan, options, shared_log);
         world.run_plan();
@@ -137,7 +137,7 @@ pub fn run_checked(
     }
 }
 
-/// The number of the master at an address.
+/// Returns the number of the master at an address.
 pub fn master_at(address: &str) -> Option<usize> {
     let rest = address.strip_prefix("10.0.0.")?;
     rest.split(':')
@@ -147,13 +147,13 @@ pub fn master_at(address: &str) -> Option<usize> {
         .checked_sub(1)
 }
 
-/// The client address of a master.
+/// Returns the client address of a master.
 pub fn address_of(master: usize) -> String {
     format!("10.0.0.{}:5050", master + 1)
 }
 
 impl World {
-    /// A world that follows a plan, at time zero.
+    /// Creates the world for a plan, at time zero.
     pub fn new(plan: SimPlan, options: RunOptions) -> World {
         World::with_trace_log(plan, options, Rc::default())
     }
@@ -216,7 +216,7 @@ impl World {
         }
     }
 
-    /// Follows the plan to its end, or to the first violation.
+    /// Runs the plan to its end or to the first violation.
     pub fn run(mut self) -> RunOutcome {
         self.run_plan();
         self.into_outcome()
@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    /// Lets events happen up to a time; false when something went wrong.
+    /// Processes events until time `end`. Returns false if a violation occurred.
     pub fn run_until(&mut self, end: u64) -> bool {
         while self.core.violation.is_none() {
             let Some(event) = self.core.next_event(end) else {
@@ -261,7 +261,7 @@ impl World {
         false
     }
 
-    /// The number of whoever has a machine, the newest term first.
+    /// Returns the number of the serving leader with the highest term.
     pub fn leader(&self) -> Option<usize> {
         let leading = self.masters.iter().filter(|it| it.is_leader());
         let newest = leading.max_by_key(|it| it.leading_term())?;
@@ -300,8 +300,8 @@ impl World {
                     return;
                 }
                 let event = SimEvent::Agent(number, epoch, event);
-                // What a container does, it does also while its agent stands still; the agent
-                // sees it later.
+                // Containers keep running while their agent is paused; the agent sees their events
+                // later.
                 if let Some(SimEvent::Agent(_, _, event)) = self.core.defer_if_paused(host, event) {
                     self.agents[number].handle(&mut self.core, event);
                 }
@@ -374,8 +374,8 @@ impl World {
             SimHost::Operator => {
                 let is_accepted = matches!(frame, SimFrame::Response(status, _) if status < 300);
                 self.operator.handle_frame(&mut self.core, conn, frame);
-                // Whoever leads has what the operator has just been promised; who led before may
-                // not know it.
+                // The current leader's state must reflect the request that was just accepted. A
+                // stale leader's may not.
                 let terms = self.masters.iter().filter_map(|it| it.process.as_ref());
                 let newest = terms.map(|it| it.raft.node().term()).max();
                 let leader = self.leader().and_then(|it| self.masters[it].leading_term());
@@ -439,7 +439,7 @@ impl World {
         }
     }
 
-    /// Now and then the checkers look at everything.
+    /// Runs the periodic checks and advances member replacements.
     fn run_periodic_checks(&mut self) {
         let checkers = &mut self.core.checkers;
         let verdict = checkers.updates.check_deferred(&checkers.tasks);

@@ -1,4 +1,4 @@
-//! A cluster in which nothing goes wrong.
+//! Simulates a cluster without faults.
 
 use tepui_sim::{
     core::InvariantCheckMode,

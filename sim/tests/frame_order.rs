@@ -12,7 +12,7 @@ const AGENT: SimHost = SimHost::Agent(0);
 /// The latency of every frame.
 const LATENCY: u64 = MILLI;
 
-/// One connection on which a master sends numbered frames to an agent.
+/// A connection on which a master sends numbered frames to an agent.
 struct Connection {
     core: SimContext,
     conn: ConnId,
@@ -85,7 +85,8 @@ impl Connection {
     }
 }
 
-/// Frame 1 waits for the paused agent, and frame 2 is held up by a partition.
+/// Returns a connection on which frame 1 waits for the paused agent and frame 2 is held by a
+/// partition.
 fn paused_and_partitioned() -> Connection {
     let mut connection = Connection::new();
     connection.core.pause(AGENT);

@@ -1,4 +1,4 @@
-//! Every mutation fits the sources as they are.
+//! Checks that every mutation applies to the current sources.
 
 #[path = "../runner/mutations.rs"]
 mod mutations;

@@ -1,5 +1,5 @@
-//! A few plans with faults of every kind, the named scenarios, and what the simulator promises
-//! about itself. `make sim` runs many more.
+//! Runs a few random plans and the named scenarios, and tests the simulator's determinism and
+//! shrinking. `make sim` runs many more seeds.
 
 use tepui_sim::{
     generate::PlanProfile,
@@ -83,7 +83,7 @@ fn a_seed_determines_the_trace_hash() {
         record_lines: true,
         ..RunOptions::FAST
     };
-    // Reading along changes nothing.
+    // Recording trace lines must not change the run.
     let outcome = run(SimPlan::draw(3, PlanProfile::Small), traced);
     assert_eq!(hash(3), outcome.hash);
     assert_ne!(hash(3), hash(4));
@@ -96,7 +96,7 @@ fn a_seed_determines_the_trace_hash() {
 
 #[test]
 fn shrinking_keeps_only_the_necessary_steps() {
-    // Something that only a certain fault brings about: here, that a second term begins.
+    // The failure, a second term, is caused by exactly one of the faults.
     let cluster = ClusterSpec {
         agents: 1,
         frameworks: Vec::new(),

@@ -1,7 +1,8 @@
-//! The row of an agent: `tepui.log.v1.Agent`, whose resources stay encoded.
+//! The agent record: a `tepui.log.v1.Agent` whose resources stay encoded.
 //!
-//! Decoded, four of them take 1.1 KB instead of some 100 bytes, and a row is copied whenever its agent is given a command
-//! while readers share it. They are read when it attaches, and by people.
+//! Four resources take 1.1 KB decoded and about 100 bytes encoded, and a record that readers share
+//! is copied whenever the agent is sent a command. The resources are read only when the agent
+//! connects, and for operators.
 
 use std::{fmt, sync::Arc};
 
@@ -14,45 +15,45 @@ use crate::{
     encoded::{FieldSink, repeated_values},
 };
 
-/// Number of the field of `tepui.log.v1.Agent` that stays encoded.
+/// Field number of `total` in `tepui.log.v1.Agent`, the field that stays encoded.
 const TOTAL_FIELD: u32 = 8;
 
-/// An agent; see the module's documentation. Fields and methods mean what those of `tepui.log.v1.Agent` do.
+/// The replicated record of an agent. Its fields and methods mirror those of `tepui.log.v1.Agent`.
 #[derive(Clone, PartialEq)]
 pub struct AgentRecord {
-    /// What masters call it.
+    /// The id assigned by the master.
     pub agent_id: String,
-    /// Number of `tepui.log.v1.AgentState`.
+    /// The numeric value of a `tepui.log.v1.AgentState`.
     pub state: i32,
-    /// `mesos.v1.AgentInfo` as it was sent.
+    /// The encoded `mesos.v1.AgentInfo`, as the agent sent it.
     pub info_payload: Bytes,
-    /// `host:port` of its HTTP endpoint.
+    /// `host:port` of the agent's HTTP endpoint.
     pub address: String,
-    /// The release of Mesos that it says to be.
+    /// The Mesos version that the agent reports.
     pub version: String,
-    /// Names of `mesos.v1.AgentInfo.Capability.Type`.
+    /// Names of the agent's `mesos.v1.AgentInfo.Capability.Type` values.
     pub capabilities: Arc<[String]>,
-    /// Another one with each start of its machine.
+    /// Changes with every reboot of the agent's host.
     pub boot_id: String,
-    /// Seconds since the epoch, as are the three below.
+    /// When the agent registered, in seconds since the Unix epoch, like all `wall_` fields.
     pub wall_registered: f64,
-    /// When it last came back.
+    /// When the agent last reregistered.
     pub wall_reregistered: Option<f64>,
-    /// While it is unreachable.
+    /// When the agent was marked unreachable; cleared when it reconnects.
     pub wall_unreachable: Option<f64>,
-    /// When it was marked gone.
+    /// When the agent was marked gone.
     pub wall_gone: Option<f64>,
-    /// Cluster time; none while it is connected.
+    /// The cluster time at which the agent disconnected; `None` while it is connected.
     pub disconnected_at_ns: Option<u64>,
-    /// Nothing of it is offered.
+    /// Whether the agent's resources are withheld from offers.
     pub deactivated: bool,
-    /// While it is drained.
+    /// The drain state, if the agent is draining or drained.
     pub drain: Option<log::DrainInfo>,
-    /// Sequence number of the newest command that was made for it.
+    /// Sequence number of the newest command issued for the agent.
     pub last_command: u64,
-    /// Of its resources, as it told it.
+    /// The version of the agent's resources, as it reported it.
     pub resource_version_uuid: String,
-    /// Who registered it, where agents authenticate.
+    /// The principal that registered the agent, if agent authentication is enabled.
     pub principal: String,
     total: Arc<[u8]>,
 }
@@ -89,12 +90,12 @@ fn encode_total(total: &[wire::Resource]) -> Arc<[u8]> {
 }
 
 impl AgentRecord {
-    /// The whole message.
+    /// Decodes the full protobuf message.
     pub fn decode(&self) -> log::Agent {
         log::Agent::decode(&self.encode_record()[..]).unwrap_or_default()
     }
 
-    /// The default for a number that this release does not know.
+    /// Returns the agent's state, or the default state if this release does not know the value.
     pub fn state(&self) -> log::AgentState {
         log::AgentState::try_from(self.state).unwrap_or_default()
     }
@@ -103,18 +104,21 @@ impl AgentRecord {
         self.state = state.into();
     }
 
-    /// All that it has, with reservations and volumes, decoded anew.
+    /// Returns the agent's total resources, including reservations and volumes. Decodes them on
+    /// every call.
     pub fn total(&self) -> Vec<wire::Resource> {
         let decoded = repeated_values(&self.total, TOTAL_FIELD).map(wire::Resource::decode);
         decoded.filter_map(Result::ok).collect()
     }
 
-    /// The same to reckon with. They were checked before they went into the log.
+    /// Returns the total resources in the form used for arithmetic. They were validated before they
+    /// entered the log.
     pub fn resources(&self) -> Resources {
         Resources::from_wire(&self.total()).unwrap_or_default()
     }
 
-    /// Bytes that are equal only where [`Agent::total`] is: a key for who keeps what he has read of it.
+    /// Returns a cache key for the decoded resources: equal keys imply equal
+    /// [`AgentRecord::total`].
     pub fn total_cache_key(&self) -> &[u8] {
         &self.total
     }
@@ -124,7 +128,7 @@ impl AgentRecord {
     }
 }
 
-/// Every field in the order of the numbers, and none that has its default: as prost does it.
+/// Encodes exactly as prost does: fields in numeric order, with default values omitted.
 impl AnyRecord for AgentRecord {
     fn encode_record(&self) -> Vec<u8> {
         let mut buffer = Vec::with_capacity(256 + self.info_payload.len() + self.total.len());

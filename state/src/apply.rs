@@ -1,8 +1,8 @@
-//! What each operation does to the rows.
+//! Applies log operations to the records.
 //!
-//! The leader has decided; here nothing is decided or refused. An operation about a row
-//! that does not exist does nothing. The one thing that stops a replica is an operation
-//! that it does not know, since guessing would make it differ from the others.
+//! The leader has already made every decision, so nothing is validated or rejected here. An
+//! operation on a record that does not exist is a no-op. The only operation that stops a replica is
+//! one that it does not know, since guessing would make it diverge.
 
 use std::sync::Arc;
 
@@ -26,45 +26,45 @@ use crate::{
     task::{TaskRecord, TaskStatusView},
 };
 
-/// Why a replica must stop: going on would make it differ from the others.
+/// An error that must stop the replica, because continuing would make it diverge from the others.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The oneof of the operation has no variant of this release.
+    /// The operation's oneof variant is unknown to this release.
     #[error(
         "the log contains an operation that this release does not support; run a release at \
          least as new as the leader's"
     )]
     UnknownOperation,
-    /// The cluster goes on to a version that this release does not know.
+    /// The cluster version is raised beyond what this release supports.
     #[error(
         "the cluster was upgraded to version {version}, but this release supports versions up to \
          {supported}; run a newer release"
     )]
     NewerVersion {
-        /// Of the cluster from now on.
+        /// The new cluster version.
         version: u64,
-        /// The newest one that this release knows.
+        /// The newest version that this release supports.
         supported: u64,
     },
     /// The leader tried to write an operation that the cluster version does not permit.
     #[error("{operation} is not enabled at cluster version {version}; run `tepui master upgrade`")]
     NotEnabled {
-        /// Its protobuf name.
+        /// The protobuf name of the operation.
         operation: String,
         /// The current cluster version.
         version: u64,
     },
-    /// The bytes of an entry are no entry.
+    /// The log entry cannot be decoded.
     #[error("cannot decode the log entry")]
     Malformed(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// This replica's rows are not the leader's.
+    /// This replica's state has diverged from the leader's.
     #[error(
         "state differs from the leader's: hash {found:016x} but the log entry has {expected:016x}"
     )]
     Diverged {
         /// The hash in the entry.
         expected: u64,
-        /// The hash over the rows here.
+        /// The hash of this replica's records.
         found: u64,
     },
 }
@@ -81,17 +81,17 @@ impl From<Malformed> for ApplyError {
     }
 }
 
-/// Decodes the bytes of a log entry. Payloads are copied out of `bytes`: rows live long, and a
-/// slice of a few bytes would keep the whole entry in memory.
+/// Decodes a log entry. Payloads are copied out of `bytes`, because records are long-lived and a
+/// small slice would keep the whole entry in memory.
 ///
 /// # Errors
-/// The bytes are no entry ([`ApplyError::Malformed`]).
+/// [`ApplyError::Malformed`] if the bytes are not a valid entry.
 pub fn decode_entry(bytes: &[u8]) -> Result<log::Entry, ApplyError> {
     Ok(log::Entry::decode(bytes)?)
 }
 
-/// Whether a task in this state (a number of `mesos.v1.TaskState`) will never run again.
-/// UNREACHABLE and UNKNOWN are not terminal: the task may come back.
+/// Returns whether `state`, the numeric value of a `mesos.v1.TaskState`, is terminal. UNREACHABLE
+/// and UNKNOWN are not terminal, because the task may come back.
 pub fn is_terminal(state: i32) -> bool {
     TaskState::try_from(state).is_ok_and(|it| match it {
         TaskState::TaskFinished
@@ -112,12 +112,12 @@ pub fn is_terminal(state: i32) -> bool {
 }
 
 impl ClusterState {
-    /// Applies one committed entry: compares the hash when the entry carries one and books are
-    /// kept, applies its operations, then advances cluster time.
+    /// Applies one committed entry. First verifies the state hash, if the entry has one and
+    /// tracking is enabled, then applies the operations, then advances cluster time.
     ///
     /// # Errors
-    /// The replica must stop; see [`ApplyError`]. The state may be half-way through the entry
-    /// and must not be used or written any more.
+    /// Any [`ApplyError`]; the replica must stop. The entry may be partially applied, so the state
+    /// must not be used or written to disk afterwards.
     pub fn apply_entry(&mut self, entry: &log::Entry) -> Result<(), ApplyError> {
         self.verify_hash(entry)?;
         for operation in &entry.operations {
@@ -127,12 +127,15 @@ impl ClusterState {
         Ok(())
     }
 
-    /// As [`ClusterState::apply_entry`], for an entry as the log has it. `see` is shown operations with their numbers
-    /// in the entry and the state right before them, but for the life of tasks with which all is well: launches, updates
-    /// to STARTING, RUNNING and FINISHED, acknowledgements, removals and confirmed commands. These are not even decoded.
+    /// Like [`ClusterState::apply_entry`], but for an encoded entry.
+    ///
+    /// `observe` is called with the state just before each operation, the operation's index in the
+    /// entry, and the operation. It is not called for the normal task lifecycle: launches, updates
+    /// to STARTING, RUNNING and FINISHED, acknowledgements, removals and command confirmations.
+    /// Those operations are not decoded at all.
     ///
     /// # Errors
-    /// As there.
+    /// See [`ClusterState::apply_entry`].
     pub fn apply_encoded(
         &mut self,
         entry: &EncodedEntry<'_>,
@@ -161,11 +164,12 @@ impl ClusterState {
         Ok(())
     }
 
-    /// [`ClusterState::apply`] on the leader. Clears the fields of `operation` that are newer than the
-    /// cluster version, applies it, and appends it to the bytes of a `tepui.log.v1.Entry`.
+    /// The leader's variant of [`ClusterState::apply`]. Clears the fields of `operation` that are
+    /// newer than the cluster version, applies it, and appends it to `entry`, an encoded
+    /// `tepui.log.v1.Entry`.
     ///
     /// # Errors
-    /// As for `apply`, and [`ApplyError::NotEnabled`], in which case nothing has changed.
+    /// Those of `apply`, and [`ApplyError::NotEnabled`], in which case nothing has changed.
     pub fn apply_and_append(
         &mut self,
         operation: &mut log::Operation,
@@ -211,19 +215,19 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Advances cluster time; an earlier time changes nothing. The leader calls this with the
-    /// stamp of each entry that it makes, after the entry's operations, as replicas do.
+    /// Advances cluster time; an earlier time is ignored. Like the replicas, the leader calls this
+    /// with the timestamp of each entry after applying the entry's operations.
     pub fn advance_time(&mut self, time: ClusterTime) {
         if time > self.cluster_time() {
             self.edit_cluster(|it| it.cluster_time_ns = time.0);
         }
     }
 
-    /// Applies one decided operation. Total: what does not exist is left alone.
+    /// Applies one operation. An operation on a record that does not exist is a no-op.
     ///
     /// # Errors
-    /// [`ApplyError::UnknownOperation`] and [`ApplyError::NewerVersion`] alone: the operation
-    /// comes from a newer release, or is about one.
+    /// Only [`ApplyError::UnknownOperation`] and [`ApplyError::NewerVersion`]: the operation comes
+    /// from a newer release, or requires one.
     pub fn apply(&mut self, operation: &log::Operation) -> Result<(), ApplyError> {
         let kind = operation
             .kind
@@ -342,7 +346,7 @@ impl ClusterState {
         let Some(record) = &it.agent else { return };
         let id = to_agent_id(&record.agent_id);
         let mut record = AgentRecord::from(record);
-        // Sequence numbers are never used twice, whatever the operation says.
+        // Never lower `last_command`, so that command sequence numbers are not reused.
         let last = self.agent(&id).map_or(0, |it| it.last_command);
         record.last_command = record.last_command.max(last);
         if self.put_agent(id, Arc::new(record)) {
@@ -382,7 +386,8 @@ impl ClusterState {
         });
     }
 
-    /// Drops what hangs on an agent; tasks that have not ended end with `status`.
+    /// Deletes an agent's commands, executors and offer operations, and completes its tasks.
+    /// Non-terminal tasks get `status` as their final status.
     fn clear_agent_dependents(
         &mut self,
         id: &AgentId,
@@ -414,7 +419,7 @@ impl ClusterState {
     }
 
     fn add_command(&mut self, id: &AgentId, command: CommandRecord) {
-        // Commands of an agent that is not there would never be confirmed.
+        // A command for an unknown agent would never be confirmed.
         if !self.agents.contains_key(id) {
             return;
         }
@@ -443,7 +448,7 @@ impl ClusterState {
     fn apply_put_framework(&mut self, op: &log::PutFramework) {
         let Some(record) = &op.framework else { return };
         let mut record = record.clone();
-        // A place in the ring is given by RemoveFramework alone.
+        // Only RemoveFramework moves a framework into the ring of completed frameworks.
         record.completed = false;
         record.ring_sequence = 0;
         if self.put_framework(to_framework_id(&record.framework_id), Arc::new(record)) {
@@ -506,7 +511,8 @@ impl ClusterState {
         }
     }
 
-    /// Drops a framework that fell out of the ring of completed ones.
+    /// Deletes a framework that no longer fits into the ring of completed frameworks, with all its
+    /// records.
     fn evict_framework(&mut self, id: &FrameworkId) {
         let completed: Vec<_> = self
             .completed_tasks(id)
@@ -515,8 +521,7 @@ impl ClusterState {
         for ring_sequence in completed {
             self.delete_completed_task(id, ring_sequence);
         }
-        // A task launched for a completed framework would be a mistake of the leader, but must
-        // not stay for ever.
+        // A live task of a completed framework would be a bug in the leader, but must not leak.
         let tasks: Vec<_> = self
             .tasks_of_framework(id)
             .map(|(task, _)| task.clone())
@@ -533,13 +538,13 @@ impl ClusterState {
     fn apply_launch_task(&mut self, op: &LaunchTaskView<'_>) -> Result<(), ApplyError> {
         if let Some(record) = op.executor {
             let mut record = log::Executor::decode(record)?;
-            // Who decodes keeps room for more.
+            // Decoding leaves spare capacity.
             record.resources.shrink_to_fit();
             self.put_executor(Arc::new(record));
         }
         if let Some(record) = op.task {
             let mut record = TaskRecord::parse(record, self)?;
-            // Rings are entered by UpdateTask and RemoveTask alone.
+            // A new task never starts in the completed or unreachable ring.
             record.completed = false;
             record.unreachable = false;
             record.ring_sequence = 0;
@@ -556,14 +561,14 @@ impl ClusterState {
         if let Some(status) = op.status {
             let record = self.edit_task(framework, task, |record| {
                 record.state = op.latest_state.unwrap_or(status.state);
-                // Statuses that masters make have no uuid and wait for no acknowledgement.
+                // Statuses generated by the master have no uuid and need no acknowledgement.
                 if !status.uuid.is_empty() {
                     record.forwarded_state = Some(status.state);
                     record.forwarded_uuid = status.uuid.into();
                 }
                 record.push_status(&status);
             });
-            // Nearly always. It is not looked for again then.
+            // The common case: reachability is unchanged, so skip the second lookup.
             if record.is_none_or(|record| record.unreachable == op.unreachable) {
                 return;
             }
@@ -572,7 +577,7 @@ impl ClusterState {
     }
 
     fn apply_acknowledge_task(&mut self, task: TaskIdsView<'_>, uuid: &[u8]) {
-        // An acknowledgement that was overtaken by a newer status acknowledges nothing.
+        // Ignore the acknowledgement of a status that a newer one has superseded.
         let awaits_acknowledgement =
             |record: &TaskRecord| *record.forwarded_uuid == *uuid && !uuid.is_empty();
         self.edit_task_if(
@@ -596,7 +601,7 @@ impl ClusterState {
         self.add_decoded_command(agent.as_str(), op.command.as_ref())
     }
 
-    // ------------------------------------------------------------ the operator's settings
+    // ------------------------------------------------------------ weights and quotas
 
     fn apply_set_weights(&mut self, op: &log::SetWeights) {
         for record in &op.weights {
@@ -625,7 +630,8 @@ fn to_framework_id(id: &str) -> FrameworkId {
     id.into()
 }
 
-/// Whether an operation says nothing but that a task goes its way.
+/// Returns whether the operation is part of the normal task lifecycle: anything but an update
+/// without a status or to a state other than STARTING, RUNNING or FINISHED.
 fn is_normal_task_progress(hot_operation: &HotOperation<'_>) -> bool {
     let HotOperation::Update(update) = hot_operation else {
         return true;
@@ -639,7 +645,8 @@ fn is_normal_task_progress(hot_operation: &HotOperation<'_>) -> bool {
     })
 }
 
-/// Ends a task by what happened around it, unless it ended on its own before.
+/// Gives a task a terminal status when its agent or framework is removed, unless it is already
+/// terminal.
 fn terminate_task(record: &mut TaskRecord, status: impl FnOnce() -> log::TaskStatus) {
     if is_terminal(record.state) {
         return;

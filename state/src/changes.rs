@@ -1,7 +1,7 @@
-//! What differs between two states.
+//! Diffs between two states.
 //!
-//! Copies share what neither side has changed since, and a comparison passes that by: it costs what
-//! has happened, not what there is.
+//! Clones share the nodes that neither side has changed, and a diff skips those. Its cost is
+//! proportional to the changes, not to the size of the state.
 
 use std::sync::Arc;
 
@@ -16,19 +16,20 @@ use crate::{
     task::TaskRecord,
 };
 
-/// A row that came, went or changed. One that was put anew with the same content counts as well.
+/// A record that was added, removed or modified. A record that was replaced by an equal one counts
+/// as modified.
 #[derive(Debug)]
 pub struct RecordDiff<'a, K, V> {
-    /// Its name in its table.
+    /// The record's key in its table.
     pub key: &'a K,
-    /// As it was; nothing when it came.
+    /// The old record, or `None` if it was added.
     pub before: Option<&'a Arc<V>>,
-    /// As it is; nothing when it went.
+    /// The new record, or `None` if it was removed.
     pub after: Option<&'a Arc<V>>,
 }
 
 impl<V> PartialEq for RecordSlot<V> {
-    /// Whether the row is the very same one, not whether it says the same.
+    /// Compares the records by pointer identity, not by content.
     fn eq(&self, other: &RecordSlot<V>) -> bool {
         Arc::ptr_eq(&self.record, &other.record)
     }
@@ -52,7 +53,7 @@ fn diff_tables<'a, K: Ord, V>(
     })
 }
 
-/// The same for tables within a table, each with its name there.
+/// Diffs two nested tables. Yields each change with its outer key.
 fn diff_nested_tables<'a, A: Ord, K: Ord, V>(
     before: &'a Table<A, Table<K, RecordSlot<V>>>,
     after: &'a Table<A, Table<K, RecordSlot<V>>>,
@@ -82,7 +83,7 @@ fn diff_nested_tables<'a, A: Ord, K: Ord, V>(
 }
 
 impl ClusterState {
-    /// Agents that are not as in `before`.
+    /// Returns the agents that changed since `before`.
     pub fn changed_agents<'a>(
         &'a self,
         before: &'a ClusterState,
@@ -90,7 +91,7 @@ impl ClusterState {
         diff_tables(&before.agents, &self.agents)
     }
 
-    /// Frameworks, completed ones among them, that are not as in `before`.
+    /// Returns the frameworks, including completed ones, that changed since `before`.
     pub fn changed_frameworks<'a>(
         &'a self,
         before: &'a ClusterState,
@@ -98,7 +99,8 @@ impl ClusterState {
         diff_tables(&before.frameworks, &self.frameworks)
     }
 
-    /// Tasks that are not as in `before`, by framework; one that is completed now has gone.
+    /// Returns the tasks that changed since `before`, by framework. A task that has completed
+    /// appears as removed.
     pub fn changed_tasks<'a>(
         &'a self,
         before: &'a ClusterState,
@@ -106,7 +108,8 @@ impl ClusterState {
         diff_nested_tables(&before.tasks, &self.tasks)
     }
 
-    /// Completed tasks that are not as in `before`, by framework and place in its ring.
+    /// Returns the completed tasks that changed since `before`, by framework and ring sequence
+    /// number.
     pub fn changed_completed_tasks<'a>(
         &'a self,
         before: &'a ClusterState,
@@ -114,7 +117,7 @@ impl ClusterState {
         diff_nested_tables(&before.completed_tasks, &self.completed_tasks)
     }
 
-    /// Executors that are not as in `before`, by agent.
+    /// Returns the executors that changed since `before`, by agent.
     pub fn changed_executors<'a>(
         &'a self,
         before: &'a ClusterState,

@@ -1,6 +1,7 @@
-//! The row of a command that its agent has not confirmed: `tepui.log.v1.Command`, kept encoded.
+//! The record of a command that its agent has not confirmed: a `tepui.log.v1.Command`, kept
+//! encoded.
 //!
-//! Nearly every one is confirmed within milliseconds, and read by nobody until then.
+//! Nearly every command is confirmed within milliseconds and is never read in the meantime.
 
 use std::fmt;
 
@@ -9,20 +10,20 @@ use tepui_model::{log, records::Malformed};
 
 use crate::{dirty_tracking::AnyRecord, encoded::parse_fields};
 
-/// Number of `sequence`; all other fields are kinds.
+/// Field number of `sequence`. All other fields are variants of the `kind` oneof.
 const SEQUENCE_FIELD: u32 = 1;
 
-/// A command for an agent; see the module's documentation.
+/// The replicated record of a pending command for an agent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CommandRecord {
-    /// Rises by one for each command of the agent.
+    /// Increases by one with each command for the agent.
     pub sequence: u64,
-    // With its key.
+    // The encoded `kind` field, including its protobuf tag.
     pub(crate) kind: Box<[u8]>,
 }
 
 impl CommandRecord {
-    /// Reads the bytes of a `tepui.log.v1.Command`. What is to be done is taken as it is.
+    /// Parses an encoded `tepui.log.v1.Command`. The `kind` field is copied without validation.
     pub(crate) fn parse(bytes: &[u8]) -> Result<CommandRecord, Malformed> {
         let (mut sequence, mut kind) = (0, &[][..]);
         for field in parse_fields(bytes) {
@@ -36,7 +37,7 @@ impl CommandRecord {
         Ok(CommandRecord { sequence, kind })
     }
 
-    /// The whole message.
+    /// Decodes the full protobuf message.
     pub fn decode(&self) -> log::Command {
         log::Command {
             sequence: self.sequence,

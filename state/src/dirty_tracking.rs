@@ -1,18 +1,16 @@
-//! Books about rows: which have changed, and the hash over all of them.
+//! Dirty-record tracking and the incremental state hash.
 //!
-//! The hash of the state is the wrapping sum of one 64-bit hash per row, so it does
-//! not depend on order or history and one changed row costs one subtraction and one
-//! addition. Hashing is lazy: a row that changes ten times between two looks at the
-//! hash is encoded once.
+//! The state hash is the wrapping sum of one 64-bit hash per record. It does not depend on order or
+//! history, and changing a record costs one subtraction and one addition. Hashing is lazy: a record
+//! that changes ten times between two reads of the hash is encoded once.
 //!
-//! The hash finds replicas that differ by a mistake or a broken disk; it does not
-//! withstand somebody who chooses rows to collide, and need not: only the leader
-//! chooses rows.
+//! The hash detects replicas that diverged through a bug or disk corruption. It does not resist
+//! deliberate collisions, and need not, because only the leader creates records.
 //!
-//! Slots know where their keys stand in the books, so that a row that changes again costs
-//! nothing there, and one that comes and goes between two writings is never written. What is to
-//! be written stands on a page; each writing turns it, and a slot that names an older page stands
-//! nowhere.
+//! Dirty keys are collected per generation, and each flush to disk starts a new one. A slot
+//! remembers the generation in which its key was listed; an older generation means that the record
+//! is clean. Changing a dirty record again is therefore free, and a record that is created and
+//! deleted between two flushes is never written.
 
 use std::sync::Arc;
 
@@ -21,16 +19,17 @@ use tepui_model::hash;
 
 use crate::key::RecordKey;
 
-/// A row in its table, with its share of the hash and its place in the books.
+/// A record in its table, with its cached hash and dirty-tracking state.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordSlot<V> {
     pub(crate) record: Arc<V>,
-    // While it is hashed; otherwise the key stands among the unhashed.
+    // Valid while `is_hashed`. Otherwise the key is in the tracker's `unhashed` list.
     hash: u64,
     is_hashed: bool,
-    // The page on which the key stands as changed; 0 for none.
+    // The generation in which the key was listed as changed, or 0 for none.
     dirty_generation: u32,
-    // The row came on that page: the disk has none of its key, or it is among those gone.
+    // The record was created in that generation: its key is either not on disk or already listed as
+    // deleted.
     is_new: bool,
 }
 
@@ -46,7 +45,7 @@ impl<V> RecordSlot<V> {
     }
 }
 
-/// A row of any table, to be encoded later and elsewhere.
+/// A type-erased record, which can be encoded later on another thread.
 pub(crate) trait AnyRecord: Send + Sync {
     fn encode_record(&self) -> Vec<u8>;
 }
@@ -59,7 +58,7 @@ impl<V: Message> AnyRecord for V {
     }
 }
 
-/// A slot of any table.
+/// A type-erased [`RecordSlot`].
 pub(crate) trait AnyRecordSlot {
     fn encode(&self) -> Vec<u8>;
     fn shared_record(&self) -> SharedRecord;
@@ -86,14 +85,14 @@ impl<V: AnyRecord + 'static> AnyRecordSlot for RecordSlot<V> {
     }
 }
 
-/// What is to be written to the disk.
+/// The keys to be written to disk in the next flush.
 #[derive(Debug)]
 struct DirtyKeys {
-    // Rises with every writing; slots name it.
+    // Incremented by every flush.
     generation: u32,
-    // Put or edited; some twice, and some gone since.
+    // Keys that were put or edited. May contain duplicates, and keys that were deleted since.
     changed: Vec<RecordKey>,
-    // Removed, though the disk may have them; some are there again since.
+    // Deleted keys that may be on disk. Some may have been recreated since.
     deleted: Vec<RecordKey>,
 }
 
@@ -109,18 +108,20 @@ impl DirtyKeys {
 
 #[derive(Debug)]
 pub(crate) struct ChangeTracker {
-    // Sum over the rows that are hashed.
+    // Wrapping sum of the hashes of all hashed records.
     hash_sum: u64,
-    // The other ones; some twice, and some gone since.
+    // Keys of the records that are not hashed. May contain duplicates, and keys that were deleted
+    // since.
     unhashed: Vec<RecordKey>,
-    // Nobody will ask for the hash.
+    // Tracking is disabled, because the hash will never be read.
     stopped: bool,
-    // `None` in a copy.
+    // `None` in a clone.
     dirty: Option<DirtyKeys>,
 }
 
 impl Clone for ChangeTracker {
-    /// Writing behind is the original's business: a copy that nobody drains would only grow.
+    /// Clones without dirty tracking. Only the original is flushed to disk, so a clone's lists
+    /// would grow forever.
     fn clone(&self) -> ChangeTracker {
         ChangeTracker {
             hash_sum: self.hash_sum,
@@ -141,7 +142,7 @@ impl ChangeTracker {
         }
     }
 
-    /// A row that was not there; `key` is only asked for when it is written down.
+    /// Creates the slot for a new record. `key` is called only if tracking is enabled.
     pub(crate) fn add<V>(
         &mut self,
         record: Arc<V>,
@@ -161,7 +162,7 @@ impl ChangeTracker {
         slot
     }
 
-    /// Another row in the place of the one that is there, which is returned.
+    /// Replaces the record in a slot and returns the old one.
     pub(crate) fn replace<V>(
         &mut self,
         slot: &mut RecordSlot<V>,
@@ -173,7 +174,7 @@ impl ChangeTracker {
         old
     }
 
-    /// Changes a row in place, or a copy when somebody shares it.
+    /// Edits a record in place, cloning it first if it is shared (copy-on-write).
     pub(crate) fn edit<V: Clone>(
         &mut self,
         slot: &mut RecordSlot<V>,
@@ -184,7 +185,7 @@ impl ChangeTracker {
         self.mark_changed(slot, |_| key());
     }
 
-    /// The row is not what it was.
+    /// Marks a record as dirty and unhashed.
     pub(crate) fn mark_changed<V>(
         &mut self,
         slot: &mut RecordSlot<V>,
@@ -215,7 +216,7 @@ impl ChangeTracker {
         }
     }
 
-    /// A row is gone.
+    /// Removes a deleted record from the hash, and lists its key for deletion if it may be on disk.
     pub(crate) fn mark_deleted<V>(
         &mut self,
         slot: &RecordSlot<V>,
@@ -234,7 +235,8 @@ impl ChangeTracker {
         }
     }
 
-    /// What may have to be hashed; see [`AnySlot::is_hashed`].
+    /// Takes the keys of the records that may need hashing. Check each with
+    /// [`AnyRecordSlot::is_hashed`].
     pub(crate) fn take_unhashed(&mut self) -> Vec<RecordKey> {
         std::mem::take(&mut self.unhashed)
     }
@@ -243,7 +245,7 @@ impl ChangeTracker {
         self.unhashed.len()
     }
 
-    /// From here on nothing is written down.
+    /// Permanently disables hashing and dirty tracking.
     pub(crate) fn stop(&mut self) {
         *self = ChangeTracker {
             stopped: true,
@@ -265,7 +267,8 @@ impl ChangeTracker {
         self.hash_sum
     }
 
-    /// Keys of rows to be written, if they are there, and of rows to be removed, if they are not.
+    /// Starts a new generation and returns the changed and the deleted keys. The caller must write
+    /// the changed records that still exist, and delete the others that still do not.
     pub(crate) fn take_dirty(&mut self) -> (Vec<RecordKey>, Vec<RecordKey>) {
         let Some(dirty) = &mut self.dirty else {
             return (Vec::new(), Vec::new());
@@ -280,8 +283,8 @@ impl ChangeTracker {
         dirty.map_or(0, |it| it.changed.len() + it.deleted.len())
     }
 
-    /// The keys that are to be written go over to the books of another copy of the same rows,
-    /// whose slots know nothing of them: on a page that none of them names.
+    /// Moves the dirty keys to the tracker of another copy of the same records. That copy's slots
+    /// know nothing about these keys, so the keys get a new generation that no slot refers to.
     pub(crate) fn transfer_dirty(&mut self, target: &mut ChangeTracker) {
         target.dirty = self.dirty.take().map(|it| DirtyKeys {
             generation: it.generation + 1,
@@ -289,14 +292,14 @@ impl ChangeTracker {
         });
     }
 
-    /// Nothing is dirty as of now.
+    /// Marks all records as clean.
     pub(crate) fn reset_dirty(&mut self) {
         let generation = self.dirty.as_ref().map_or(0, |it| it.generation);
         self.dirty = Some(DirtyKeys::new(generation + 1));
     }
 }
 
-/// The hash of one row: its key's bytes, then its own.
+/// Hashes one record: its encoded key, then its encoded value.
 pub(crate) fn record_hash(key: &RecordKey, record: &[u8]) -> u64 {
     hash::bytes(hash::bytes(hash::SEED, &key.to_bytes()), record)
 }
@@ -305,7 +308,7 @@ pub(crate) fn record_hash(key: &RecordKey, record: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    // The hash is compared between releases: its values are permanent.
+    // Replicas of different releases compare this hash, so its values must never change.
     #[test]
     fn record_hash_is_stable() {
         let hash = record_hash(&RecordKey::Agent("a".into()), b"0123456789");

@@ -1,8 +1,9 @@
-//! Entries and operations, read where they lie.
+//! Zero-copy parsing of log entries and operations.
 //!
-//! Nearly all of a log is the life of tasks: five kinds of operations, seven of them for a short task.
-//! Decoded they are some sixty pieces of memory, on every replica, which are thrown away or put together
-//! again for a row. So these five are only cut into their fields ([`Routine`]); all others are decoded.
+//! Nearly all of the log is task lifecycle: five kinds of operation, and seven operations for a
+//! short task. Decoding those takes about sixty allocations on every replica, which are then
+//! discarded or re-encoded for a record. These five kinds are therefore only split into their
+//! fields ([`HotOperation`]). All others are decoded.
 
 use prost::{
     Message,
@@ -15,32 +16,33 @@ use tepui_model::{
 
 use crate::{apply::ApplyError, task::TaskStatusView};
 
-/// Number of `operations` in `tepui.log.v1.Entry`.
+/// Field number of `operations` in `tepui.log.v1.Entry`.
 const OPERATIONS_FIELD: u32 = 3;
 
-/// Numbers of the kinds of `tepui.log.v1.Operation`.
+/// Field numbers of the hot-path variants of `tepui.log.v1.Operation`.
 const CONFIRM_COMMANDS: u32 = 17;
 const LAUNCH_TASK: u32 = 30;
 const UPDATE_TASK: u32 = 31;
 const ACKNOWLEDGE_TASK: u32 = 32;
 const REMOVE_TASK: u32 = 33;
 
-/// Bytes of a key and a length, at most.
+/// Maximum size of a protobuf tag plus a length prefix.
 const MAX_FIELD_HEADER_BYTES: usize = 12;
 
-/// An entry of the log whose operations are still bytes.
+/// A log entry whose operations are still encoded.
 #[derive(Debug)]
 pub struct EncodedEntry<'a> {
-    /// All of it but the operations.
+    /// All fields of the entry except the operations.
     pub header: log::Entry,
     bytes: &'a [u8],
 }
 
 impl<'a> EncodedEntry<'a> {
-    /// Reads the bytes of a `tepui.log.v1.Entry`. What is within its operations is looked at when they are applied.
+    /// Parses an encoded `tepui.log.v1.Entry`. The operations are parsed later, when they are
+    /// applied.
     ///
     /// # Errors
-    /// The bytes are no entry ([`ApplyError::Malformed`]).
+    /// [`ApplyError::Malformed`] if the bytes are not a valid entry.
     pub fn parse(bytes: &'a [u8]) -> Result<EncodedEntry<'a>, ApplyError> {
         let mut header = log::Entry::default();
         for field in parse_fields(bytes) {
@@ -54,13 +56,14 @@ impl<'a> EncodedEntry<'a> {
         Ok(EncodedEntry { header, bytes })
     }
 
-    /// The bytes of each `tepui.log.v1.Operation`, in order.
+    /// Returns each encoded `tepui.log.v1.Operation`, in order.
     pub(crate) fn operations(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         repeated_values(self.bytes, OPERATIONS_FIELD)
     }
 }
 
-/// Appends an operation to the bytes of an entry; returns its own, behind key and length.
+/// Appends an operation to an encoded entry. Returns the operation's bytes, without tag and length
+/// prefix.
 pub(crate) fn append_operation<'a>(operation: &log::Operation, entry: &'a mut Vec<u8>) -> &'a [u8] {
     let length = operation.encoded_len();
     entry.reserve(MAX_FIELD_HEADER_BYTES + length);
@@ -70,8 +73,8 @@ pub(crate) fn append_operation<'a>(operation: &log::Operation, entry: &'a mut Ve
     &entry[start..]
 }
 
-/// An operation of which there are thousands a second. The fields are those of its message in `tepui.log.v1`;
-/// rows within it are their bytes.
+/// A hot-path operation, of which there are thousands per second. The fields mirror its message in
+/// `tepui.log.v1`; embedded records stay encoded.
 #[derive(Debug)]
 pub(crate) enum HotOperation<'a> {
     Launch(LaunchTaskView<'a>),
@@ -87,7 +90,7 @@ pub(crate) enum HotOperation<'a> {
     },
 }
 
-/// `tepui.log.v1.LaunchTask`.
+/// A borrowed view of a `tepui.log.v1.LaunchTask`.
 #[derive(Debug, Default)]
 pub(crate) struct LaunchTaskView<'a> {
     pub(crate) task: Option<&'a [u8]>,
@@ -95,7 +98,7 @@ pub(crate) struct LaunchTaskView<'a> {
     pub(crate) command: Option<&'a [u8]>,
 }
 
-/// `tepui.log.v1.UpdateTask`.
+/// A borrowed view of a `tepui.log.v1.UpdateTask`.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateTaskView<'a> {
     pub(crate) task: TaskIdsView<'a>,
@@ -104,7 +107,7 @@ pub(crate) struct UpdateTaskView<'a> {
     pub(crate) unreachable: bool,
 }
 
-/// Which task an operation is about: its first two fields.
+/// The ids of the task that an operation refers to: fields 1 and 2 of the operation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TaskIdsView<'a> {
     pub(crate) framework_id: &'a str,
@@ -112,7 +115,8 @@ pub(crate) struct TaskIdsView<'a> {
 }
 
 impl<'a> HotOperation<'a> {
-    /// Reads the bytes of a `tepui.log.v1.Operation`; nothing for one of another kind.
+    /// Parses an encoded `tepui.log.v1.Operation`. Returns `None` if it is not a hot-path
+    /// operation.
     pub(crate) fn parse(operation: &'a [u8]) -> Result<Option<HotOperation<'a>>, Malformed> {
         let Some(kind) = parse_fields(operation).last().transpose()? else {
             return Ok(None);
@@ -181,7 +185,7 @@ impl<'a> UpdateTaskView<'a> {
 }
 
 impl<'a> TaskIdsView<'a> {
-    /// `other` gets the fields behind the two.
+    /// Parses fields 1 and 2, and passes all others to `handle_other_field`.
     fn parse(
         bytes: &'a [u8],
         mut handle_other_field: impl FnMut(EncodedField<'a>) -> Result<(), Malformed>,
@@ -199,12 +203,12 @@ impl<'a> TaskIdsView<'a> {
     }
 }
 
-/// One field of a message.
+/// One field of an encoded protobuf message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EncodedField<'a> {
     pub(crate) number: u32,
     value: Raw<'a>,
-    /// With its key, as it stands in the message.
+    /// The field's bytes in the message, including its tag.
     pub(crate) encoded: &'a [u8],
 }
 
@@ -227,7 +231,7 @@ impl<'a> EncodedField<'a> {
         }
     }
 
-    /// Protobuf writes an `int32` with 64 bits, and reads the lower half.
+    /// Protobuf encodes an `int32` as a 64-bit varint, of which the lower half is the value.
     pub(crate) fn int32(self) -> Result<i32, Malformed> {
         self.uint64().map(|it| it as i32)
     }
@@ -244,7 +248,7 @@ impl<'a> EncodedField<'a> {
     }
 }
 
-/// The fields of a message in their order; nothing follows an error.
+/// Returns the fields of an encoded message, in order. Iteration stops after an error.
 pub(crate) fn parse_fields(
     bytes: &[u8],
 ) -> impl Iterator<Item = Result<EncodedField<'_>, Malformed>> {
@@ -260,7 +264,8 @@ pub(crate) fn parse_fields(
     })
 }
 
-/// The values of one field that is written with its length, in bytes that have been read before.
+/// Returns the values of a length-delimited field. Errors are ignored, so `bytes` must already be
+/// validated.
 pub(crate) fn repeated_values(bytes: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     let matching = parse_fields(bytes)
         .flatten()
@@ -268,27 +273,28 @@ pub(crate) fn repeated_values(bytes: &[u8], number: u32) -> impl Iterator<Item =
     matching.filter_map(|it| it.bytes().ok())
 }
 
-/// Writes key and length of a field.
+/// Writes the tag and length prefix of a length-delimited field.
 pub(crate) fn encode_field_header(number: u32, length: usize, buffer: &mut Vec<u8>) {
     encode_key(number, WireType::LengthDelimited, buffer);
     encode_varint(length as u64, buffer);
 }
 
-/// Bytes of a field that is written with its length.
+/// Returns the encoded size of a length-delimited field.
 pub(crate) fn delimited_len(number: u32, length: usize) -> usize {
     key_len(number) + encoded_len_varint(length as u64) + length
 }
 
-/// Takes the fields of a row: to keep them, or to count their bytes.
+/// A destination for the fields of a record: `Vec<u8>` encodes them, and `usize` counts their
+/// bytes.
 pub(crate) trait FieldSink {
-    /// Fields that are encoded already.
+    /// Writes fields that are already encoded.
     fn put_encoded(&mut self, bytes: &[u8]);
-    /// Left out when it is empty.
+    /// Writes a length-delimited field, unless it is empty.
     fn put_bytes(&mut self, number: u32, value: &[u8]);
     fn put_varint(&mut self, number: u32, value: u64);
     fn put_double(&mut self, number: u32, value: f64);
 
-    /// Left out when it is zero.
+    /// Writes a varint field, unless it is zero.
     fn put_nonzero(&mut self, number: u32, value: u64) {
         if value != 0 {
             self.put_varint(number, value);

@@ -1,9 +1,9 @@
 //! Version gating of the replicated state.
 //!
-//! A master of an older release drops the fields that it does not know. Its state hash then differs
-//! from the leader's, and it aborts. Every field and operation therefore declares the cluster version
-//! that introduced it, in `field_versions.txt`, and [`ClusterState::record`] writes none of them
-//! before the cluster has reached that version. Reading is never gated.
+//! A master of an older release drops the fields that it does not know, so its state hash diverges
+//! from the leader's. Every field and operation therefore declares the cluster version that
+//! introduced it, in `field_versions.txt`, and [`ClusterState::apply_and_append`] writes none of
+//! them before the cluster has reached that version. Reading is never gated.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -62,8 +62,8 @@ impl ClusterState {
         let message = message.expect("the descriptor set contains the log");
         let permitted = self.permitted_fields(message, &operation.encode_to_vec())?;
         *operation = log::Operation::decode(permitted.as_slice())?;
-        // Release 343276d stored principals at version 1. `PutAgent` replaces the whole record, so
-        // clearing the field would release the agent's id to any account.
+        // A version 1 store written by release 343276d may contain principals. `PutAgent` replaces
+        // the whole record, so clearing the field would let any principal claim the agent's id.
         if !self.can_write("tepui.log.v1.Agent", "principal")
             && let Some(Kind::PutAgent(put)) = &mut operation.kind
             && let Some(agent) = &mut put.agent
@@ -176,7 +176,8 @@ mod tests {
         );
     }
 
-    // `record` skips the gate at the current version, which is correct only while this holds.
+    // `apply_and_append` skips the gate at the current version, which is correct only while this
+    // holds.
     #[test]
     fn no_field_is_newer_than_this_release() {
         let newer = VERSIONS.iter().filter(|(_, it)| **it > VERSION);

@@ -1,4 +1,4 @@
-//! What must hold of every state, for tests and simulations.
+//! Invariant checks of the state, for tests and the simulator.
 
 use crate::{
     dirty_tracking::record_hash,
@@ -9,10 +9,11 @@ use crate::{
 };
 
 impl ClusterState {
-    /// Checks indexes, rings and the hash against the rows. Costs an encoding of every row.
+    /// Checks the indexes, ring buffers and hash against the records. It is expensive, because it
+    /// encodes every record.
     ///
     /// # Panics
-    /// An invariant does not hold: a mistake in this crate.
+    /// If an invariant is violated, which is a bug in this crate.
     pub fn check_invariants(&self) {
         assert_eq!(self.indexes, self.rebuild_indexes(), "indexes");
         let completed = self.completed_frameworks().count();

@@ -1,19 +1,19 @@
-//! Names of rows, and their bytes on disk.
+//! Record keys and their on-disk encoding.
 //!
-//! A key is one tag byte, then its parts: texts with a 32-bit length before them,
-//! numbers as 64 bits, all big-endian, so that no text can be mistaken for another
-//! part and the rows of one table lie together. Tags are permanent.
+//! A key is one tag byte followed by its parts. Strings have a 32-bit length prefix, numbers take
+//! 64 bits, and both are big-endian. Part boundaries are therefore unambiguous, and the records of
+//! one table are contiguous. Tag values must never change.
 
 use std::sync::Arc;
 
 use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
 
-/// Names one row of the state.
+/// Identifies one record of the state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordKey {
-    /// The one row about the cluster itself.
+    /// The single record that describes the cluster itself.
     Cluster,
-    /// An agent, whatever its state.
+    /// An agent in any state.
     Agent(AgentId),
     /// A command that the agent has not confirmed, by its sequence number.
     Command(AgentId, u64),
@@ -21,7 +21,7 @@ pub enum RecordKey {
     Framework(FrameworkId),
     /// A task that is not completed, unreachable ones included.
     Task(FrameworkId, TaskId),
-    /// A completed task, by its place in the ring (task ids may be used again).
+    /// A completed task, by ring sequence number, because task ids may be reused.
     CompletedTask(FrameworkId, u64),
     /// An executor.
     Executor(FrameworkId, AgentId, ExecutorId),
@@ -31,36 +31,36 @@ pub enum RecordKey {
     Weight(Arc<str>),
     /// The quota of a role.
     Quota(Arc<str>),
-    /// The maintenance schedule and the machines' modes.
+    /// The maintenance schedule and the maintenance modes of hosts.
     Maintenance,
     /// A variable of the state service, by principal and name.
     Variable(Arc<str>, Arc<str>),
     /// A lease of the state service.
     Lease(Arc<str>, u64),
-    /// A principal's account with the state service.
+    /// A principal's revision counters in the state service.
     StateAccount(Arc<str>),
-    /// A write of a short while ago, by its revision.
+    /// A recent state service write, by principal and revision.
     StateWrite(Arc<str>, u64),
 }
 
-/// Why bytes are not a key of this release.
+/// An error from decoding a record key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The tag belongs to a table of a later release, or to none.
+    /// The tag is invalid, or belongs to a table of a newer release.
     #[error("record key has unknown tag {tag}; it may have been written by a newer release")]
     UnknownTag {
-        /// The first byte.
+        /// The key's first byte.
         tag: u8,
     },
-    /// Too short, too long, or not UTF-8.
+    /// The key is too short, too long, or not valid UTF-8.
     #[error("record key of table {tag} is malformed ({length} bytes)")]
     Malformed {
-        /// The first byte.
+        /// The key's first byte.
         tag: u8,
         /// Length of the whole key in bytes.
         length: usize,
     },
-    /// No bytes at all.
+    /// The key is empty.
     #[error("record key is empty; expected a table tag")]
     Empty,
 }
@@ -82,7 +82,7 @@ const STATE_ACCOUNT: u8 = 14;
 const STATE_WRITE: u8 = 15;
 
 impl RecordKey {
-    /// The bytes on disk.
+    /// Encodes the key for storage.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
             RecordKey::Cluster => vec![CLUSTER],
@@ -114,10 +114,10 @@ impl RecordKey {
         }
     }
 
-    /// The key that [`RowKey::to_bytes`] wrote.
+    /// Decodes a key that [`RecordKey::to_bytes`] encoded.
     ///
     /// # Errors
-    /// The bytes are no key, or one of a table that this release does not know.
+    /// The key is malformed, or belongs to a table that this release does not know.
     pub fn from_bytes(bytes: &[u8]) -> Result<RecordKey, KeyError> {
         let (&tag, rest) = bytes.split_first().ok_or(KeyError::Empty)?;
         if !(CLUSTER..=STATE_WRITE).contains(&tag) {
@@ -135,7 +135,7 @@ fn encode_strings(tag: u8, parts: &[&str]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + length);
     bytes.push(tag);
     for part in parts {
-        // Texts come from messages, whose lengths are below 2 GiB.
+        // The cast is safe: the strings come from protobuf messages, which are smaller than 2 GiB.
         bytes.extend_from_slice(&(part.len() as u32).to_be_bytes());
         bytes.extend_from_slice(part.as_bytes());
     }

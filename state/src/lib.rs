@@ -1,26 +1,29 @@
-//! The replicated state of a cluster: rows, and the operations that change them.
+//! The replicated state of a cluster: its records, and the log operations that change them.
 //!
-//! Every master holds a [`ClusterState`] that committed log entries move
-//! ([`ClusterState::apply_encoded`]); the leader's machine holds a second one, born from
-//! a [`Clone`] of the first, which it moves at once with every [`ClusterState::record`].
-//! Rows are the protobuf messages of `tepui.log.v1`, shared by `Arc` in tables that share
-//! their nodes: a copy of the whole state costs next to nothing, however large it is. Those of which
-//! there are many, [`Task`] and [`Command`], stay encoded.
+//! Every master holds a [`ClusterState`] to which it applies committed log entries
+//! ([`ClusterState::apply_encoded`]). The leader's state machine holds a second one, recovered from
+//! a [`Clone`] of the first, to which it applies each operation immediately
+//! ([`ClusterState::apply_and_append`]). Records are the protobuf messages of `tepui.log.v1`. They
+//! are held by `Arc` in persistent (structurally shared) tables, so cloning the whole state is
+//! nearly free, whatever its size. The most numerous records, [`TaskRecord`] and [`CommandRecord`],
+//! stay encoded in memory.
 //!
-//! Rows reach the disk behind the log: [`ClusterState::take_dirty`] hands out what
-//! changed since it was called last, [`ClusterState::load`] rebuilds a state from rows.
+//! Records are written to disk after the log (write-behind). [`ClusterState::take_dirty`] returns
+//! the records that changed since its last call, and [`ClusterState::load`] rebuilds a state from
+//! stored records.
 //!
 //! # Invariants
-//! - `apply` reads no clock, disk or random number, decides nothing and checks nothing:
-//!   same state, same operation, same result, on every replica of every release.
+//! - `apply` is deterministic. It uses no clock, disk or randomness, and makes no decisions or
+//!   validations: the same state and operation give the same result on every replica of every
+//!   release.
 //! - A leader writes no field or operation that is newer than the cluster version.
-//! - Cascades follow keys alone: removing a framework is one operation of a few bytes.
-//! - Every row changed by an operation is named by it or hangs by key on one that is.
-//! - The hash is that of the set of rows, whatever history led to it.
-//! - An agent is in exactly one of admitted, unreachable and gone.
-//! - Rings (completed frameworks, completed and unreachable tasks of a framework, recent
-//!   writes of a principal) are
-//!   bounded by constants, never by a flag, or replicas would differ.
+//! - Cascading changes follow from keys alone, so removing a framework is one operation of a few
+//!   bytes.
+//! - Every record that an operation changes is either named in it or related by key to one that is.
+//! - The hash depends only on the set of records, not on the history that led to it.
+//! - An agent is in exactly one of the states admitted, unreachable and gone.
+//! - Ring buffers (completed frameworks, a framework's completed and unreachable tasks, a
+//!   principal's recent writes) are limited by constants. A flag could make replicas diverge.
 
 pub use tepui_model as model;
 

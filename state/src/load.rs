@@ -1,4 +1,4 @@
-//! Rows as bytes: out to the disk, and back at the start of a process.
+//! Encodes records for the disk, and loads them at startup.
 
 use std::sync::Arc;
 
@@ -15,59 +15,60 @@ use crate::{
     task::TaskRecord,
 };
 
-/// Why rows are not a state.
+/// An error from loading the state from stored records.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// A key that is none.
+    /// A key cannot be decoded.
     #[error("cannot decode the key of a stored record")]
     Key(#[source] KeyError),
-    /// A row that does not decode.
+    /// A record cannot be decoded.
     #[error("cannot decode stored record {key:?}")]
     Record {
-        /// Names the row.
+        /// The record's key.
         key: RecordKey,
-        /// What is wrong with its bytes.
+        /// The decoding error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// Rows of a cluster that has gone on to a version which this release does not know.
+    /// The stored cluster version is newer than this release supports.
     #[error(
         "the stored state has cluster version {version}, but this release supports versions up \
          to {supported}; run a newer release"
     )]
     NewerVersion {
-        /// Of the rows.
+        /// The stored cluster version.
         version: u64,
-        /// The newest one that this release knows.
+        /// The newest version that this release supports.
         supported: u64,
     },
-    /// A row that lies under a key that is not its own.
+    /// A record is stored under a key that does not match its contents.
     #[error("the record stored under key {key:?} belongs to key {found:?}")]
     KeyMismatch {
-        /// Where the row lies.
+        /// The key that the record is stored under.
         key: RecordKey,
-        /// Where it belongs.
+        /// The key derived from the record's contents.
         found: RecordKey,
     },
 }
 
-/// Rows that changed, not encoded yet: taking them costs a reference count each, so the thread
-/// that applies entries leaves the encoding to the one that writes.
+/// Changed records that are not encoded yet. Collecting them costs one reference count each, so the
+/// apply thread can leave the encoding to the disk thread.
 pub struct DirtyRecordSet(Vec<(RecordKey, Option<SharedRecord>)>);
 
 impl DirtyRecordSet {
-    /// Number of rows at most: one that came, went and came again counts twice.
+    /// Returns an upper limit of the number of records. One that was created, deleted and recreated
+    /// counts twice.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether nothing changed.
+    /// Returns whether no record changed.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Keys and rows as bytes, by key; `None` for a row that is gone (which may never have been
-    /// written if rows were shared meanwhile).
+    /// Encodes the keys and records, sorted by key. `None` marks a deleted record, which may never
+    /// have been written if [`ClusterState::share_records`] was called in the meantime.
     pub fn encode(self) -> Vec<(Bytes, Option<Bytes>)> {
         let keyed = self
             .0
@@ -92,12 +93,12 @@ impl std::fmt::Debug for DirtyRecordSet {
 }
 
 impl ClusterState {
-    /// Rebuilds a state from the keys and rows of [`ClusterState::rows`] or
-    /// [`ClusterState::take_dirty`], in any order. Nothing is dirty afterwards, and everything
-    /// is hashed: no entry has to wait for that.
+    /// Rebuilds a state from the keys and records of [`ClusterState::records`] or
+    /// [`ClusterState::take_dirty`], in any order. Afterwards no record is dirty and all are
+    /// hashed, so that no log entry has to wait for hashing.
     ///
     /// # Errors
-    /// The store is damaged or of a newer release.
+    /// The store is corrupt, or was written by a newer release.
     pub fn load<K, V>(records: impl IntoIterator<Item = (K, V)>) -> Result<ClusterState, LoadError>
     where
         K: AsRef<[u8]>,
@@ -106,10 +107,10 @@ impl ClusterState {
         ClusterState::load_supporting(crate::state::VERSION, records)
     }
 
-    /// As [`ClusterState::load`] for a replica that knows versions up to `supported`.
+    /// Like [`ClusterState::load`], for a replica that supports versions up to `supported`.
     ///
     /// # Errors
-    /// As there.
+    /// See [`ClusterState::load`].
     pub fn load_supporting<K, V>(
         supported: u64,
         records: impl IntoIterator<Item = (K, V)>,
@@ -123,8 +124,8 @@ impl ClusterState {
             let key = RecordKey::from_bytes(key.as_ref()).map_err(LoadError::Key)?;
             state.load_record(key, record.as_ref())
         });
-        // The cluster's row is the first by key. What a newer version wrote behind it is not
-        // damaged because this release cannot read it.
+        // Check the version before any load error. The cluster record sorts first, so it is already
+        // loaded, and a record of a newer version must not be reported as corrupt.
         let version = state.cluster_version();
         if version > supported {
             return Err(LoadError::NewerVersion { version, supported });
@@ -147,7 +148,8 @@ impl ClusterState {
                     source: it.into(),
                 })
         }
-        // Rows that stay encoded are not looked into again, and a disk may have damaged them.
+        // Records that stay encoded are never validated again, so decode them once here to detect
+        // disk corruption.
         fn validated<M: Message + Default, R>(
             key: &RecordKey,
             bytes: &[u8],
@@ -271,7 +273,7 @@ impl ClusterState {
         }
     }
 
-    /// Every key, in order.
+    /// Returns all keys, sorted.
     pub(crate) fn keys(&self) -> Vec<RecordKey> {
         let mut keys = vec![RecordKey::Cluster];
         keys.extend(self.agents.keys().cloned().map(RecordKey::Agent));
@@ -305,18 +307,20 @@ impl ClusterState {
         keys
     }
 
-    /// Every row: key and bytes, by key.
+    /// Returns the encoded key and value of every record, sorted by key.
     pub fn records(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
         self.keys()
             .into_iter()
             .filter_map(|key| Some((key.to_bytes().into(), self.slot(&key)?.encode().into())))
     }
 
-    /// The rows that changed since the last call, as they are now. A copy tracks nothing and
-    /// yields nothing. After [`ClusterState::new`] the cluster's row is dirty.
+    /// Returns the current values of the records that changed since the last call. A clone does not
+    /// track dirty records and returns none. After [`ClusterState::new`], the cluster record is
+    /// dirty.
     pub fn take_dirty(&mut self) -> DirtyRecordSet {
         let (changed, deleted) = self.tracker.take_dirty();
-        // One that is gone for good, and one that is there again, stand in the other list.
+        // Skip changed keys that were since deleted, and deleted keys that were recreated: the
+        // other list covers them.
         let changed = changed.into_iter().filter_map(|key| {
             let record = self.slot(&key)?.shared_record();
             Some((key, Some(record)))
@@ -325,7 +329,8 @@ impl ClusterState {
         DirtyRecordSet(changed.chain(deleted.map(|key| (key, None))).collect())
     }
 
-    /// Number of rows that [`ClusterState::take_dirty`] would hand out, at most.
+    /// Returns an upper limit of the number of records that [`ClusterState::take_dirty`] would
+    /// return.
     pub fn dirty_len(&self) -> usize {
         self.tracker.dirty_len()
     }

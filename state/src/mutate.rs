@@ -1,6 +1,6 @@
-//! Rows in and out of their tables, with the indexes and the ledger kept in step.
+//! Inserts, edits and deletes records, keeping the indexes and the change tracker consistent.
 //!
-//! Nothing else touches the tables: an operation is a few calls of these.
+//! Log operations modify the tables only through these functions and those of the state service.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::{
     task::{IdInterner, TaskRecord},
 };
 
-/// Puts a row into a table and returns the one it replaces.
+/// Inserts a record into a table and returns the record that it replaces.
 pub(crate) fn put_record<K: Ord + Clone, V: Clone>(
     tracker: &mut ChangeTracker,
     table: &mut Table<K, RecordSlot<V>>,
@@ -52,7 +52,8 @@ fn remove_from_index<A: Ord + Clone + std::borrow::Borrow<str>, B: Ord + Clone>(
     }
 }
 
-// The table of this name, a new one if there is none. Looks before it makes a key.
+// Returns the inner table for `key`, creating it if necessary. The key is allocated only on
+// insertion.
 fn get_or_insert_table<'a, A, B>(tables: &'a mut Table<A, B>, key: &str) -> &'a mut B
 where
     A: Ord + Clone + std::borrow::Borrow<str> + for<'b> From<&'b str>,
@@ -66,8 +67,8 @@ where
         .expect("the table exists or was just inserted")
 }
 
-// The place after the newest one of a ring. Rings lose rows at the old end alone while they
-// fill, so places are not used twice within what anybody can still see.
+// Returns the sequence number after the newest one in a ring. A filling ring evicts only its oldest
+// records, so no number is reused while its record is still visible.
 fn next_ring_sequence<V>(ring: Option<&Table<u64, V>>) -> u64 {
     ring.and_then(|it| it.get_max())
         .map_or(1, |(ring_sequence, _)| ring_sequence.saturating_add(1))
@@ -77,7 +78,8 @@ fn task_key(record: &TaskRecord) -> RecordKey {
     RecordKey::Task(record.framework_id.clone(), record.task_id.clone())
 }
 
-/// Tasks have the texts that are the keys of their frameworks and agents: held once, and compared by address.
+/// Interns ids: tasks share the strings that are the keys of their frameworks and agents, so each
+/// id is stored once and compared by address.
 impl IdInterner for ClusterState {
     fn framework(&self, id: &str) -> FrameworkId {
         let known = self.frameworks.get_key_value(id);
@@ -103,7 +105,7 @@ impl ClusterState {
 
     // ------------------------------------------------------------ agents
 
-    /// Says whether the agent is new.
+    /// Inserts or replaces an agent. Returns whether it is new.
     pub(crate) fn put_agent(&mut self, id: AgentId, record: Arc<AgentRecord>) -> bool {
         let (tracker, table) = (&mut self.tracker, &mut self.agents);
         put_record(tracker, table, id, record, RecordKey::Agent).is_none()
@@ -131,7 +133,7 @@ impl ClusterState {
         });
     }
 
-    /// Drops the agent's commands up to and including `up_to`.
+    /// Deletes the agent's commands up to and including `up_to`.
     pub(crate) fn delete_commands(&mut self, agent: &str, up_to: u64) {
         let Some(table) = self.commands.get_mut(agent) else {
             return;
@@ -153,7 +155,7 @@ impl ClusterState {
 
     // ------------------------------------------------------------ frameworks
 
-    /// Says whether the framework is new.
+    /// Inserts or replaces a framework. Returns whether it is new.
     pub(crate) fn put_framework(&mut self, id: FrameworkId, record: Arc<log::Framework>) -> bool {
         let (completed, ring_sequence) = (record.completed, record.ring_sequence);
         let (tracker, table) = (&mut self.tracker, &mut self.frameworks);
@@ -170,7 +172,7 @@ impl ClusterState {
         old.is_none()
     }
 
-    /// `change` leaves `completed` and `ring_sequence` alone.
+    /// Edits a framework. `change` must not modify `completed` or `ring_sequence`.
     pub(crate) fn edit_framework(&mut self, id: &str, change: impl FnOnce(&mut log::Framework)) {
         if let Some(slot) = self.frameworks.get_mut(id) {
             let record_key = || RecordKey::Framework(id.into());
@@ -214,7 +216,8 @@ impl ClusterState {
         agent_tasks.or_default().insert((framework, task));
     }
 
-    /// `change` leaves the ids, `unreachable` and `ring_sequence` alone. The row as it is then.
+    /// Edits a task and returns the updated record. `change` must not modify the ids, `unreachable`
+    /// or `ring_sequence`.
     pub(crate) fn edit_task(
         &mut self,
         framework: &str,
@@ -224,7 +227,7 @@ impl ClusterState {
         self.edit_task_if(framework, task, |_| true, change)
     }
 
-    /// The same for a task that `is_meant`.
+    /// Like [`Self::edit_task`], but applies `change` only if `predicate` holds.
     pub(crate) fn edit_task_if(
         &mut self,
         framework: &str,
@@ -240,8 +243,8 @@ impl ClusterState {
         Some(&slot.record)
     }
 
-    /// Moves a task into the framework's ring of unreachable tasks, whose oldest is forgotten
-    /// when it is full, or out of it.
+    /// Moves a task into or out of its framework's ring of unreachable tasks. A full ring evicts
+    /// its oldest task.
     pub(crate) fn set_unreachable(&mut self, framework: &str, task: &str, unreachable: bool) {
         let Some(slot) = self.tasks.get(framework).and_then(|it| it.get(task)) else {
             return;
@@ -278,7 +281,7 @@ impl ClusterState {
         Some(slot.record)
     }
 
-    /// Takes a task that has left its table out of indexes and books.
+    /// Updates the indexes and the change tracker for a task that was removed from its table.
     fn untrack_task(&mut self, slot: &RecordSlot<TaskRecord>) {
         let record = &slot.record;
         let key = (record.framework_id.clone(), record.task_id.clone());
@@ -299,8 +302,8 @@ impl ClusterState {
             .mark_deleted(slot, || RecordKey::Task(key.0, key.1));
     }
 
-    /// Moves a task into its framework's ring of completed tasks, whose oldest is forgotten when
-    /// it is full.
+    /// Moves a task into its framework's ring of completed tasks. A full ring evicts its oldest
+    /// task.
     pub(crate) fn complete_task(
         &mut self,
         framework: &str,
@@ -311,8 +314,8 @@ impl ClusterState {
         self.complete_task_at(framework, task, ring_sequence, change);
     }
 
-    /// [`Self::complete_task`] of everything that a framework has, by id. Of a hundred thousand tasks the
-    /// ring would forget nearly all at once: these do not come into it.
+    /// Calls [`Self::complete_task`] for all tasks of a framework, in id order. Tasks that the ring
+    /// would evict immediately (nearly all, of a hundred thousand) are deleted without entering it.
     pub(crate) fn complete_tasks(
         &mut self,
         framework: &FrameworkId,
@@ -350,10 +353,11 @@ impl ClusterState {
         self.trim_completed_tasks(&framework);
     }
 
-    /// Forgets the oldest of a framework's completed tasks while there are too many. The newest
-    /// stays, whatever its size: the next place follows from it.
+    /// Evicts a framework's oldest completed tasks until the ring is within its limits. The newest
+    /// task is kept whatever its size, because the next sequence number derives from it.
     fn trim_completed_tasks(&mut self, framework: &FrameworkId) {
-        // Older releases know no bound of bytes, and would go on with other rows.
+        // Older releases have no size limit, so enforcing it before this version would make
+        // replicas diverge.
         let max_bytes = match self.cluster_version() >= COMPLETED_BYTES_VERSION {
             true => MAX_COMPLETED_TASK_BYTES,
             false => usize::MAX,
@@ -368,7 +372,8 @@ impl ClusterState {
         }
     }
 
-    /// The same for every framework, when another bound is to hold.
+    /// Trims the completed tasks of every framework, after a version upgrade that may have changed
+    /// the limits.
     pub(crate) fn trim_all_completed_tasks(&mut self) {
         let frameworks: Vec<FrameworkId> = self.completed_tasks.keys().cloned().collect();
         for framework in &frameworks {
@@ -476,7 +481,7 @@ impl ClusterState {
         put_record(tracker, table, uuid, record, RecordKey::Operation);
     }
 
-    /// `change` leaves the ids alone.
+    /// Edits an offer operation. `change` must not modify the ids.
     pub(crate) fn edit_operation(
         &mut self,
         uuid: &str,
@@ -498,7 +503,7 @@ impl ClusterState {
         }
     }
 
-    // ------------------------------------------------------------ the operator's settings
+    // ------------------------------------------------------------ weights, quotas, maintenance
 
     pub(crate) fn put_weight(&mut self, record: Arc<log::Weight>) {
         let role: Arc<str> = record.role.as_str().into();

@@ -1,4 +1,4 @@
-//! The tables and how they are read.
+//! The tables of the replicated state, and their read accessors.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -19,34 +19,38 @@ use crate::{
     variables::StateServiceTables,
 };
 
-/// The newest version of the log and the rows that this release knows. It rises with every
-/// release that adds a field or an operation (see `field_versions.txt`), or changes what one does.
+/// The newest version of the log and record format that this release supports. It is incremented by
+/// every release that adds a field or operation (see `field_versions.txt`) or changes an
+/// operation's behavior.
 pub const VERSION: u64 = 2;
-/// From this version on a ring of completed tasks is bounded by [`MAX_COMPLETED_TASK_BYTES`], too.
+/// The first cluster version in which completed tasks are also limited by
+/// [`MAX_COMPLETED_TASK_BYTES`].
 pub(crate) const COMPLETED_BYTES_VERSION: u64 = 2;
-/// The version that only tests know of; see `tepui.log.v1.Synthetic`.
+/// A future version used only by tests; see `tepui.log.v1.Synthetic`.
 pub const SYNTHETIC_VERSION: u64 = VERSION + 1;
 
-/// Completed frameworks that are kept (Mesos' default of `--max_completed_frameworks`).
+/// Maximum number of completed frameworks (Mesos' default for `--max_completed_frameworks`).
 pub const MAX_COMPLETED_FRAMEWORKS: usize = 50;
-/// Completed tasks kept per framework (Mesos' default of `--max_completed_tasks_per_framework`).
+/// Maximum number of completed tasks per framework (Mesos' default for
+/// `--max_completed_tasks_per_framework`).
 pub const MAX_COMPLETED_TASKS: usize = 1000;
-/// Bytes of the rows of completed tasks kept per framework: 8 KB each when there are as many as
-/// there may be. One that carries files in its description can have 2 MB.
+/// Maximum encoded size of a framework's completed tasks, which is 8 KB per task in a full ring. A
+/// task that embeds files in its `TaskInfo` can take 2 MB.
 pub const MAX_COMPLETED_TASK_BYTES: usize = 8 << 20;
-/// Unreachable tasks kept per framework (Mesos' default of
+/// Maximum number of unreachable tasks per framework (Mesos' default for
 /// `--max_unreachable_tasks_per_framework`).
 pub const MAX_UNREACHABLE_TASKS: usize = 1000;
 
-/// Everything that is replicated; see the crate's documentation.
+/// The replicated state of a cluster; see the crate documentation.
 ///
-/// A clone shares everything that neither side changes, and does not track dirty ones ([`ClusterState::take_dirty`]).
+/// A clone shares all data that neither side changes. It does not track dirty records
+/// ([`ClusterState::take_dirty`]).
 #[derive(Clone, Debug)]
 pub struct ClusterState {
     pub(crate) cluster: RecordSlot<log::Cluster>,
     pub(crate) agents: Table<AgentId, RecordSlot<AgentRecord>>,
     pub(crate) commands: Table<AgentId, Table<u64, RecordSlot<CommandRecord>>>,
-    // Live and completed.
+    // Both live and completed frameworks.
     pub(crate) frameworks: Table<FrameworkId, RecordSlot<log::Framework>>,
     pub(crate) tasks: Table<FrameworkId, Table<TaskId, RecordSlot<TaskRecord>>>,
     pub(crate) completed_tasks: Table<FrameworkId, Table<u64, RecordSlot<TaskRecord>>>,
@@ -59,28 +63,30 @@ pub struct ClusterState {
     pub(crate) state_service: StateServiceTables,
     pub(crate) indexes: ClusterIndexes,
     pub(crate) tracker: ChangeTracker,
-    /// Not a row: what this replica can.
+    /// The newest cluster version that this replica supports. It is local, not replicated.
     pub(crate) supported_version: u64,
 }
 
-/// `disconnected_at_ns` of a framework that is being removed: no real one has left when the cluster began.
+/// Sentinel value of `disconnected_at_ns` for a framework that is being removed. No framework can
+/// really have disconnected at cluster time 0.
 pub const REMOVAL_IN_PROGRESS: u64 = 0;
 
-/// The first version of clusters whose members all know that.
+/// The first cluster version in which all masters understand [`REMOVAL_IN_PROGRESS`].
 pub const INCREMENTAL_REMOVAL_VERSION: u64 = 2;
 
-/// Whether a framework is being removed, step by step, and comes back no more.
+/// Returns whether the framework is being removed incrementally. It cannot resubscribe.
 pub fn is_being_removed(record: &log::Framework) -> bool {
     !record.completed && record.disconnected_at_ns == Some(REMOVAL_IN_PROGRESS)
 }
 
-/// Derived from the rows; rebuilt by [`ClusterState::load`]. No set is kept empty.
+/// Secondary indexes, derived from the records and rebuilt by [`ClusterState::load`]. Empty sets
+/// are removed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ClusterIndexes {
     pub(crate) tasks_by_agent: Table<AgentId, Set<(FrameworkId, TaskId)>>,
     // Oldest first.
     pub(crate) unreachable_tasks: Table<FrameworkId, Table<u64, TaskId>>,
-    // Of the encoded rows of each framework's completed tasks.
+    // Total encoded size of each framework's completed tasks.
     pub(crate) completed_task_bytes: Table<FrameworkId, usize>,
     // Oldest first.
     pub(crate) completed_frameworks: Table<u64, FrameworkId>,
@@ -96,7 +102,7 @@ impl Default for ClusterState {
 }
 
 impl ClusterState {
-    /// The state of a cluster that has not been formed.
+    /// Creates the empty state of a cluster that has not been bootstrapped.
     pub fn new() -> ClusterState {
         let mut tracker = ChangeTracker::new();
         let cluster = tracker.add(Arc::default(), || RecordKey::Cluster);
@@ -119,7 +125,7 @@ impl ClusterState {
         }
     }
 
-    /// A state that knows versions up to `supported`, for tests of upgrades.
+    /// Overrides the newest supported cluster version, for upgrade tests.
     #[must_use]
     pub fn with_supported_version(mut self, supported: u64) -> ClusterState {
         self.supported_version = supported;
@@ -128,44 +134,44 @@ impl ClusterState {
 
     // ------------------------------------------------------------ the cluster
 
-    /// The row about the cluster itself.
+    /// Returns the record that describes the cluster itself.
     pub fn cluster(&self) -> &Arc<log::Cluster> {
         &self.cluster.record
     }
 
-    /// Whether `FormCluster` has been applied: an empty store's state is not formed.
+    /// Returns whether `FormCluster` has been applied. It is false for an empty store.
     pub fn is_formed(&self) -> bool {
         !self.cluster.record.cluster_id.is_empty()
     }
 
-    /// The version up to which the log may use what releases know.
+    /// Returns the cluster version, which limits the fields and operations that the log may use.
     pub fn cluster_version(&self) -> u64 {
         self.cluster.record.cluster_version.max(1)
     }
 
-    /// The newest version that this replica knows.
+    /// Returns the newest cluster version that this replica supports.
     pub fn supported_version(&self) -> u64 {
         self.supported_version
     }
 
-    /// Cluster time of the newest entry.
+    /// Returns the cluster time of the newest applied entry.
     pub fn cluster_time(&self) -> ClusterTime {
         ClusterTime(self.cluster.record.cluster_time_ns)
     }
 
     // ------------------------------------------------------------ agents
 
-    /// An agent in any state.
+    /// Returns an agent in any state.
     pub fn agent(&self, agent: &AgentId) -> Option<&Arc<AgentRecord>> {
         self.agents.get(agent).map(|it| &it.record)
     }
 
-    /// Every agent in any state, by id.
+    /// Returns all agents in any state, sorted by id.
     pub fn agents(&self) -> impl ExactSizeIterator<Item = (&AgentId, &Arc<AgentRecord>)> {
         self.agents.iter().map(|(id, slot)| (id, &slot.record))
     }
 
-    /// Commands that the agent has not confirmed, oldest first.
+    /// Returns the commands that the agent has not confirmed, oldest first.
     pub fn pending_commands(
         &self,
         agent: &AgentId,
@@ -173,7 +179,8 @@ impl ClusterState {
         iter_records(self.commands.get(agent)).map(|(_, record)| &**record)
     }
 
-    /// The oldest of them that says just this. None is decoded for that.
+    /// Returns the agent's oldest pending command that equals `kind`. Commands are compared in
+    /// encoded form.
     pub fn pending_command(
         &self,
         agent: &AgentId,
@@ -184,24 +191,24 @@ impl ClusterState {
         self.pending_commands(agent).find(|it| *it.kind == wanted)
     }
 
-    /// Number of commands that the agent has not confirmed.
+    /// Returns the number of commands that the agent has not confirmed.
     pub fn pending_command_count(&self, agent: &AgentId) -> usize {
         self.commands.get(agent).map_or(0, Table::len)
     }
 
     // ------------------------------------------------------------ frameworks
 
-    /// A framework, live or completed (see its `completed` field).
+    /// Returns a live or completed framework; see its `completed` field.
     pub fn framework(&self, framework: &FrameworkId) -> Option<&Arc<log::Framework>> {
         self.frameworks.get(framework).map(|it| &it.record)
     }
 
-    /// The same by the text of its id.
+    /// Like [`Self::framework`], with the id as a string.
     pub fn framework_by_str(&self, framework: &str) -> Option<&Arc<log::Framework>> {
         self.frameworks.get(framework).map(|it| &it.record)
     }
 
-    /// Frameworks that are not completed, by id.
+    /// Returns the frameworks that are not completed, sorted by id.
     pub fn frameworks(&self) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
         let live = |slot: &RecordSlot<log::Framework>| !slot.record.completed;
         self.frameworks
@@ -210,7 +217,7 @@ impl ClusterState {
             .map(|(id, slot)| (id, &slot.record))
     }
 
-    /// The ring of completed frameworks, oldest first.
+    /// Returns the completed frameworks, oldest first.
     pub fn completed_frameworks(
         &self,
     ) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
@@ -222,17 +229,18 @@ impl ClusterState {
 
     // ------------------------------------------------------------ tasks
 
-    /// A task that is not completed; it may be unreachable.
+    /// Returns a task that is not completed. It may be unreachable.
     pub fn task(&self, framework: &FrameworkId, task: &TaskId) -> Option<&Arc<TaskRecord>> {
         self.tasks.get(framework)?.get(task).map(|it| &it.record)
     }
 
-    /// The same by the texts of its ids.
+    /// Like [`Self::task`], with the ids as strings.
     pub fn task_by_str(&self, framework: &str, task: &str) -> Option<&Arc<TaskRecord>> {
         self.tasks.get(framework)?.get(task).map(|it| &it.record)
     }
 
-    /// Every task that is not completed, unreachable ones included, by framework and id.
+    /// Returns all tasks that are not completed, including unreachable ones, sorted by framework
+    /// and id.
     pub fn tasks(&self) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<TaskRecord>)> {
         self.tasks.iter().flat_map(|(framework, tasks)| {
             tasks
@@ -241,7 +249,8 @@ impl ClusterState {
         })
     }
 
-    /// The framework's tasks that are not completed, unreachable ones included, by id.
+    /// Returns the framework's tasks that are not completed, including unreachable ones, sorted by
+    /// id.
     pub fn tasks_of_framework(
         &self,
         framework: &FrameworkId,
@@ -249,7 +258,7 @@ impl ClusterState {
         iter_records(self.tasks.get(framework))
     }
 
-    /// Those of [`Self::tasks_of_framework`] behind `after`; all when it is `None`.
+    /// Like [`Self::tasks_of_framework`], but starts after the task id `after`, if given.
     pub fn tasks_of_framework_after(
         &self,
         framework: &FrameworkId,
@@ -262,7 +271,8 @@ impl ClusterState {
             .map(|(id, slot)| (id, &slot.record))
     }
 
-    /// The agent's tasks that are not completed, unreachable ones included, by framework and id.
+    /// Returns the agent's tasks that are not completed, including unreachable ones, sorted by
+    /// framework and id.
     pub fn tasks_of_agent(
         &self,
         agent: &AgentId,
@@ -275,13 +285,13 @@ impl ClusterState {
             .filter_map(|(framework, task)| Some((framework, task, self.task(framework, task)?)))
     }
 
-    /// Number of the agent's tasks that are not completed, unreachable ones included.
+    /// Returns the number of the agent's tasks that are not completed, including unreachable ones.
     pub fn task_count_of_agent(&self, agent: &AgentId) -> usize {
         let tasks = self.indexes.tasks_by_agent.get(agent);
         tasks.map_or(0, Set::len)
     }
 
-    /// The framework's ring of unreachable tasks, oldest first.
+    /// Returns the framework's unreachable tasks, oldest first.
     pub fn unreachable_tasks(
         &self,
         framework: &FrameworkId,
@@ -295,7 +305,7 @@ impl ClusterState {
             .filter_map(move |task| Some(&tasks?.get(task)?.record))
     }
 
-    /// The framework's ring of completed tasks, oldest first.
+    /// Returns the framework's completed tasks, oldest first.
     pub fn completed_tasks(
         &self,
         framework: &FrameworkId,
@@ -305,7 +315,7 @@ impl ClusterState {
 
     // ------------------------------------------------------------ executors
 
-    /// An executor.
+    /// Returns an executor.
     pub fn executor(
         &self,
         framework: &FrameworkId,
@@ -318,14 +328,14 @@ impl ClusterState {
             .map(|it| &it.record)
     }
 
-    /// Every executor, by agent, framework and id.
+    /// Returns all executors, sorted by agent, framework and id.
     pub fn executors(&self) -> impl Iterator<Item = &Arc<log::Executor>> {
         self.executors
             .values()
             .flat_map(|it| it.values().map(|slot| &slot.record))
     }
 
-    /// The agent's executors, by framework and id.
+    /// Returns the agent's executors, sorted by framework and id.
     pub fn executors_of_agent(
         &self,
         agent: &AgentId,
@@ -334,7 +344,7 @@ impl ClusterState {
             .map(|((framework, executor), record)| (framework, executor, record))
     }
 
-    /// The framework's executors, by agent and id.
+    /// Returns the framework's executors, sorted by agent and id.
     pub fn executors_of_framework(
         &self,
         framework: &FrameworkId,
@@ -350,17 +360,17 @@ impl ClusterState {
 
     // ------------------------------------------------------------ operations
 
-    /// An offer operation by the hexadecimal uuid that the master chose.
+    /// Returns an offer operation by the hexadecimal uuid that the master assigned.
     pub fn operation(&self, uuid: &str) -> Option<&Arc<log::OfferOperation>> {
         self.operations.get(uuid).map(|it| &it.record)
     }
 
-    /// Every offer operation, by uuid.
+    /// Returns all offer operations, sorted by uuid.
     pub fn operations(&self) -> impl ExactSizeIterator<Item = &Arc<log::OfferOperation>> {
         self.operations.values().map(|it| &it.record)
     }
 
-    /// The agent's offer operations, by uuid.
+    /// Returns the agent's offer operations, sorted by uuid.
     pub fn operations_of_agent(
         &self,
         agent: &AgentId,
@@ -368,7 +378,7 @@ impl ClusterState {
         self.lookup_operations(self.indexes.operations_by_agent.get(agent))
     }
 
-    /// The framework's offer operations, by uuid.
+    /// Returns the framework's offer operations, sorted by uuid.
     pub fn operations_of_framework(
         &self,
         framework: &FrameworkId,
@@ -386,42 +396,43 @@ impl ClusterState {
             .filter_map(|uuid| self.operation(uuid))
     }
 
-    // ------------------------------------------------------------ the operator's settings
+    // ------------------------------------------------------------ weights, quotas, maintenance
 
-    /// The weight of a role in millionths, when one was set.
+    /// Returns the weight of a role in millionths, if one is set.
     pub fn weight(&self, role: &str) -> Option<u64> {
         self.weights.get(role).map(|it| it.record.micro)
     }
 
-    /// Every weight that was set, in millionths, by role.
+    /// Returns all configured weights in millionths, sorted by role.
     pub fn weights(&self) -> impl ExactSizeIterator<Item = (&str, u64)> {
         self.weights
             .iter()
             .map(|(role, slot)| (role.as_ref(), slot.record.micro))
     }
 
-    /// The quota of a role, when one was set.
+    /// Returns the quota of a role, if one is set.
     pub fn quota(&self, role: &str) -> Option<&Arc<QuotaConfig>> {
         self.quotas.get(role).map(|it| &it.record)
     }
 
-    /// Every quota that was set, by role.
+    /// Returns all configured quotas, sorted by role.
     pub fn quotas(&self) -> impl ExactSizeIterator<Item = (&str, &Arc<QuotaConfig>)> {
         self.quotas
             .iter()
             .map(|(role, slot)| (role.as_ref(), &slot.record))
     }
 
-    /// Maintenance schedules and modes of machines, when any were set.
+    /// Returns the maintenance schedules and the maintenance modes of hosts, if any are set.
     pub fn maintenance(&self) -> Option<&Arc<log::SetMaintenance>> {
         self.maintenance.as_ref().map(|it| &it.record)
     }
 
-    // ------------------------------------------------------------ books
+    // ------------------------------------------------------------ hash and dirty tracking
 
-    /// Takes over the rows and books of `same`, a copy that holds the same rows because the same
-    /// operations were applied to it: from here on both hold each row once. Which rows are dirty
-    /// stays as it was. Returns what was held before, for whoever has the time to drop it.
+    /// Replaces this state with `copy`, so that it shares memory with the state that `copy` was
+    /// cloned from. `copy` must hold equal records, by having applied the same operations. The set
+    /// of dirty records is preserved. Returns the old state, so that the caller can drop it off the
+    /// hot path.
     pub fn share_records(&mut self, mut copy: ClusterState) -> ClusterState {
         debug_assert_eq!(
             self.hash(),
@@ -432,19 +443,19 @@ impl ClusterState {
         std::mem::replace(self, copy)
     }
 
-    /// Rows changed since the last call of [`ClusterState::hash`], at most: those that are gone
-    /// since count too.
+    /// Returns an upper limit of the number of records changed since the last
+    /// [`ClusterState::hash`]. It includes records that were deleted since.
     pub fn unhashed_len(&self) -> usize {
         self.tracker.unhashed_len()
     }
 
-    /// Keeps no books any more: neither hash nor dirty rows. For copies that are only read.
+    /// Disables hashing and dirty tracking, for read-only copies.
     pub fn stop_tracking(&mut self) {
         self.tracker.stop();
     }
 
-    /// Hash over all rows; costs one encoding for each row changed since the last call. 0
-    /// once the books were stopped.
+    /// Returns the hash of all records, or 0 after [`ClusterState::stop_tracking`]. It encodes each
+    /// record that changed since the last call.
     pub fn hash(&mut self) -> u64 {
         for key in self.tracker.take_unhashed() {
             let Some(slot) = self.slot_mut(&key).filter(|it| !it.is_hashed()) else {
@@ -532,7 +543,7 @@ impl ClusterState {
     }
 }
 
-// Rows of a nested table that may not exist.
+// Iterates over the records of an inner table that may not exist.
 fn iter_records<K: Ord, V>(table: Option<&Table<K, RecordSlot<V>>>) -> RecordIter<'_, K, V> {
     RecordIter(table.map(Table::iter))
 }

@@ -1,11 +1,11 @@
-//! Ordered tables whose copies share what has not changed since.
+//! Persistent ordered collections, whose clones share unchanged nodes.
 //!
-//! A copy of the whole state - for a machine that is born, for a reader - costs a reference
-//! count per table, and what one side changes later costs the nodes on the way to it.
+//! Cloning the whole state, for a new leader term or a reader, costs one reference count per table.
+//! A later change copies only the nodes on the path to the changed entry.
 
-/// A table.
+/// A persistent ordered map.
 pub(crate) type Table<K, V> = imbl::OrdMap<K, V>;
-/// A set.
+/// A persistent ordered set.
 pub(crate) type Set<K> = imbl::OrdSet<K>;
-/// Goes through a table in the order of its keys.
+/// An iterator over a [`Table`] in key order.
 pub(crate) type Iter<'a, K, V> = imbl::ordmap::Iter<'a, K, V, imbl::shared_ptr::DefaultSharedPtr>;

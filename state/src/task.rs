@@ -1,11 +1,12 @@
-//! The row of a task: `tepui.log.v1.Task`, most of which stays encoded.
+//! The task record: a `tepui.log.v1.Task`, most of which stays encoded.
 //!
-//! A cluster has more of these than of all other rows. What every update looks at has fields of its own, ids
-//! are those of the tables' keys, and the rest is two pieces of the message's bytes: what the launch said,
-//! which copies share, and the history. Decoded, the same takes a dozen pieces and three times the memory.
+//! Tasks outnumber all other records combined. Only the fields that every status update needs are
+//! decoded, and the framework and agent ids are shared with the tables' keys. The rest is kept in
+//! two encoded buffers: the immutable launch fields, which clones share, and the status history.
+//! Fully decoded, a task takes a dozen allocations and three times the memory.
 //!
-//! The bytes of a row are those that prost makes of the message, so that replicas of releases which keep it
-//! decoded have the same hash.
+//! A record encodes to exactly the bytes that prost produces, so its hash matches on replicas of
+//! releases that keep tasks decoded.
 
 use std::{fmt, sync::Arc};
 
@@ -23,7 +24,7 @@ use crate::{
     encoded::{FieldSink, delimited_len, encode_field_header, parse_fields, repeated_values},
 };
 
-/// Numbers of the fields of `tepui.log.v1.Task`.
+/// Field numbers of `tepui.log.v1.Task`.
 const FRAMEWORK_ID: u32 = 1;
 const TASK_ID: u32 = 2;
 const AGENT_ID: u32 = 3;
@@ -43,46 +44,47 @@ const COMPLETED: u32 = 16;
 const NAME: u32 = 17;
 const RING_SEQUENCE: u32 = 18;
 
-/// A task; see the module's documentation. Fields and methods mean what those of `tepui.log.v1.Task` do.
+/// The replicated record of a task. Its fields and methods mirror those of `tepui.log.v1.Task`.
 #[derive(Clone, PartialEq)]
 pub struct TaskRecord {
-    /// Whose it is.
+    /// The framework that owns the task.
     pub framework_id: FrameworkId,
-    /// What its framework calls it.
+    /// The id assigned by the framework.
     pub task_id: TaskId,
-    /// Where it runs.
+    /// The agent that runs the task.
     pub agent_id: AgentId,
-    /// Number of `mesos.v1.TaskState`: the newest state known.
+    /// The latest known state, as the numeric value of a `mesos.v1.TaskState`.
     pub state: i32,
-    /// The state that was sent to the framework last, while that is not acknowledged.
+    /// The state of the last status update forwarded to the framework, until it is acknowledged.
     pub forwarded_state: Option<i32>,
-    /// Its uuid for as long; empty otherwise.
+    /// The uuid of that unacknowledged status update; empty if there is none.
     pub forwarded_uuid: Box<[u8]>,
-    /// It is in its framework's ring of unreachable tasks.
+    /// Whether the task is in its framework's ring of unreachable tasks.
     pub unreachable: bool,
-    /// Somebody has asked for its end.
+    /// Whether a kill was requested.
     pub kill_intended: bool,
-    /// It is in its framework's ring of completed tasks.
+    /// Whether the task is in its framework's ring of completed tasks.
     pub completed: bool,
-    /// Seconds since the epoch.
+    /// The launch time, in seconds since the Unix epoch.
     pub wall_launched: f64,
-    /// Its place in one of the two rings, rising; 0 in none.
+    /// The task's increasing sequence number in the completed or unreachable ring; 0 if it is in
+    /// neither.
     pub ring_sequence: u64,
-    // The fields from `executor_id` to `role`, then `name`.
+    // The encoded fields from `executor_id` to `role`, followed by `name`.
     launch_fields: Arc<[u8]>,
-    // Where the name begins there. Messages have less than 2 GiB.
+    // Offset of `name` in `launch_fields`. It fits, because messages are smaller than 2 GiB.
     name_offset: u32,
-    // The field `statuses`.
+    // The encoded `statuses` field.
     history: Box<[u8]>,
 }
 
-/// Where the ids of a task come from that is read: tables have most of them already.
+/// Supplies the framework and agent ids of a parsed task. The tables already hold most of them.
 pub(crate) trait IdInterner {
     fn framework(&self, id: &str) -> FrameworkId;
     fn agent(&self, id: &str) -> AgentId;
 }
 
-/// For a row that stands in no table.
+/// Allocates new ids, for a record that is not in a table.
 struct NoInterning;
 
 impl IdInterner for NoInterning {
@@ -103,7 +105,7 @@ impl From<&log::Task> for TaskRecord {
 }
 
 impl TaskRecord {
-    /// Reads the bytes of a `tepui.log.v1.Task`. Resources are taken as they are.
+    /// Parses an encoded `tepui.log.v1.Task`. Resources are copied without validation.
     pub(crate) fn parse(bytes: &[u8], interner: &impl IdInterner) -> Result<TaskRecord, Malformed> {
         let (mut framework_id, mut task_id, mut agent_id) = ("", "", "");
         let (mut state, mut forwarded_state, mut forwarded_uuid) = (0, None, &[][..]);
@@ -157,51 +159,53 @@ impl TaskRecord {
         })
     }
 
-    /// The whole message.
+    /// Decodes the full protobuf message.
     pub fn decode(&self) -> log::Task {
         log::Task::decode(&self.encode_record()[..]).unwrap_or_default()
     }
 
-    /// Empty for a command task.
+    /// Returns the executor id, which is empty for a command task.
     pub fn executor_id(&self) -> &str {
         string_field(self.launch_fields_without_name(), EXECUTOR_ID)
     }
 
-    /// Of the container that it runs in.
+    /// Returns the id of the container that the task runs in.
     pub fn container_id(&self) -> &str {
         string_field(self.launch_fields_without_name(), CONTAINER_ID)
     }
 
-    /// The role that its resources are allocated to.
+    /// Returns the role that the task's resources are allocated to.
     pub fn role(&self) -> &str {
         string_field(self.launch_fields_without_name(), ROLE)
     }
 
-    /// Its name, for people.
+    /// Returns the human-readable task name.
     pub fn name(&self) -> &str {
         string_field(&self.launch_fields[self.name_offset as usize..], NAME)
     }
 
-    /// `mesos.v1.TaskInfo` exactly as it was sent.
+    /// Returns the encoded `mesos.v1.TaskInfo`, exactly as the framework sent it.
     pub fn info_payload(&self) -> &[u8] {
         repeated_values(self.launch_fields_without_name(), INFO)
             .next()
             .unwrap_or_default()
     }
 
-    /// What it was given, decoded anew.
+    /// Returns the task's resources. Decodes them on every call.
     pub fn resources(&self) -> Vec<wire::Resource> {
         let encoded = repeated_values(self.launch_fields_without_name(), RESOURCES);
         let decoded = encoded.map(wire::Resource::decode);
         decoded.filter_map(Result::ok).collect()
     }
 
-    /// The same to reckon with. They were checked before they went into the log.
+    /// Returns the task's resources in the form used for arithmetic. They were validated before
+    /// they entered the log.
     pub fn allocated_resources(&self) -> Resources {
         Resources::from_wire(&self.resources()).unwrap_or_default()
     }
 
-    /// Bytes that are equal only where [`Task::resources`] are: a key for who keeps what he has read of them.
+    /// Returns a cache key for the decoded resources: equal keys imply equal
+    /// [`TaskRecord::resources`].
     pub fn resources_cache_key(&self) -> &[u8] {
         let launch_fields = self.launch_fields_without_name();
         let before = parse_fields(launch_fields)
@@ -210,22 +214,24 @@ impl TaskRecord {
         &launch_fields[before.map(|it| it.encoded.len()).sum()..]
     }
 
-    /// Its history, oldest first; of equal states that follow each other the newest alone.
+    /// Returns the status history, oldest first. Of consecutive statuses with the same state, only
+    /// the newest is kept.
     pub fn statuses(&self) -> impl Iterator<Item = TaskStatusView<'_>> {
         repeated_values(&self.history, STATUSES).filter_map(|it| TaskStatusView::parse(it).ok())
     }
 
-    /// Those of them that its agent has sent; what masters say has no uuid.
+    /// Returns the statuses that the agent sent. Those generated by the master have no uuid and are
+    /// skipped.
     pub fn agent_statuses(&self) -> impl Iterator<Item = TaskStatusView<'_>> {
         self.statuses().filter(|it| !it.uuid.is_empty())
     }
 
-    /// The newest of its statuses.
+    /// Returns the newest status.
     pub fn last_status(&self) -> Option<TaskStatusView<'_>> {
         TaskStatusView::parse(repeated_values(&self.history, STATUSES).last()?).ok()
     }
 
-    /// Adds a status. The history keeps the newest of a run of equal states, as Mesos does.
+    /// Appends a status. As in Mesos, it replaces the last status if that has the same state.
     pub(crate) fn push_status(&mut self, status: &TaskStatusView<'_>) {
         let last = parse_fields(&self.history).flatten().last();
         let replaced = last.filter(|it| {
@@ -233,7 +239,8 @@ impl TaskRecord {
             last.is_ok_and(|it| it.state == status.state)
         });
         let retained_len = self.history.len() - replaced.map_or(0, |it| it.encoded.len());
-        // In its place where there is room: a state that is told again and again does not move all before it.
+        // Reuse the allocation where possible, so that a repeated state does not copy the whole
+        // history.
         let mut history = std::mem::take(&mut self.history).into_vec();
         history.truncate(retained_len);
         history.reserve_exact(delimited_len(STATUSES, status.bytes.len()));
@@ -242,7 +249,7 @@ impl TaskRecord {
         self.history = history.into();
     }
 
-    /// Bytes of the encoded message.
+    /// Returns the size of the encoded message.
     pub(crate) fn encoded_len(&self) -> usize {
         let mut length = 0;
         self.encode_to(&mut length);
@@ -253,7 +260,7 @@ impl TaskRecord {
         &self.launch_fields[..self.name_offset as usize]
     }
 
-    /// Every field in the order of the numbers, and none that has its default: as prost does it.
+    /// Encodes exactly as prost does: fields in numeric order, with default values omitted.
     fn encode_to(&self, sink: &mut impl FieldSink) {
         let (launch_fields, name) = self.launch_fields.split_at(self.name_offset as usize);
         sink.put_bytes(FRAMEWORK_ID, self.framework_id.as_str().as_bytes());
@@ -291,18 +298,19 @@ impl fmt::Debug for TaskRecord {
     }
 }
 
-/// A status of a task's history: what is asked of many, read from the bytes of a `tepui.log.v1.TaskStatus`.
+/// A borrowed view of an encoded `tepui.log.v1.TaskStatus`, with only the frequently read fields
+/// parsed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TaskStatusView<'a> {
-    /// Number of `mesos.v1.TaskState`.
+    /// The numeric value of a `mesos.v1.TaskState`.
     pub state: i32,
-    /// Empty in those that masters make.
+    /// The uuid of the status update; empty if the master generated it.
     pub uuid: &'a [u8],
-    /// Number of `mesos.v1.TaskStatus.Reason`.
+    /// The numeric value of a `mesos.v1.TaskStatus.Reason`.
     pub reason: Option<i32>,
-    /// What the health check says, if there is one.
+    /// The health check result, if there is one.
     pub healthy: Option<bool>,
-    /// Seconds since the epoch.
+    /// Seconds since the Unix epoch.
     pub timestamp: f64,
     message: &'a [u8],
     bytes: &'a [u8],
@@ -329,12 +337,12 @@ impl<'a> TaskStatusView<'a> {
         Ok(status)
     }
 
-    /// What it says for people.
+    /// Returns the human-readable message.
     pub fn message(&self) -> &'a str {
         str::from_utf8(self.message).unwrap_or_default()
     }
 
-    /// The whole message.
+    /// Decodes the full protobuf message.
     pub fn decode(&self) -> log::TaskStatus {
         log::TaskStatus::decode(self.bytes).unwrap_or_default()
     }

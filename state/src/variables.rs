@@ -1,5 +1,5 @@
-//! The state service's rows: variables and leases of principals, and what is remembered of
-//! their writes.
+//! Records of the state service: each principal's variables and leases, and its recent writes for
+//! deduplication.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -14,15 +14,15 @@ use crate::{
     table::{Set, Table},
 };
 
-/// Writes of a principal that are remembered by their ids.
+/// Number of write ids remembered per principal, to deduplicate retries.
 pub const MAX_RECENT_WRITES: usize = 1024;
-/// What a variable or a lease counts besides its name and value, in bytes.
+/// Bytes charged to the quota for each variable or lease, in addition to its name and value.
 pub const RECORD_OVERHEAD: u64 = 128;
 
-/// Whose row it is: a principal, or nothing for those who need no credentials.
+/// The principal that owns a record; empty for unauthenticated clients.
 pub type Owner = Arc<str>;
 
-/// The tables, and what is derived from them; no inner table is kept empty.
+/// The state service's tables and their indexes. Empty inner tables are removed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StateServiceTables {
     pub(crate) variables: Table<Owner, Table<Arc<str>, RecordSlot<log::Variable>>>,
@@ -32,18 +32,18 @@ pub(crate) struct StateServiceTables {
     pub(crate) indexes: StateServiceIndexes,
 }
 
-/// Derived from the rows.
+/// Secondary indexes, derived from the records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct StateServiceIndexes {
-    /// Names of the variables that hang on a lease.
+    /// Names of the variables attached to each lease.
     variables_by_lease: Table<(Owner, u64), Set<Arc<str>>>,
-    /// Revisions of writes by their ids.
+    /// The revision of each recent write, by write id.
     revisions_by_write_id: Table<Owner, Table<Bytes, u64>>,
-    /// What variables and leases count.
+    /// Quota usage of each principal's variables and leases.
     used_bytes: Table<Owner, u64>,
 }
 
-/// What a variable counts towards its principal's quota.
+/// Returns the bytes that a variable counts toward its principal's quota.
 pub fn variable_bytes(name: &str, value: &[u8]) -> u64 {
     (name.len() + value.len()) as u64 + RECORD_OVERHEAD
 }
@@ -81,7 +81,7 @@ fn variable_size(record: &log::Variable) -> u64 {
     variable_bytes(&record.name, &record.value)
 }
 
-// Takes a row out of a nested table, and the inner table with its last row.
+// Removes a record from a nested table, and removes the inner table if that leaves it empty.
 fn remove_nested<B: Ord + ?Sized, K: Ord + Clone + std::borrow::Borrow<B>, V: Clone>(
     table: &mut Table<Owner, Table<K, RecordSlot<V>>>,
     owner: &str,
@@ -173,7 +173,7 @@ impl StateServiceTables {
             .revisions_by_write_id
             .entry(owner.clone())
             .or_default();
-        // Of an id that was used twice, though it should not, the newer write counts.
+        // Write ids should be unique. If one is reused, the newer write wins.
         let newest_revision = ids.entry(record.write_id.clone()).or_default();
         *newest_revision = revision.max(*newest_revision);
         let table = self.writes.entry(owner.clone()).or_default();
@@ -197,7 +197,8 @@ impl StateServiceTables {
         Some(revision)
     }
 
-    /// Books a change: its revision, and its id if it has one.
+    /// Advances the owner's revision and remembers the write id, if there is one. Evicts the oldest
+    /// write ids beyond the limit.
     fn track_write(
         &mut self,
         tracker: &mut ChangeTracker,
@@ -257,7 +258,7 @@ impl StateServiceTables {
                 .revisions_by_write_id
                 .entry(owner.clone())
                 .or_default();
-            // Of an id that was used twice the newer write counts.
+            // If a write id was reused, the newer write wins.
             let id = |(revision, slot): (&u64, &RecordSlot<log::StateWrite>)| {
                 (slot.record.write_id.clone(), *revision)
             };
@@ -266,8 +267,10 @@ impl StateServiceTables {
         indexes
     }
 
+    /// Checks the indexes, leases and versions against the records.
+    ///
     /// # Panics
-    /// An invariant does not hold: a mistake in this crate.
+    /// If an invariant is violated, which is a bug in this crate.
     pub(crate) fn check_invariants(&self) {
         assert_eq!(self.indexes, self.rebuild_indexes(), "indexes");
         for (owner, table) in &self.variables {
@@ -302,13 +305,14 @@ impl StateServiceTables {
 impl ClusterState {
     // ------------------------------------------------------------ reads
 
-    /// A variable of the state service.
+    /// Returns a variable of the state service.
     pub fn variable(&self, owner: &str, name: &str) -> Option<&Arc<log::Variable>> {
         let table = self.state_service.variables.get(owner)?;
         table.get(name).map(|it| &it.record)
     }
 
-    /// The owner's variables whose names begin with `prefix` and come after `after`, by name.
+    /// Returns the owner's variables whose names start with `prefix` and sort after `after`, sorted
+    /// by name.
     pub fn variables<'a>(
         &'a self,
         owner: &str,
@@ -328,18 +332,18 @@ impl ClusterState {
             .map(|(_, slot)| &slot.record)
     }
 
-    /// A lease of the state service.
+    /// Returns a lease of the state service.
     pub fn lease(&self, owner: &str, id: u64) -> Option<&Arc<log::Lease>> {
         Some(&self.state_service.leases.get(owner)?.get(&id)?.record)
     }
 
-    /// Every lease, by owner and id.
+    /// Returns all leases, sorted by owner and id.
     pub fn leases(&self) -> impl Iterator<Item = &Arc<log::Lease>> {
         let tables = self.state_service.leases.values();
         tables.flat_map(|it| it.values().map(|slot| &slot.record))
     }
 
-    /// Names of the variables that hang on a lease.
+    /// Returns the names of the variables attached to a lease.
     pub fn variables_of_lease(&self, owner: &str, id: u64) -> impl Iterator<Item = &Arc<str>> {
         let names = self
             .state_service
@@ -349,13 +353,13 @@ impl ClusterState {
         names.into_iter().flatten()
     }
 
-    /// The revision of the owner's newest change; 0 before the first.
+    /// Returns the revision of the owner's newest write, or 0 before the first.
     pub fn state_revision(&self, owner: &str) -> u64 {
         let account = self.state_service.accounts.get(owner);
         account.map_or(0, |it| it.record.revision)
     }
 
-    /// The revision that a write took, as long as it is among the newest
+    /// Returns the revision of the write with this id, if it is among the newest
     /// [`MAX_RECENT_WRITES`].
     pub fn state_write_revision(&self, owner: &str, write_id: &[u8]) -> Option<u64> {
         let ids = self
@@ -366,13 +370,13 @@ impl ClusterState {
         ids.get(write_id).copied()
     }
 
-    /// Whether every write with an id after `revision` is still known by its id.
+    /// Returns whether the ids of all writes after `revision` are still remembered.
     pub fn remembers_writes_since(&self, owner: &str, revision: u64) -> bool {
         let account = self.state_service.accounts.get(owner);
         account.is_none_or(|it| it.record.forgotten_up_to <= revision)
     }
 
-    /// What the owner's variables and leases count, in bytes.
+    /// Returns the quota usage of the owner's variables and leases, in bytes.
     pub fn state_bytes(&self, owner: &str) -> u64 {
         let bytes = self.state_service.indexes.used_bytes.get(owner);
         bytes.copied().unwrap_or_default()
@@ -382,7 +386,7 @@ impl ClusterState {
 
     pub(crate) fn apply_put_variable(&mut self, op: &log::PutVariable) {
         let Some(record) = &op.variable else { return };
-        // It would stay for ever.
+        // A variable attached to a missing lease would never expire.
         if record.lease_id != 0 && self.lease(&record.principal, record.lease_id).is_none() {
             return;
         }

@@ -21,7 +21,7 @@ fn at_version(version: u64) -> ClusterState {
     state
 }
 
-/// Records an operation on a leader, and returns what a follower decodes from the log.
+/// Applies and appends an operation on a leader, and returns what a follower decodes from the log.
 fn replicate(leader: &mut ClusterState, kind: Kind) -> Kind {
     let mut follower = leader.clone();
     let (mut operation, mut bytes) = (operation(kind), Vec::new());

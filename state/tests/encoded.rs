@@ -1,4 +1,4 @@
-//! Rows that stay encoded, and operations that are never decoded, against what prost makes of the same.
+//! Compares the records and operations that stay encoded with prost's encoding and decoding.
 
 use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*};
@@ -12,7 +12,7 @@ use tepui_state::{
     },
 };
 
-/// Empty, short, or so long that its length takes two bytes.
+/// A string that is empty, short, or long enough for a two-byte length prefix.
 fn string() -> impl Strategy<Value = String> {
     prop_oneof![Just(String::new()), "\\PC{1,6}", "[a-z]{130}"]
 }
@@ -21,7 +21,7 @@ fn bytes() -> impl Strategy<Value = Bytes> {
     string().prop_map(Bytes::from)
 }
 
-/// Defaults are left out of a message, and negative numbers take ten bytes.
+/// Covers the encoding's edge cases: zero is omitted, and negative numbers take ten bytes.
 fn number() -> impl Strategy<Value = i32> {
     prop_oneof![Just(0), 1..14, any::<i32>()]
 }
@@ -49,7 +49,8 @@ prop_compose! {
 }
 
 prop_compose! {
-    // Names every field: one that is added to the message has to be added to the row.
+    // Lists every field, so that a field added to the message fails to compile until the record has
+    // it too.
     fn task()(
         [framework_id, task_id, agent_id, executor_id, container_id, role, name] in [(); 7].map(|()| string()),
         (task_info_payload, forwarded_uuid) in (bytes(), bytes()),
@@ -69,7 +70,7 @@ prop_compose! {
 }
 
 prop_compose! {
-    // So does this.
+    // Lists every field, for the same reason as `task`.
     fn agent()(
         [agent_id, address, version, boot_id, resource_version_uuid, principal] in [(); 6].map(|()| string()),
         (state, info_payload, wall_registered) in (number(), bytes(), time()),
@@ -100,7 +101,7 @@ fn encode_entry(kinds: impl IntoIterator<Item = Kind>) -> Vec<u8> {
     entry.encode_to_vec()
 }
 
-/// Applies an entry; the numbers of the operations that were shown.
+/// Applies an entry and returns the indexes of the operations passed to the observer.
 fn apply(state: &mut ClusterState, entry: &[u8]) -> Result<Vec<usize>, ApplyError> {
     let mut observed = Vec::new();
     state.apply_encoded(&EncodedEntry::parse(entry)?, |_, it, _| observed.push(it))?;
@@ -126,7 +127,7 @@ fn kill(task_id: &str) -> log::command::Kind {
     })
 }
 
-/// An agent, and a task on it whose command is pending.
+/// Returns operations that add an agent and launch a task on it, leaving a command pending.
 fn agent_and_task_operations() -> [Kind; 2] {
     let agent = log::Agent {
         agent_id: "A".into(),
@@ -152,7 +153,7 @@ fn agent_and_task_operations() -> [Kind; 2] {
 }
 
 proptest! {
-    // The hash of the state is over these bytes, and replicas of other releases compare it.
+    // The state hash covers these bytes, and is compared with replicas of other releases.
     #[test]
     fn task_encoding_matches_prost(task in task()) {
         let key = RecordKey::Task(task.framework_id.as_str().into(), task.task_id.as_str().into());

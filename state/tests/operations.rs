@@ -1,4 +1,4 @@
-//! Rules of single operations that Mesos' clients can see.
+//! Tests of the client-visible effects of individual operations.
 
 use bytes::Bytes;
 use tepui_state::{
@@ -16,7 +16,7 @@ fn apply(state: &mut ClusterState, kind: Kind) {
     state.check_invariants();
 }
 
-// Without the invariants, whose check costs as much as the state is large.
+// Skips the invariant check, whose cost is proportional to the size of the state.
 fn apply_unchecked(state: &mut ClusterState, kind: Kind) {
     let operation = log::Operation { kind: Some(kind) };
     state.apply(&operation).expect("known operation");
@@ -110,7 +110,7 @@ fn task_lifecycle() {
     assert_eq!(task.forwarded_state, Some(TaskState::TaskRunning as i32));
     assert_eq!(pending_sequences(&state, "A"), [1]);
 
-    // An acknowledgement of another status is none.
+    // An acknowledgement with a different uuid is ignored.
     for (uuid, waiting) in [(9, true), (1, false)] {
         let acknowledge = log::AcknowledgeTask {
             framework_id: "F".into(),
@@ -122,7 +122,7 @@ fn task_lifecycle() {
         assert_eq!(task.forwarded_state.is_some(), waiting);
     }
 
-    // Equal states in a row are one in the history, the newest.
+    // Of consecutive statuses with the same state, the history keeps only the newest.
     apply(
         &mut state,
         update("F", "T", TaskState::TaskRunning, 2, false),
@@ -145,7 +145,7 @@ fn task_lifecycle() {
     assert_eq!(completed.len(), 1);
     assert_eq!(completed[0].state, TaskState::TaskFinished as i32);
 
-    // The id may be used again.
+    // The task id can be reused.
     apply(&mut state, launch("F", "T", "A", 2));
     assert!(state.task(&"F".into(), &"T".into()).is_some());
 }
@@ -175,7 +175,7 @@ fn commands_stay_pending_until_confirmed() {
     apply(&mut state, confirm(u64::MAX));
     assert_eq!(state.pending_command_count(&"A".into()), 0);
 
-    // A registration anew, made from what the agent said, keeps the numbers rising.
+    // Registering again replaces the record, but must not reset the command sequence number.
     apply(&mut state, put_agent("A"));
     assert_eq!(state.agent(&"A".into()).expect("agent").last_command, 3);
 }
@@ -208,9 +208,9 @@ fn framework_removal_cascades() {
     assert_eq!(killed.state, TaskState::TaskKilled as i32);
     let last = killed.last_status().expect("status");
     assert_eq!(last.reason, Some(Reason::FrameworkRemoved as i32));
-    // What ended on its own keeps its end.
+    // A task that was already terminal keeps its state.
     assert_eq!(find_task("done").state, TaskState::TaskFailed as i32);
-    // The agent still has to be told of the launches.
+    // The launch commands stay pending for the agent.
     assert_eq!(pending_sequences(&state, "A"), [1, 2]);
 }
 
@@ -354,7 +354,8 @@ fn completed_tasks_have_a_size_limit_from_version_2() {
     const LARGE: usize = 1 << 20;
     let fitting = MAX_COMPLETED_TASK_BYTES / LARGE - 1;
 
-    // As long as masters of the first version may be there, all of them keep what these keep.
+    // At version 1 the cluster may include masters without the size limit, so no master enforces
+    // it.
     let mut state = state_with_running_task();
     for n in 0..20 {
         complete(&mut state, n, LARGE);
@@ -371,7 +372,7 @@ fn completed_tasks_have_a_size_limit_from_version_2() {
     }
     assert_eq!(state.hash(), loaded.hash());
 
-    // Ordinary ones all stay, and one that is larger than all may be alone.
+    // Tasks of normal size all fit. A task that exceeds the limit by itself is kept alone.
     for n in 21..21 + MAX_COMPLETED_TASKS {
         complete(&mut state, n, 8000);
     }
@@ -405,7 +406,7 @@ fn bulk_completion_keeps_the_last_tasks() {
     state.check_invariants();
     let completed: Vec<_> = state.completed_tasks(&"F".into()).collect();
     assert_eq!(completed.len(), MAX_COMPLETED_TASKS);
-    // As if one had ended after the other: what other releases remember is the same.
+    // The sequence numbers are as if the tasks had completed one by one, to match other releases.
     let newest = completed.last().expect("a full ring");
     assert_eq!(newest.ring_sequence, before + tasks as u64);
     assert_eq!(state.tasks_of_framework(&"F".into()).count(), 0);
@@ -414,7 +415,7 @@ fn bulk_completion_keeps_the_last_tasks() {
 #[test]
 fn unknown_malformed_or_diverged_entries_fail() {
     let mut state = state_with_running_task();
-    // Field 900 holds an operation of a release to come.
+    // Field 900 stands for an operation of a future release.
     let newer = [0xa2, 0x38, 0x00];
     let entry = [&[0x1a, newer.len() as u8][..], &newer].concat();
     let entry = decode_entry(&entry).expect("well formed");
@@ -434,7 +435,7 @@ fn unknown_malformed_or_diverged_entries_fail() {
     };
     state.apply_entry(&entry).expect("same hash");
     assert_eq!(state.cluster_time().0, 9);
-    // The same hash again: the clock moved, so the state is another one.
+    // Cluster time has advanced, so the same hash no longer matches.
     entry.cluster_time_ns = 1;
     let outcome = state.apply_entry(&entry);
     assert!(matches!(outcome, Err(ApplyError::Diverged { .. })));

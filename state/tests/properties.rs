@@ -1,4 +1,5 @@
-//! Random histories of operations: replicas agree, rows rebuild the state, dirty rows suffice.
+//! Property tests over random operation histories: replicas agree, the records rebuild the state,
+//! and flushing dirty records keeps the disk in sync.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,7 +15,7 @@ use tepui_state::{
     },
 };
 
-// Few ids, so that operations meet.
+// Few ids, so that operations often affect the same records.
 const ID_COUNT: u8 = 4;
 
 fn agent(n: u8) -> String {
@@ -51,7 +52,7 @@ fn status(state: u8, uuid: u8) -> log::TaskStatus {
     }
 }
 
-/// One operation of each kind, its ids and values from four numbers.
+/// Builds an operation of any kind, deriving its ids and values from four random numbers.
 fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
     let wall_time = f64::from(c);
     let framework_id = framework(a);
@@ -271,7 +272,7 @@ fn records(state: &ClusterState) -> BTreeMap<Bytes, Bytes> {
     state.records().collect()
 }
 
-// Writes what changed, as the rows' thread does.
+// Writes the dirty records, as the disk thread does.
 fn flush_dirty(state: &mut ClusterState, disk: &mut BTreeMap<Bytes, Bytes>) {
     for (key, record) in state.take_dirty().encode() {
         match record {
@@ -281,8 +282,8 @@ fn flush_dirty(state: &mut ClusterState, disk: &mut BTreeMap<Bytes, Bytes>) {
     }
 }
 
-// Masters of two releases are in one cluster while it is upgraded. The number is that of a release which kept all rows
-// decoded.
+// During a rolling upgrade, masters of two releases compare hashes. The expected value comes from a
+// release that keeps all records decoded.
 #[test]
 fn hashes_of_a_long_history_are_stable() {
     let (mut state, mut digest, mut random) = (ClusterState::new(), hash::SEED, hash::SEED);
@@ -298,7 +299,7 @@ fn hashes_of_a_long_history_are_stable() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    // One replica looks at the hash after every operation, the other one never before the end.
+    // One replica computes the hash after every operation, the other only at the end.
     #[test]
     fn replicas_agree(history in history()) {
         let (mut left, mut right) = (ClusterState::new(), ClusterState::new());
@@ -321,14 +322,14 @@ proptest! {
         for operation in &history {
             state.apply(operation).expect("known");
         }
-        // Any order must do.
+        // Loading must work in any order.
         let mut stored: Vec<_> = state.records().collect();
         stored.reverse();
         let mut loaded = ClusterState::load(stored).expect("valid records");
         loaded.check_invariants();
         prop_assert_eq!(loaded.dirty_len(), 0);
         prop_assert_eq!(loaded.hash(), state.hash());
-        // What is not in the rows would show in what comes after.
+        // State that is missing from the records would show up as a divergence in later operations.
         for operation in &tail {
             state.apply(operation).expect("known");
             loaded.apply(operation).expect("known");
@@ -348,7 +349,8 @@ proptest! {
             for (key, record) in state.take_dirty().encode() {
                 match record {
                     Some(record) => drop(disk.insert(key, record)),
-                    // What came and went since was never written, and need not be removed.
+                    // A record that was created and deleted since the last flush must not be
+                    // reported as deleted.
                     None => prop_assert!(disk.remove(&key).is_some()),
                 };
             }
@@ -356,7 +358,7 @@ proptest! {
         }
     }
 
-    // As on a leader: rows are shared and written, each at its own times.
+    // As on a leader, sharing and flushing of records happen independently of each other.
     #[test]
     fn no_change_is_lost_between_sharing_and_flushing(
         batches in proptest::collection::vec((history(), any::<bool>(), any::<bool>()), 1..8)
@@ -387,8 +389,8 @@ proptest! {
         committed.check_invariants();
     }
 
-    // The committed state holds the rows of the leader's machine, which goes on ahead of it, and
-    // writes down what changed all the same.
+    // The committed state shares the records of the leader's state machine, which runs ahead of it,
+    // and still flushes every change.
     #[test]
     fn shared_records_are_stored_once(batches in proptest::collection::vec(history(), 1..4)) {
         let mut committed = ClusterState::new();
@@ -415,7 +417,7 @@ proptest! {
         }
     }
 
-    // Who follows the changes alone has the same rows in the end.
+    // A consumer that applies only the diffs ends up with the same records.
     #[test]
     fn applying_diffs_reproduces_the_state(batches in proptest::collection::vec(history(), 1..4)) {
         let mut state = ClusterState::new();
@@ -448,7 +450,7 @@ proptest! {
         }
     }
 
-    // A copy is the leader's machine's state: neither disturbs the other.
+    // The leader's state machine works on a clone, which must not affect the original.
     #[test]
     fn clones_are_independent(history in history(), tail in history()) {
         let mut state = ClusterState::new();

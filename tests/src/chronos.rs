@@ -1,4 +1,4 @@
-//! A real `tepui-chronos` on a cluster.
+//! Runs a real `tepui-chronos` against a test cluster.
 
 use crate::{
     cluster::{Cluster, wait_for},
@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 use std::ops::Deref;
 
-/// Ended with its test.
+/// A `tepui-chronos` process, killed on drop.
 #[derive(Debug)]
 pub struct ChronosProcess(SchedulerProcess);
 
@@ -22,10 +22,11 @@ impl Deref for ChronosProcess {
 }
 
 impl ChronosProcess {
-    /// Starts it with these flags, and waits until somebody leads, this one or another of its name.
+    /// Starts the scheduler with the given flags and waits until it, or another instance with the
+    /// same framework name, is the leader.
     ///
     /// # Errors
-    /// When nobody does.
+    /// If no leader is elected in time.
     pub fn start(cluster: &Cluster, port: u16, flags: &[&str]) -> Result<ChronosProcess> {
         let master = cluster.master.address.to_string();
         let process =
@@ -37,10 +38,10 @@ impl ChronosProcess {
         Ok(ChronosProcess(process))
     }
 
-    /// Waits until the runs of a job that are remembered have ended so, the latest first.
+    /// Waits until the job's run history has exactly these statuses, most recent first.
     ///
     /// # Errors
-    /// With the runs as they are, when that does not come.
+    /// On timeout. The error includes the current runs.
     pub fn wait_for_runs(&self, job: &str, expected_statuses: &[&str]) -> Result<Vec<Value>> {
         let path = format!("/v1/scheduler/job/{job}/runs");
         let result = wait_for(job, DEFAULT_TIMEOUT, || {

@@ -1,5 +1,5 @@
-//! Ends what the tasks of a test left running. Tasks survive the death of their agent, so a
-//! test that ends with a task alive would leave it to the machine for ever.
+//! Cleans up tasks that a test left running. Tasks outlive their agent, so they would otherwise
+//! stay on the host indefinitely.
 
 use std::{
     collections::BTreeSet,
@@ -9,11 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long processes that were killed may take to disappear.
+/// How long to wait for killed processes to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Kills shims, processes and Docker containers of the agents whose folders are in `folder`,
-/// and removes their cgroups, and what they have in memory. The agents themselves must be dead.
+/// Kills the shims, processes and Docker containers of all agents with a work directory in `dir`,
+/// and removes their cgroups and tmpfs directories. The agents must already be dead.
 pub fn remove_leftovers(dir: &Path) {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let agents = entries.map(|it| it.path());
@@ -45,11 +45,11 @@ pub fn remove_leftovers(dir: &Path) {
     remove_containers(&ids);
 }
 
-/// An agent that is dead.
+/// The runtime state left behind by a killed agent.
 struct DeadAgent {
-    /// What its containers bear.
+    /// The ownership label of the agent's containers.
     owner: String,
-    /// Where their folders are.
+    /// On-disk parent of the per-container directories.
     runtime_dir: PathBuf,
     tmpfs_dirs: [PathBuf; 2],
 }
@@ -80,7 +80,7 @@ impl DeadAgent {
         names.filter_map(|it| it.into_string().ok()).collect()
     }
 
-    /// The cgroups of the containers, of version 1 and 2.
+    /// Returns the containers' cgroups, in both the v1 and v2 hierarchies.
     fn cgroups(&self) -> Vec<PathBuf> {
         let root = Path::new("/sys/fs/cgroup");
         let controllers = fs::read_dir(root).into_iter().flatten().flatten();
@@ -92,7 +92,8 @@ impl DeadAgent {
     }
 }
 
-/// Shims by their command line, and everything in the cgroups.
+/// Returns the PIDs of the agents' shims (found by command line) and of all processes in their
+/// cgroups.
 fn find_processes(agents: &[DeadAgent]) -> BTreeSet<i32> {
     let is_in_runtime_dir = |arg: &str| {
         let mut dirs = agents.iter().flat_map(DeadAgent::runtime_dirs);

@@ -1,4 +1,4 @@
-//! A cluster of the built binaries on loopback, in a temporary folder.
+//! A test cluster of the built binaries, on loopback and in a temporary directory.
 
 use crate::{cleanup, http};
 use anyhow::{Context, Result, bail, ensure};
@@ -12,10 +12,10 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// The folder of the built binaries: where cargo put this test's own.
+/// Returns the directory of the built binaries, derived from the path of this test executable.
 ///
 /// # Panics
-/// When the test does not lie in a target folder.
+/// If the path of the test executable cannot be determined.
 pub fn binary_dir() -> PathBuf {
     let mut dir = std::env::current_exe().expect("path of the test executable is unknown");
     dir.pop();
@@ -25,10 +25,10 @@ pub fn binary_dir() -> PathBuf {
     dir
 }
 
-/// The path of one binary.
+/// Returns the path of a built binary.
 ///
 /// # Panics
-/// When it was not built: `make test` builds all binaries before it runs the tests.
+/// If it has not been built. `make test` builds all binaries before it runs the tests.
 pub fn binary(name: &str) -> PathBuf {
     let path = binary_dir().join(name);
     assert!(
@@ -39,11 +39,11 @@ pub fn binary(name: &str) -> PathBuf {
     path
 }
 
-/// The Python that has pymesos, kazoo and a client of Chronos as they are on PyPI; installs them when
-/// they are not there.
+/// Returns a Python interpreter with the unmodified PyPI releases of pymesos, kazoo and a Chronos
+/// client, installing them if needed.
 ///
 /// # Errors
-/// When they cannot be had.
+/// If the installation fails.
 pub fn pymesos_python() -> Result<String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/pymesos.sh");
     let environment = binary_dir().join("pymesos-environment");
@@ -56,10 +56,10 @@ pub fn pymesos_python() -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// Has packages of Debian installed that a test needs.
+/// Installs the Debian packages that a test needs.
 ///
 /// # Errors
-/// When they cannot be had: nothing is left out silently.
+/// If the installation fails, so that no test is skipped silently.
 pub fn install_packages(packages: &[&str]) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/packages.sh");
     let status = Command::new(script).args(packages).status()?;
@@ -67,18 +67,18 @@ pub fn install_packages(packages: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Ports that the kernel gives to nobody by itself: a connection that some other test opens cannot
-/// take the port between this moment and the one at which a process listens on it.
+/// Ports below the kernel's ephemeral range, so that another test's outgoing connection cannot take
+/// a port between its selection and the `listen` call.
 const TEST_PORT_RANGE: std::ops::Range<u16> = 11_000..31_000;
 
-/// A port that was free a moment ago, and is given once by this process.
+/// Returns a currently free port that this process has not returned before.
 ///
 /// # Errors
-/// When loopback has none.
+/// If no loopback port in the range is free.
 pub fn free_port() -> Result<u16> {
     static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
     let size = u32::from(TEST_PORT_RANGE.end - TEST_PORT_RANGE.start);
-    // Tests are processes that run side by side: each begins somewhere else.
+    // Tests run as concurrent processes, so each starts at a different offset.
     let start_offset = std::process::id().wrapping_mul(7919);
     for _ in 0..size {
         let next = u32::from(NEXT_OFFSET.fetch_add(1, Ordering::Relaxed));
@@ -90,10 +90,10 @@ pub fn free_port() -> Result<u16> {
     bail!("loopback has no free port in {TEST_PORT_RANGE:?}")
 }
 
-/// Asks `condition` until it holds.
+/// Polls `condition` until it returns a value.
 ///
 /// # Errors
-/// With the last answer when it does not hold within `patience`.
+/// If `timeout` expires. The error includes that of the last attempt, if any.
 pub fn wait_for<T>(
     description: &str,
     timeout: Duration,
@@ -111,58 +111,58 @@ pub fn wait_for<T>(
                 _ => bail!("timed out waiting for {description}"),
             };
         }
-        // The condition is asked again, not assumed, after this pause.
+        // Poll interval.
         std::thread::park_timeout(Duration::from_millis(10));
     }
 }
 
-/// A process that is ended with its test.
+/// A master or agent process, killed on drop.
 #[derive(Debug)]
 pub struct DaemonProcess {
     child: Child,
-    /// Where it listens.
+    /// The listen address.
     pub address: SocketAddr,
-    /// Its `--work_dir`.
+    /// The value of `--work_dir`.
     pub work_dir: PathBuf,
-    /// What it wrote.
+    /// The file that captures stdout and stderr.
     pub log: PathBuf,
 }
 
 impl DaemonProcess {
-    /// The process id.
+    /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// `kill -9`, and waits until it is gone.
+    /// Sends `SIGKILL` and waits for the process to exit.
     ///
     /// # Errors
-    /// When it cannot be waited for.
+    /// If waiting fails.
     pub fn kill(&mut self) -> Result<()> {
-        // Killing a process that has ended already is not an error here.
+        // The process may have exited already.
         let _ = self.child.kill();
         self.child.wait()?;
         Ok(())
     }
 
-    /// Sends a signal by number.
+    /// Sends a signal.
     ///
     /// # Errors
-    /// When the process is gone.
+    /// If the process does not exist.
     pub fn signal(&self, signal: rustix::process::Signal) -> Result<()> {
         let pid = rustix::process::Pid::from_child(&self.child);
         Ok(rustix::process::kill_process(pid, signal)?)
     }
 
-    /// Whether it has ended, and how.
+    /// Returns the exit status, or `None` while the process is running.
     ///
     /// # Errors
-    /// When it cannot be asked.
+    /// If the status cannot be queried.
     pub fn exit_status(&mut self) -> Result<Option<std::process::ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
-    /// The last that it wrote, for who reads of a failed test.
+    /// Returns the last 60 lines of the log, for diagnosing a failed test.
     pub fn log_tail(&self) -> String {
         let output = self.output();
         let lines: Vec<&str> = output.lines().collect();
@@ -170,7 +170,7 @@ impl DaemonProcess {
         format!("--- tail of {} ---\n{tail}", self.log.display())
     }
 
-    /// What it wrote so far.
+    /// Returns everything logged so far.
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -185,22 +185,22 @@ impl Drop for DaemonProcess {
     }
 }
 
-/// One master and some agents.
+/// A single master and any number of agents.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The master.
+    /// The master process.
     pub master: DaemonProcess,
-    /// The agents, in the order in which they were started.
+    /// The agent processes, in start order.
     pub agents: Vec<DaemonProcess>,
     temp_dir: TempDir,
     master_flags: Vec<String>,
 }
 
 impl Cluster {
-    /// Starts a master with the flags given, and waits until it serves.
+    /// Starts a master with the given flags and waits until it serves requests.
     ///
     /// # Errors
-    /// When it does not.
+    /// If the master fails to start in time.
     pub fn start(master_flags: &[&str]) -> Result<Cluster> {
         let dir = tempfile::Builder::new().prefix("tepui-test-").tempdir()?;
         let flags: Vec<String> = master_flags.iter().map(|it| (*it).to_owned()).collect();
@@ -215,25 +215,25 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The folder of everything that the cluster writes.
+    /// Returns the directory that holds all work directories and logs.
     pub fn dir(&self) -> &Path {
         self.temp_dir.path()
     }
 
-    /// Starts an agent and waits until the master has it.
+    /// Starts an agent, waits until it has registered, and returns its index.
     ///
     /// # Errors
-    /// When it does not register.
+    /// If the agent does not register in time.
     pub fn add_agent(&mut self, flags: &[&str]) -> Result<usize> {
         let index = self.start_agent(flags)?;
         self.wait_for_agent(self.agents[index].address)?;
         Ok(index)
     }
 
-    /// Starts an agent and does not ask the master for it.
+    /// Starts an agent without waiting for it to register, and returns its index.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If the process cannot be spawned.
     pub fn start_agent(&mut self, flags: &[&str]) -> Result<usize> {
         let index = self.agents.len();
         let work_dir = self.temp_dir.path().join(format!("agent-{index}"));
@@ -242,10 +242,10 @@ impl Cluster {
         Ok(index)
     }
 
-    /// Starts the agent again that was killed, with the flags given.
+    /// Kills an agent if it is running, and restarts it with the given flags.
     ///
     /// # Errors
-    /// When it does not come back.
+    /// If the agent does not reregister in time.
     pub fn restart_agent(&mut self, index: usize, flags: &[&str]) -> Result<()> {
         let old = &mut self.agents[index];
         old.kill()?;
@@ -256,10 +256,10 @@ impl Cluster {
         self.wait_for_agent(address)
     }
 
-    /// Starts the master again that was killed, at the same address.
+    /// Kills the master if it is running, and restarts it at the same address.
     ///
     /// # Errors
-    /// When it does not serve again.
+    /// If the master does not serve requests in time.
     pub fn restart_master(&mut self) -> Result<()> {
         self.master.kill()?;
         let port = self.master.address.port();
@@ -273,16 +273,16 @@ impl Cluster {
             let health = r#"{"type":"GET_HEALTH"}"#;
             let json = [("Content-Type", "application/json")];
             let response = http::send(address, "POST", "/api/v1", &json, health.as_bytes())?;
-            // One that asks who we are serves, too.
+            // A master that requires authentication (401) is also serving.
             Ok([200, 401].contains(&response.status).then_some(()))
         })
         .with_context(|| self.master.output())
     }
 
-    /// Waits until the master has an active agent at `address`.
+    /// Waits until the master lists an active agent at `address`.
     ///
     /// # Errors
-    /// When it does not come.
+    /// On timeout.
     pub fn wait_for_agent(&self, address: SocketAddr) -> Result<()> {
         let pid = format!("slave(1)@{address}");
         wait_for("the agent", http::DEFAULT_TIMEOUT, || {

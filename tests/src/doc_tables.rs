@@ -1,11 +1,13 @@
-//! Pages of `docs/` that say what becomes of each row of an API that somebody else had: its endpoints, parameters,
-//! fields.
+//! Generates and checks the support tables in `docs/`, which state how each endpoint, parameter and
+//! field of an upstream API is handled.
 
 use anyhow::{Context, Result, ensure};
 use std::{fmt::Write as _, path::Path};
 
-/// Kind, scope and name (of endpoints: method) of rows, what is here, and the test that shows it: its file and its name. `*` at an
-/// end is anything. The first that fits counts.
+/// A support rule: kind, scope and name (the method, for endpoints) of the API items it covers,
+/// their support status, and the test that demonstrates it (file and function name).
+///
+/// A trailing `*` matches any suffix. The first matching rule wins.
 pub type SupportRule = (
     &'static str,
     &'static str,
@@ -14,28 +16,30 @@ pub type SupportRule = (
     &'static str,
 );
 
-/// A page, and what it is made of.
+/// A documentation page with support tables, and the inputs that generate them.
 #[derive(Debug)]
 pub struct SupportPage {
-    /// All rows, below `tests/golden`. Their first columns are kind, scope, name and method.
+    /// TSV inventory of the API, relative to `tests/golden`. The first columns are kind, scope,
+    /// name and method.
     pub api_inventory: &'static str,
-    /// Below `docs`. Its tables begin at the first title of `kinds`.
+    /// Path of the page, relative to `docs`. The generated tables start at the first heading in
+    /// `kinds`.
     pub page: &'static str,
-    /// A table for each: the kind of its rows, and its title.
+    /// The item kind and heading of each table.
     pub kinds: &'static [(&'static str, &'static str)],
-    /// What is decided.
+    /// The support rules, in matching order.
     pub rules: &'static [SupportRule],
-    /// Whether another page or test looks after a row of this kind and scope.
+    /// Returns whether items of this kind and scope are covered by another page or test.
     pub is_covered_elsewhere: fn(&str, &str) -> bool,
-    /// How people know the path of a row.
+    /// Returns the path of an item as users know it.
     pub display_path: fn(&[&str]) -> String,
 }
 
 impl SupportPage {
-    /// Compares the page with what is decided; `UPDATE=1` writes its tables.
+    /// Checks that the page matches the rules. With `UPDATE=1`, rewrites its tables instead.
     ///
     /// # Errors
-    /// A row without a state, a state without a row or a test, or a page that says something else.
+    /// If an item has no rule, a rule has no item or test, or the page is out of date.
     pub fn check(&self) -> Result<()> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let api = std::fs::read_to_string(root.join("tests/golden").join(self.api_inventory))?;
@@ -72,7 +76,8 @@ impl SupportPage {
         self.compare_or_update(&root, &(tables.trim_end().to_owned() + "\n"))
     }
 
-    /// What stands for each row, and its rule. Fields of a type that fare alike are one.
+    /// Returns the label and rule index of each table line. Consecutive fields of one type that
+    /// match the same rule share a line.
     fn table_lines<'a>(
         &self,
         rows: impl Iterator<Item = &'a Vec<&'a str>>,
@@ -96,7 +101,7 @@ impl SupportPage {
                 _ if name.is_empty() => format!("`{scope}`"),
                 _ => format!("`{name}`"),
             };
-            // The same header at another path.
+            // Skips a header that is repeated for another path.
             if lines.last().is_some_and(|it| it.0 == label) {
                 continue;
             }
@@ -138,7 +143,7 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// A test as a cell of the table; it has to be there.
+/// Returns a table cell that links to a test, after checking that the test exists.
 fn test_link_cell(root: &Path, test: &str) -> Result<String> {
     let (file, name) = test
         .split_once(' ')

@@ -1,9 +1,9 @@
-//! Comparison with exchanges recorded from a real Mesos.
+//! Golden tests: comparison with HTTP exchanges recorded from a real Mesos.
 //!
-//! What is compared: the status, the headers that were recorded, and the shape of JSON
-//! bodies: which paths exist and of which type their values are. Values such as ids and
-//! times differ; where a value is part of the contract, a test of its own says so. A
-//! deliberate difference stands in `golden/differences.tsv` with its reason.
+//! The status, the recorded headers and the shape of JSON bodies (paths and value types) are
+//! compared. Values such as IDs and timestamps vary and are ignored; a value that is part of the
+//! contract has a dedicated test. Intentional differences are listed with their reasons in
+//! `golden/differences.tsv`.
 
 use crate::http::{self, Response};
 use anyhow::{Context, Result};
@@ -17,30 +17,30 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Folder of the recorded exchanges.
+/// Returns the directory of the recordings.
 pub fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden")
 }
 
-/// One recorded exchange.
+/// A recorded request and its response.
 #[derive(Debug, Clone)]
 pub struct RecordedExchange {
-    /// File without its ending.
+    /// Name of the recording file, without extension.
     pub file: String,
-    /// What the request is.
+    /// Short description of the request.
     pub name: String,
     /// `master` or `agent`.
     pub server: String,
-    /// As recorded.
+    /// The recorded request.
     pub request: Value,
-    /// As recorded.
+    /// The recorded response.
     pub response: Value,
 }
 
-/// The exchanges of one file, with `replacements` of recorded ids by live ones.
+/// Loads the exchanges of one file, applying `replacements` from recorded to live IDs.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// If the file cannot be read.
 pub fn load(file: &str, replacements: &BTreeMap<String, String>) -> Result<Vec<RecordedExchange>> {
     let path = golden_dir().join(format!("{file}.jsonl"));
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
@@ -61,11 +61,11 @@ pub fn load(file: &str, replacements: &BTreeMap<String, String>) -> Result<Vec<R
 }
 
 impl RecordedExchange {
-    /// The same with recorded ids replaced by live ones; in the response too, where ids
-    /// are names of fields.
+    /// Returns a copy with recorded IDs replaced by live ones. The response is included because IDs
+    /// occur there as field names.
     ///
     /// # Errors
-    /// When a replacement breaks the JSON.
+    /// If a replacement produces invalid JSON.
     pub fn with_replacements(
         &self,
         replacements: &BTreeMap<String, String>,
@@ -86,13 +86,13 @@ impl RecordedExchange {
         })
     }
 
-    /// What the lines of `differences.tsv` call it.
+    /// Returns the name that identifies this exchange in `differences.tsv`.
     pub fn title(&self) -> String {
         format!("{}: {}", self.file, self.name)
     }
 }
 
-/// A compressed body holds recorded ids too: it is unpacked, changed and packed again.
+/// Applies `replacements` inside a gzip-compressed request body.
 fn replace_in_gzip(request: &mut Value, replacements: &BTreeMap<String, String>) -> Result<()> {
     let Some(body) = request["body_base64"].as_str() else {
         return Ok(());
@@ -103,7 +103,7 @@ fn replace_in_gzip(request: &mut Value, replacements: &BTreeMap<String, String>)
         .read_to_string(&mut text)
         .is_err()
     {
-        // Not compressed: what is wrong about it must stay so.
+        // Not valid gzip: the body is malformed on purpose and must stay so.
         return Ok(());
     }
     for (recorded, live) in replacements {
@@ -115,10 +115,11 @@ fn replace_in_gzip(request: &mut Value, replacements: &BTreeMap<String, String>)
     Ok(())
 }
 
-/// Repeats the recorded request. `None` when the server closes without an answer.
+/// Replays the recorded request. Returns `None` if the server closes the connection without a
+/// response.
 ///
 /// # Errors
-/// When the server cannot be reached.
+/// If the server is unreachable.
 pub fn replay(exchange: &RecordedExchange, address: SocketAddr) -> Result<Option<Response>> {
     let request = &exchange.request;
     if let Some(raw) = request["raw"].as_str() {
@@ -152,7 +153,7 @@ pub fn replay(exchange: &RecordedExchange, address: SocketAddr) -> Result<Option
     http::exchange(address, &http::request_bytes(method, path, &headers, &body))
 }
 
-/// Type of every value by its path; elements of an array share one path.
+/// Returns the value types at each JSON path. The elements of an array share one path.
 pub fn json_shape(value: &Value) -> BTreeMap<String, BTreeSet<&'static str>> {
     let mut shape = BTreeMap::new();
     collect_shape(value, "$", &mut shape);
@@ -185,8 +186,8 @@ fn collect_shape(value: &Value, path: &str, shape: &mut BTreeMap<String, BTreeSe
     }
 }
 
-/// What two bodies do not have in common: `-path` only recorded, `+path` only ours,
-/// `~path` another type.
+/// Returns the differences in shape between two bodies: `-path` is only in the recording, `+path`
+/// is only in the actual body, and `~path` has a different type.
 pub fn compare(recorded: &Value, actual: &Value) -> Vec<String> {
     let (recorded, actual) = (json_shape(recorded), json_shape(actual));
     let mut findings = Vec::new();
@@ -201,7 +202,7 @@ pub fn compare(recorded: &Value, actual: &Value) -> Vec<String> {
     }
     let added = actual.keys().filter(|path| !recorded.contains_key(*path));
     findings.extend(added.map(|path| format!("+{path}")));
-    // A missing or an additional object is one difference, not one per field of it.
+    // Reports a missing or extra object once, not once per field.
     let roots: Vec<String> = findings.clone();
     findings.retain(|finding| {
         !roots.iter().any(|root| {
@@ -215,11 +216,11 @@ pub fn compare(recorded: &Value, actual: &Value) -> Vec<String> {
     findings
 }
 
-/// What stands as the finding of an exchange that cannot be repeated.
+/// The finding that marks an exchange as impossible to replay.
 const NOT_REPLAYED: &str = "not replayed";
 
-/// The deliberate differences: lines of `exchange pattern TAB finding pattern TAB reason`;
-/// `*` in a pattern stands for anything.
+/// The intentional differences from Mesos. Each line has the form `exchange pattern TAB finding
+/// pattern TAB reason`; `*` in a pattern matches anything.
 #[derive(Debug)]
 pub struct KnownDifferences {
     patterns: Vec<(String, String)>,
@@ -229,7 +230,7 @@ impl KnownDifferences {
     /// Reads `golden/differences.tsv`.
     ///
     /// # Errors
-    /// When it cannot be read, or a line has no reason.
+    /// If the file cannot be read or a line does not have three columns.
     pub fn load() -> Result<KnownDifferences> {
         let text = std::fs::read_to_string(golden_dir().join("differences.tsv"))?;
         let mut patterns = Vec::new();
@@ -246,14 +247,15 @@ impl KnownDifferences {
         Ok(KnownDifferences { patterns })
     }
 
-    /// Whether the exchange cannot be repeated at all: its finding is `not replayed`.
+    /// Returns whether the exchange is marked `not replayed`.
     pub fn should_skip(&self, exchange: &str) -> bool {
         self.patterns
             .iter()
             .any(|(pattern, finding)| finding == NOT_REPLAYED && glob_matches(pattern, exchange))
     }
 
-    /// The findings that nobody meant, each with the exchange that it is about.
+    /// Returns the findings that are not known differences, each prefixed with the exchange's
+    /// title.
     pub fn unexpected(&self, exchange: &str, findings: Vec<String>) -> Vec<String> {
         findings
             .into_iter()
@@ -262,7 +264,7 @@ impl KnownDifferences {
             .collect()
     }
 
-    /// Whether the finding is deliberate.
+    /// Returns whether the finding is an intentional difference.
     pub fn allows(&self, exchange: &str, finding: &str) -> bool {
         self.patterns
             .iter()
@@ -272,7 +274,7 @@ impl KnownDifferences {
     }
 }
 
-/// Whether `text` fits `pattern`, in which `*` stands for anything.
+/// Returns whether `text` matches `pattern`, in which `*` matches any substring.
 fn glob_matches(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
@@ -287,7 +289,7 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// Everything about the answer that differs from the recorded one and is not deliberate.
+/// Returns all unexpected differences between the response and the recording.
 pub fn check(
     exchange: &RecordedExchange,
     response: Option<&Response>,
@@ -318,7 +320,7 @@ pub fn check(
     differences.unexpected(&exchange.title(), findings)
 }
 
-/// Headers whose value is the contract; others need only be there.
+/// Headers whose value must match. Other recorded headers only need to be present.
 const EXACT_VALUE_HEADERS: &[&str] = &[
     "content-type",
     "allow",

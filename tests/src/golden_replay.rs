@@ -1,9 +1,8 @@
-//! The life of the framework in the recordings, told again to our own cluster: its
-//! calls in their order, with live ids in place of the recorded ones.
+//! Replays the recorded framework session against a live cluster: the same calls in the same order,
+//! with live IDs substituted for the recorded ones.
 //!
-//! A recorded call names ids that came in a recorded event: the offer that it accepts,
-//! the update that it acknowledges. The story waits for the live event of the same kind
-//! and puts its ids in their place.
+//! A recorded call refers to IDs from a recorded event, such as the offer it accepts or the update
+//! it acknowledges. The replay waits for the corresponding live event and substitutes its IDs.
 
 use crate::{
     cluster::{Cluster, wait_for},
@@ -15,42 +14,43 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
-/// The id of the recorded master: the beginning of the ids that it gave out.
+/// The ID of the recorded master, which prefixes all IDs that it assigned.
 const RECORDED_MASTER_ID: &str = "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a";
 
 /// `--work_dir` of the recorded agent.
 const RECORDED_WORK_DIR: &str = "/var/lib/mesos/a";
 
-/// What an offer must have for the largest of the recorded launches.
+/// CPUs needed by the largest recorded launch.
 const MIN_OFFER_CPUS: f64 = 4.0;
 
-/// Tasks of this name never were: the story asks for them to know how far it has read.
+/// Prefix of nonexistent task IDs. The replay reconciles them to mark a position in the event
+/// stream.
 const MARKER_TASK_PREFIX: &str = "story-mark-";
 
-/// How long the event may take that a recorded call answers; tasks sleep two seconds.
+/// How long to wait for the event that triggers a recorded call. Tasks sleep for two seconds.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The framework, and what was found so far.
+/// A replay in progress: the live framework and the differences found so far.
 #[derive(Debug)]
 pub struct GoldenReplay<'a> {
     cluster: &'a Cluster,
-    /// What an operator who subscribed before the framework is told.
+    /// An operator event stream, opened before the framework subscribes.
     operator_stream: http::StreamingResponse,
-    /// The subscription that the recorded calls go through.
+    /// The subscription used for the recorded calls.
     pub scheduler: TestScheduler,
     differences: KnownDifferences,
     replacements: BTreeMap<String, String>,
-    /// The statuses of the recorded stream that have a uuid, by it.
+    /// The recorded status updates that have a UUID, keyed by it.
     recorded_statuses: BTreeMap<String, Value>,
-    /// Differences that nobody meant.
+    /// Unexpected differences from the recording.
     pub findings: Vec<String>,
 }
 
 impl<'a> GoldenReplay<'a> {
-    /// Subscribes as the recorded framework did. The cluster has one agent.
+    /// Subscribes as the recorded framework did. The cluster must have one agent.
     ///
     /// # Errors
-    /// When the subscription is refused or the recording cannot be read.
+    /// If the subscription is rejected or the recording cannot be read.
     pub fn start(cluster: &'a Cluster) -> Result<GoldenReplay<'a>> {
         let recorded = load_stream("streams-scheduler-json")?;
         let info = &recorded.request["json"]["subscribe"]["framework_info"];
@@ -91,10 +91,11 @@ impl<'a> GoldenReplay<'a> {
         })
     }
 
-    /// Repeats recorded exchanges and notes what differs.
+    /// Replays recorded exchanges and adds their differences to the findings. A missing trigger
+    /// event is a finding too.
     ///
     /// # Errors
-    /// When an event does not come that a recorded call answers, or there is no answer.
+    /// If a request cannot be built or sent.
     pub fn replay(&mut self, exchanges: &[RecordedExchange]) -> Result<()> {
         for exchange in exchanges {
             if self.differences.should_skip(&exchange.title()) {
@@ -118,7 +119,7 @@ impl<'a> GoldenReplay<'a> {
         Ok(())
     }
 
-    /// Waits for the event that made the recorded framework send this call.
+    /// Waits for the event that caused the recorded framework to send this call, and maps its IDs.
     fn wait_for_trigger(&mut self, request: &Value) -> Result<()> {
         let call = &request["json"];
         if let Some(uuid) = call["acknowledge"]["uuid"].as_str() {
@@ -150,7 +151,7 @@ impl<'a> GoldenReplay<'a> {
         Ok(())
     }
 
-    /// The live update of the same task to the same state.
+    /// Waits for the live update with the same task and state as a recorded one.
     fn wait_for_matching_update(&mut self, recorded: &Value) -> Result<Value> {
         let description = format!("{} of {}", recorded["state"], recorded["task_id"]);
         let event = self
@@ -165,7 +166,8 @@ impl<'a> GoldenReplay<'a> {
         Ok(event["update"]["status"].clone())
     }
 
-    /// Reads every event that the master has sent so far: up to the answer to a question.
+    /// Reads all events that the master has sent so far, by reconciling a marker task and waiting
+    /// for the reply.
     fn drain_events(&mut self) -> Result<()> {
         let task = format!("{MARKER_TASK_PREFIX}{}", self.scheduler.received.len());
         let tasks = json!([{ "task_id": { "value": task } }]);
@@ -178,7 +180,7 @@ impl<'a> GoldenReplay<'a> {
         Ok(())
     }
 
-    /// The id of an offer that is large enough and still stands.
+    /// Returns the ID of an offer that is large enough and has not been rescinded.
     fn wait_for_usable_offer(&mut self) -> Result<String> {
         self.drain_events()?;
         loop {
@@ -205,17 +207,17 @@ impl<'a> GoldenReplay<'a> {
         }
     }
 
-    /// Sends a scheduler call that the recording shows only by its effect.
+    /// Sends a scheduler call that is not in the recording, although its effect is.
     ///
     /// # Errors
-    /// When the master does not answer 202.
+    /// If the master does not return 202.
     pub fn call(&self, call: &Value) -> Result<()> {
         let call = self.with_live_ids(&call.to_string());
         self.scheduler
             .call_expecting_accepted(serde_json::from_str(&call)?)
     }
 
-    /// The text with live ids in place of the recorded ones.
+    /// Returns `text` with recorded IDs replaced by live ones.
     fn with_live_ids(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for (recorded, live) in &self.replacements {
@@ -224,10 +226,10 @@ impl<'a> GoldenReplay<'a> {
         text
     }
 
-    /// Another framework subscribes, and goes for good.
+    /// Subscribes another framework, disconnects it, and waits until the master has removed it.
     ///
     /// # Errors
-    /// When it is refused or stays.
+    /// If the subscription is rejected or the framework is not removed in time.
     pub fn run_transient_framework(&self, info: &Value) -> Result<()> {
         let transient = TestScheduler::subscribe(self.cluster.master.address, info.clone())?;
         let id = transient.framework_id.clone();
@@ -243,10 +245,10 @@ impl<'a> GoldenReplay<'a> {
         })
     }
 
-    /// Sends an operator's write that the recording shows only by its effect.
+    /// Sends an operator write that is not in the recording, although its effect is.
     ///
     /// # Errors
-    /// When it is refused.
+    /// If the request is rejected.
     pub fn operator_write(&self, method: &str, path: &str, body: &str) -> Result<()> {
         let body = self.with_live_ids(body);
         let content_type = match body.starts_with(['{', '[']) {
@@ -266,11 +268,11 @@ impl<'a> GoldenReplay<'a> {
         Ok(())
     }
 
-    /// Subscribes again with the same id, as the recorded framework did, and returns the
-    /// first subscription with all of its events.
+    /// Resubscribes with the same framework ID, as the recorded framework did, and returns the old
+    /// subscription with all of its events.
     ///
     /// # Errors
-    /// When the new subscription is refused or the old one does not end.
+    /// If the new subscription is rejected or the old one is not closed.
     pub fn fail_over(&mut self) -> Result<TestScheduler> {
         let recorded = load_stream("streams-scheduler-json-failed-over")?
             .with_replacements(&self.replacements)?;
@@ -283,10 +285,10 @@ impl<'a> GoldenReplay<'a> {
         Ok(first)
     }
 
-    /// Waits for an offer and leaves it where it is.
+    /// Waits for an offer and leaves it outstanding.
     ///
     /// # Errors
-    /// When none comes.
+    /// On timeout.
     pub fn wait_for_offer(&mut self) -> Result<()> {
         let offers = |event: &Value| event["type"] == "OFFERS";
         self.scheduler
@@ -294,11 +296,11 @@ impl<'a> GoldenReplay<'a> {
             .map(drop)
     }
 
-    /// Repeats the recorded subscription of `file` and returns its events, which the
-    /// server ends.
+    /// Replays the subscription recorded in `file` and returns all events until the server closes
+    /// the stream.
     ///
     /// # Errors
-    /// When it is refused with a status or does not end.
+    /// If the status is not 200 or the stream is not closed.
     pub fn replay_stream(&self, file: &str) -> Result<Vec<Value>> {
         let recorded = load_stream(file)?.with_replacements(&self.replacements)?;
         let mut stream = open_stream(self.cluster, &recorded.request)?;
@@ -309,10 +311,10 @@ impl<'a> GoldenReplay<'a> {
         Ok(events)
     }
 
-    /// What the operator was told until this framework was gone.
+    /// Returns the operator events up to the removal of the named framework.
     ///
     /// # Errors
-    /// When the stream ends before.
+    /// If the stream ends earlier.
     pub fn operator_events(&mut self, framework: &str) -> Result<Vec<Value>> {
         let mut events = Vec::new();
         loop {
@@ -329,11 +331,11 @@ impl<'a> GoldenReplay<'a> {
         }
     }
 
-    /// Learns the live containers of the executors that a recorded agent shows: those of
-    /// tasks that never ran are in no update.
+    /// Maps the container IDs in a recorded agent state to live ones. This is needed for tasks that
+    /// never ran, whose container IDs appear in no status update.
     ///
     /// # Errors
-    /// When the agent does not answer.
+    /// If the agent does not respond.
     pub fn map_container_ids(&mut self, recorded: &[RecordedExchange]) -> Result<()> {
         let containers = |state: &Value| -> BTreeMap<String, String> {
             let frameworks = state["frameworks"].as_array().into_iter().flatten();
@@ -357,10 +359,10 @@ impl<'a> GoldenReplay<'a> {
         Ok(())
     }
 
-    /// Notes where a stream's events differ from those of a recorded one.
+    /// Compares live events with a recorded stream and adds the differences to the findings.
     ///
     /// # Errors
-    /// When the recording cannot be read.
+    /// If the recording cannot be read.
     pub fn compare_stream(&mut self, file: &str, live: &[Value]) -> Result<()> {
         let recorded: Vec<Value> = recorded_events(&load_stream(file)?).cloned().collect();
         let boundary_events = |events: &[Value]| {
@@ -395,7 +397,8 @@ impl<'a> GoldenReplay<'a> {
                     .extend(self.differences.unexpected(&title, findings));
                 continue;
             };
-            // Of the others, how many come depends on the moment.
+            // Only task and framework events are compared one by one. The number of other events
+            // depends on timing.
             let ordered = subject.contains(' ');
             let findings = compare_events(recorded, live, ordered);
             self.findings
@@ -411,8 +414,8 @@ impl<'a> GoldenReplay<'a> {
     }
 }
 
-/// What the events of one subject must have in common: when they are `counted` the order
-/// and the shape of each, otherwise the shape of all together.
+/// Compares the events of one subject. If `ordered`, their order and individual shapes must match;
+/// otherwise only their combined shape.
 fn compare_events(recorded: &[&Value], live: &[&Value], ordered: bool) -> Vec<String> {
     let summary =
         |events: &[&Value]| -> Vec<String> { events.iter().map(|it| event_summary(it)).collect() };
@@ -433,7 +436,7 @@ fn compare_events(recorded: &[&Value], live: &[&Value], ordered: bool) -> Vec<St
         .collect()
 }
 
-/// The type of an event, and for what tells of a task its state, source and reason.
+/// Returns an event's type, followed for task updates by state, source and reason.
 fn event_summary(event: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut kind = text(&event["type"]);
@@ -448,7 +451,7 @@ fn event_summary(event: &Value) -> String {
     kind
 }
 
-/// The events by the task or framework that they tell of, or else by their type.
+/// Groups events by the task or framework they concern, or otherwise by type.
 fn group_by_subject(events: &[Value]) -> BTreeMap<String, Vec<&Value>> {
     let mut subjects: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
     for event in events {
@@ -480,10 +483,10 @@ fn group_by_subject(events: &[Value]) -> BTreeMap<String, Vec<&Value>> {
     subjects
 }
 
-/// The one exchange of a file of streams.
+/// Loads the single exchange of a stream recording.
 ///
 /// # Errors
-/// When the file cannot be read or is empty.
+/// If the file cannot be read or is empty.
 pub fn load_stream(file: &str) -> Result<RecordedExchange> {
     let exchanges = golden::load(file, &BTreeMap::new())?;
     exchanges
@@ -492,7 +495,7 @@ pub fn load_stream(file: &str) -> Result<RecordedExchange> {
         .context("the recording is empty")
 }
 
-/// Sends a recorded subscription and reads the head of its answer.
+/// Sends a recorded subscription request and reads the response headers.
 fn open_stream(cluster: &Cluster, request: &Value) -> Result<http::StreamingResponse> {
     let headers = [
         ("Content-Type", "application/json"),
@@ -513,7 +516,7 @@ fn stream_id(exchange: &RecordedExchange) -> String {
     id.unwrap_or_default().to_owned()
 }
 
-/// The events of a recorded stream.
+/// Returns the events of a recorded stream.
 fn recorded_events(exchange: &RecordedExchange) -> impl Iterator<Item = &Value> {
     let records = exchange.response["records"].as_array();
     records.into_iter().flatten().map(|record| &record["body"])

@@ -1,5 +1,5 @@
-//! A small HTTP/1.1 client on a blocking socket, made for tests: it sends exactly the
-//! headers it is given and shows chunk boundaries.
+//! A minimal blocking HTTP/1.1 client for tests. It sends exactly the headers it is given and
+//! exposes chunk boundaries.
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -9,38 +9,38 @@ use std::{
     time::Duration,
 };
 
-/// How long any answer may take before the test fails.
+/// How long a test waits for anything before it fails.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a single answer may take; one that does not come counts as none.
+/// Read timeout for a single response. A timeout is treated as no response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An answer.
+/// A complete HTTP response.
 #[derive(Debug)]
 pub struct Response {
     /// Status code.
     pub status: u16,
-    /// Header names in lower case.
+    /// Headers, with lowercase names.
     pub headers: Vec<(String, String)>,
-    /// The body, without transfer encoding.
+    /// The body, with the transfer encoding removed.
     pub body: Vec<u8>,
 }
 
 impl Response {
-    /// The first header of this name.
+    /// Returns the first header with this name.
     pub fn header(&self, name: &str) -> Option<&str> {
         find_header(&self.headers, name)
     }
 
-    /// The body as text.
+    /// Returns the body as a string.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON.
+    /// Parses the body as JSON.
     ///
     /// # Errors
-    /// When it is not JSON.
+    /// If the body is not valid JSON.
     pub fn json(&self) -> Result<Value> {
         serde_json::from_slice(&self.body)
             .with_context(|| format!("not JSON ({}): {:?}", self.status, self.text()))
@@ -54,7 +54,7 @@ fn find_header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a st
         .map(|(_, value)| value.as_str())
 }
 
-/// The bytes of a request; Host and Content-Length are added.
+/// Serializes a request, adding `Host` and `Content-Length`.
 pub fn request_bytes(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Vec<u8> {
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: test\r\n");
     for (name, value) in headers {
@@ -69,36 +69,36 @@ pub fn request_bytes(method: &str, path: &str, headers: &[(&str, &str)], body: &
     bytes
 }
 
-/// A connection that is used for one exchange after the other.
+/// A connection that is reused for sequential requests.
 #[derive(Debug)]
 pub struct KeepAliveConnection(BufReader<TcpStream>);
 
 impl KeepAliveConnection {
-    /// Connects.
+    /// Connects to `address`.
     ///
     /// # Errors
-    /// When the server cannot be reached.
+    /// If the server is unreachable.
     pub fn open(address: SocketAddr) -> Result<KeepAliveConnection> {
         let stream = connect(address)?;
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         Ok(KeepAliveConnection(BufReader::new(stream)))
     }
 
-    /// Sends one request and reads the whole answer. `None` when the server closes the
-    /// connection without one.
+    /// Sends one request and reads the whole response. Returns `None` if the server closes the
+    /// connection without responding.
     ///
     /// # Errors
-    /// When the server answers what is not HTTP.
+    /// If the response is not valid HTTP.
     pub fn exchange(&mut self, request: &[u8]) -> Result<Option<Response>> {
         let reader = &mut self.0;
-        // A server may refuse and close before it has read everything.
+        // The server may reject the request and close the connection before reading all of it.
         let _ = reader.get_mut().write_all(request);
         let Some((status, headers)) = read_head(reader)? else {
             return Ok(None);
         };
         let mut body = Vec::new();
         if request.starts_with(b"HEAD ") || status == 204 || status == 304 {
-            // No body, whatever the headers say.
+            // These responses have no body, regardless of their headers.
         } else if find_header(&headers, "transfer-encoding")
             .is_some_and(|it| it.contains("chunked"))
         {
@@ -119,18 +119,18 @@ impl KeepAliveConnection {
     }
 }
 
-/// [`Connection::exchange`] on a connection of its own.
+/// Calls [`KeepAliveConnection::exchange`] on a new connection.
 ///
 /// # Errors
-/// When the server cannot be reached or answers what is not HTTP.
+/// If the server is unreachable or the response is not valid HTTP.
 pub fn exchange(address: SocketAddr, request: &[u8]) -> Result<Option<Response>> {
     KeepAliveConnection::open(address)?.exchange(request)
 }
 
-/// [`exchange`] of a request made of parts.
+/// Builds a request and sends it with [`exchange`].
 ///
 /// # Errors
-/// As [`exchange`], and when there is no answer.
+/// As for [`exchange`], and if there is no response.
 pub fn send(
     address: SocketAddr,
     method: &str,
@@ -142,10 +142,10 @@ pub fn send(
         .with_context(|| format!("{method} {path}: connection closed without a response"))
 }
 
-/// GET as JSON.
+/// Sends a GET request and parses the response as JSON.
 ///
 /// # Errors
-/// When the answer is not 200 or not JSON.
+/// If the status is not 200 or the body is not JSON.
 pub fn get(address: SocketAddr, path: &str) -> Result<Value> {
     let response = send(address, "GET", path, &[], &[])?;
     if response.status != 200 {
@@ -158,10 +158,10 @@ pub fn get(address: SocketAddr, path: &str) -> Result<Value> {
     response.json()
 }
 
-/// POST of JSON.
+/// Sends a POST request with a JSON body.
 ///
 /// # Errors
-/// When there is no answer.
+/// If there is no response.
 pub fn post(
     address: SocketAddr,
     path: &str,
@@ -196,7 +196,7 @@ type ResponseHead = (u16, Vec<(String, String)>);
 fn read_head(reader: &mut impl BufRead) -> Result<Option<ResponseHead>> {
     loop {
         let mut line = String::new();
-        // A reset is as good as a close here.
+        // A connection reset or timeout is treated like a close.
         if reader.read_line(&mut line).unwrap_or(0) == 0 {
             return Ok(None);
         }
@@ -224,13 +224,13 @@ fn read_head(reader: &mut impl BufRead) -> Result<Option<ResponseHead>> {
     }
 }
 
-/// Whether a connection broke off, and is not just silent.
+/// Returns whether the error is a broken connection, as opposed to a read timeout.
 fn is_disconnect(error: &anyhow::Error) -> bool {
     let error = error.downcast_ref::<std::io::Error>();
     error.is_some_and(|it| !matches!(it.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
 }
 
-/// One chunk; `None` for the last, empty one or a closed connection.
+/// Reads one chunk. Returns `None` for the final empty chunk or a closed connection.
 fn read_chunk(reader: &mut impl BufRead) -> Result<Option<Vec<u8>>> {
     let mut line = String::new();
     if reader.read_line(&mut line)? == 0 {
@@ -244,21 +244,21 @@ fn read_chunk(reader: &mut impl BufRead) -> Result<Option<Vec<u8>>> {
     Ok((length > 0).then_some(chunk))
 }
 
-/// An open streaming answer.
+/// An open streaming response.
 #[derive(Debug)]
 pub struct StreamingResponse {
     /// Status code.
     pub status: u16,
-    /// Header names in lower case.
+    /// Headers, with lowercase names.
     pub headers: Vec<(String, String)>,
     reader: BufReader<TcpStream>,
 }
 
 impl StreamingResponse {
-    /// Sends a request and reads the head of its answer.
+    /// Sends a request and reads the status line and headers of the response.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// If there is no response.
     pub fn open(address: SocketAddr, request: &[u8]) -> Result<StreamingResponse> {
         let mut stream = connect(address)?;
         stream.write_all(request)?;
@@ -272,15 +272,17 @@ impl StreamingResponse {
         })
     }
 
-    /// The first header of this name.
+    /// Returns the first header with this name.
     pub fn header(&self, name: &str) -> Option<&str> {
         find_header(&self.headers, name)
     }
 
-    /// The next chunk, which must be exactly one record; `None` at the end.
+    /// Returns the next `RecordIO` record, or `None` at the end of the stream. Each chunk must hold
+    /// exactly one record.
     ///
     /// # Errors
-    /// When nothing comes within [`PATIENCE`], or a chunk is not one whole record.
+    /// If the read times out (by default after [`DEFAULT_TIMEOUT`]) or a chunk is not exactly one
+    /// record.
     pub fn next_record(&mut self) -> Result<Option<Vec<u8>>> {
         let Some(chunk) = read_chunk(&mut self.reader).context("reading the next record")? else {
             return Ok(None);
@@ -300,10 +302,10 @@ impl StreamingResponse {
         Ok(Some(record.to_vec()))
     }
 
-    /// The next chunk as it is; `None` at the end, however it came.
+    /// Returns the next raw chunk, or `None` if the stream has ended, cleanly or not.
     ///
     /// # Errors
-    /// When nothing comes within [`PATIENCE`].
+    /// If the read times out (by default after [`DEFAULT_TIMEOUT`]).
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>> {
         match read_chunk(&mut self.reader) {
             Err(error) if is_disconnect(&error) => Ok(None),
@@ -311,10 +313,10 @@ impl StreamingResponse {
         }
     }
 
-    /// How long [`Stream::record`] waits.
+    /// Sets how long [`StreamingResponse::next_record`] waits.
     ///
     /// # Errors
-    /// When the socket refuses.
+    /// If the socket option cannot be set.
     pub fn set_read_timeout(&self, timeout: Duration) -> Result<()> {
         Ok(self.reader.get_ref().set_read_timeout(Some(timeout))?)
     }

@@ -1,6 +1,5 @@
-//! What the tests of real processes share: a cluster of the built binaries with
-//! one master or several, an HTTP
-//! client that shows the bytes, and the comparison with recorded exchanges.
+//! End-to-end test harness: clusters of the built binaries with one or more masters, a byte-level
+//! HTTP client, and comparison with golden recordings.
 
 pub mod chronos;
 mod cleanup;

@@ -1,4 +1,4 @@
-//! A real `tepui-marathon` on a cluster.
+//! Runs a real `tepui-marathon` against a test cluster.
 
 use crate::{
     cluster::{Cluster, wait_for},
@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 use std::{ops::Deref, path::Path};
 
-/// Ended with its test.
+/// A `tepui-marathon` process, killed on drop.
 #[derive(Debug)]
 pub struct MarathonProcess(SchedulerProcess);
 
@@ -22,10 +22,10 @@ impl Deref for MarathonProcess {
 }
 
 impl MarathonProcess {
-    /// Starts it, and waits until it leads.
+    /// Starts the scheduler and waits until a leader is elected.
     ///
     /// # Errors
-    /// When it does not.
+    /// If no leader is elected in time.
     pub fn start(cluster: &Cluster, port: u16) -> Result<MarathonProcess> {
         let master = cluster.master.address.to_string();
         let marathon = MarathonProcess::spawn(cluster.dir(), &master, port, &[])?;
@@ -33,11 +33,11 @@ impl MarathonProcess {
         Ok(marathon)
     }
 
-    /// Starts it with these flags, and does not wait. `master` is as `--master` takes it; what it says goes into
-    /// `folder`.
+    /// Spawns the scheduler with the given flags, without waiting for it. `master` is the value of
+    /// `--master`. Output is logged to a file in `log_dir`.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// If the process cannot be spawned.
     pub fn spawn(
         log_dir: &Path,
         master: &str,
@@ -47,10 +47,10 @@ impl MarathonProcess {
         SchedulerProcess::spawn("tepui-marathon", log_dir, master, port, flags).map(MarathonProcess)
     }
 
-    /// Waits until somebody leads, this one or another of its name.
+    /// Waits until this instance, or another with the same framework name, is the leader.
     ///
     /// # Errors
-    /// When nobody does.
+    /// On timeout.
     pub fn wait_for_leader(&self) -> Result<()> {
         wait_for("services", DEFAULT_TIMEOUT, || {
             let info = http::get(self.address, "/v2/info")?;
@@ -58,10 +58,10 @@ impl MarathonProcess {
         })
     }
 
-    /// Waits until an app has so many running tasks, and nothing is deployed to it.
+    /// Waits until an app has exactly `running` running tasks and no deployment in progress.
     ///
     /// # Errors
-    /// With the app as it is, when that does not come.
+    /// On timeout. The error includes the current state of the app.
     pub fn wait_for_app(&self, id: &str, running: u64) -> Result<Value> {
         let path = format!("/v2/apps{id}");
         let result = wait_for(id, DEFAULT_TIMEOUT, || {

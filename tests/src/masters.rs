@@ -1,4 +1,5 @@
-//! Several masters on loopback, each a process that can be killed, paused, restarted or wiped.
+//! A multi-master cluster on loopback. Each master is a process that can be killed, paused,
+//! restarted or wiped.
 
 use crate::{
     cleanup,
@@ -15,40 +16,40 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// How long a cluster may take to have a leader that everybody knows.
+/// How long a cluster may take to elect a leader that all members know.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One master of several.
+/// One master of a [`MultiMasterCluster`].
 #[derive(Debug)]
 pub struct MasterNode {
-    /// While it runs.
+    /// The process, or `None` while the master is stopped.
     pub process: Option<DaemonProcess>,
-    /// Where clients reach it.
+    /// The client API address.
     pub address: SocketAddr,
-    /// Where masters reach it, as host:port.
+    /// The Raft address, as host:port.
     pub raft_address: String,
-    /// Its `--work_dir`.
+    /// The value of `--work_dir`.
     pub work_dir: PathBuf,
     flags: Vec<String>,
     environment: Vec<(String, String)>,
 }
 
-/// Several masters and some agents. Masters keep their ports for life.
+/// Several masters and any number of agents. Masters keep their ports across restarts.
 #[derive(Debug)]
 pub struct MultiMasterCluster {
-    /// In the order in which they were named or joined.
+    /// The masters, in the order they were configured or joined.
     pub masters: Vec<MasterNode>,
-    /// The agents, in the order in which they were started.
+    /// The agent processes, in start order.
     pub agents: Vec<DaemonProcess>,
     temp_dir: TempDir,
     flags: Vec<String>,
 }
 
 impl MultiMasterCluster {
-    /// Founds a cluster of `count` masters, each with the flags given, and waits for a leader.
+    /// Bootstraps a cluster of `count` masters with the given flags and waits for a leader.
     ///
     /// # Errors
-    /// When there is none.
+    /// If no leader is elected in time.
     pub fn start(count: usize, flags: &[&str]) -> Result<MultiMasterCluster> {
         let mut masters = MultiMasterCluster::configure(count, flags)?;
         for index in 0..count {
@@ -58,10 +59,10 @@ impl MultiMasterCluster {
         Ok(masters)
     }
 
-    /// Chooses ports for `count` masters and starts none of them.
+    /// Allocates ports and flags for `count` masters without starting them.
     ///
     /// # Errors
-    /// When there are no ports or no folder.
+    /// If no port is free or the temporary directory cannot be created.
     pub fn configure(count: usize, flags: &[&str]) -> Result<MultiMasterCluster> {
         let dir = tempfile::Builder::new().prefix("tepui-test-").tempdir()?;
         let mut masters = MultiMasterCluster {
@@ -99,20 +100,21 @@ impl MultiMasterCluster {
         Ok(index)
     }
 
-    /// Starts a master that joins the others, or waits to be invited; returns at once.
+    /// Starts a new master with `--join`, which joins the cluster or waits to be added. Returns its
+    /// index without waiting.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If the process cannot be spawned.
     pub fn join(&mut self, join: &str) -> Result<usize> {
         let index = self.configure_master(&[&format!("--join={join}")])?;
         self.start_master(index)?;
         Ok(index)
     }
 
-    /// Starts a master that does not run, with what its disk holds; returns at once.
+    /// Starts a stopped master on its existing work directory, without waiting for it.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If it is already running or cannot be spawned.
     pub fn start_master(&mut self, index: usize) -> Result<()> {
         let dir = self.temp_dir.path().to_owned();
         let master = &mut self.masters[index];
@@ -132,10 +134,10 @@ impl MultiMasterCluster {
         Ok(())
     }
 
-    /// `kill -9`.
+    /// Kills a master with `SIGKILL`.
     ///
     /// # Errors
-    /// When it cannot be waited for.
+    /// If waiting for the process fails.
     pub fn kill(&mut self, index: usize) -> Result<()> {
         match self.masters[index].process.take() {
             Some(mut process) => process.kill(),
@@ -143,53 +145,53 @@ impl MultiMasterCluster {
         }
     }
 
-    /// Kills a master if it runs, and starts it again.
+    /// Kills a master if it is running, and starts it again.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If the process cannot be spawned.
     pub fn restart(&mut self, index: usize) -> Result<()> {
         self.kill(index)?;
         self.start_master(index)
     }
 
-    /// Kills a master and takes its disk.
+    /// Kills a master and deletes its work directory.
     ///
     /// # Errors
-    /// When the disk cannot be taken.
+    /// If the directory cannot be deleted.
     pub fn wipe(&mut self, index: usize) -> Result<()> {
         self.kill(index)?;
         Ok(std::fs::remove_dir_all(&self.masters[index].work_dir)?)
     }
 
-    /// `SIGSTOP`.
+    /// Pauses a master with `SIGSTOP`.
     ///
     /// # Errors
-    /// When it does not run.
+    /// If it is not running.
     pub fn pause(&self, index: usize) -> Result<()> {
         self.process(index)?.signal(Signal::STOP)
     }
 
-    /// `SIGCONT`.
+    /// Resumes a master with `SIGCONT`.
     ///
     /// # Errors
-    /// When it does not run.
+    /// If it is not running.
     pub fn resume(&self, index: usize) -> Result<()> {
         self.process(index)?.signal(Signal::CONT)
     }
 
-    /// The process of a master that runs.
+    /// Returns the process of a running master.
     ///
     /// # Errors
-    /// When it does not.
+    /// If it is not running.
     pub fn process(&self, index: usize) -> Result<&DaemonProcess> {
         let process = self.masters[index].process.as_ref();
         process.with_context(|| format!("master {index} is not running"))
     }
 
-    /// Whether a master that was started still runs.
+    /// Returns whether a master has been started and has not exited.
     ///
     /// # Errors
-    /// When that cannot be told.
+    /// If the process status cannot be queried.
     pub fn is_running(&mut self, index: usize) -> Result<bool> {
         match &mut self.masters[index].process {
             Some(process) => Ok(process.exit_status()?.is_none()),
@@ -197,23 +199,23 @@ impl MultiMasterCluster {
         }
     }
 
-    /// Replaces the flags with which a master starts next time.
+    /// Modifies the flags for a master's next start.
     pub fn update_flags(&mut self, index: usize, change: impl FnOnce(&mut Vec<String>)) {
         change(&mut self.masters[index].flags);
     }
 
-    /// Replaces what a master finds in its environment next time, beside what is there.
+    /// Sets the extra environment variables for a master's next start.
     pub fn set_environment(&mut self, index: usize, variables: &[(&str, &str)]) {
         let owned = |it: &(&str, &str)| (it.0.to_owned(), it.1.to_owned());
         self.masters[index].environment = variables.iter().map(owned).collect();
     }
 
-    /// Client address of one.
+    /// Returns the client API address of a master.
     pub fn address(&self, index: usize) -> SocketAddr {
         self.masters[index].address
     }
 
-    /// Client addresses of all, as `--master` takes them.
+    /// Returns the client API addresses of all masters, in the format of `--master`.
     pub fn addresses(&self) -> String {
         let addresses: Vec<String> = self
             .masters
@@ -223,12 +225,12 @@ impl MultiMasterCluster {
         addresses.join(",")
     }
 
-    /// The folder of everything that the cluster writes.
+    /// Returns the directory that holds all work directories and logs.
     pub fn dir(&self) -> &Path {
         self.temp_dir.path()
     }
 
-    /// The master that serves at this moment, if any does.
+    /// Returns the master that is currently serving as leader, if any.
     pub fn current_leader(&self) -> Option<usize> {
         let is_serving = |index: &usize| {
             let response = http::send(self.address(*index), "GET", "/weights", &[], b"");
@@ -238,16 +240,16 @@ impl MultiMasterCluster {
         (0..self.masters.len()).filter(running).find(is_serving)
     }
 
-    /// Waits until one of the masters serves.
+    /// Waits until a master serves as leader, and returns its index.
     ///
     /// # Errors
-    /// When none does.
+    /// On timeout.
     pub fn wait_for_leader(&self) -> Result<usize> {
         let result = wait_for("a leader", ELECTION_TIMEOUT, || Ok(self.current_leader()));
         result.with_context(|| self.diagnostics())
     }
 
-    /// The last that each of them wrote, and how it stands.
+    /// Returns each master's log tail and its view of the membership.
     fn diagnostics(&self) -> String {
         let tails = self.masters.iter().map(|it| match &it.process {
             Some(process) => {
@@ -260,20 +262,20 @@ impl MultiMasterCluster {
         tails.collect::<Vec<_>>().join("\n")
     }
 
-    /// Waits until one of the masters serves that is not `old`.
+    /// Waits until a master other than `old` serves as leader, and returns its index.
     ///
     /// # Errors
-    /// When none does.
+    /// On timeout.
     pub fn wait_for_leader_other_than(&self, old: usize) -> Result<usize> {
         wait_for("another leader", ELECTION_TIMEOUT, || {
             Ok(self.current_leader().filter(|it| *it != old))
         })
     }
 
-    /// Where a master sends clients: the address in its redirect, if it knows a leader.
+    /// Returns the address that a master redirects clients to, if it knows a leader.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If the master does not respond.
     pub fn redirect_target(&self, index: usize) -> Result<Option<String>> {
         let response = http::send(self.address(index), "GET", "/master/redirect", &[], b"")?;
         let location = response
@@ -282,27 +284,27 @@ impl MultiMasterCluster {
         Ok(location.filter(|_| response.status == 307))
     }
 
-    /// The leader's list of masters.
+    /// Returns the leader's member list.
     ///
     /// # Errors
-    /// When nobody has it.
+    /// If there is no leader or the request fails.
     pub fn list_members(&self) -> Result<Value> {
         let leader = self.wait_for_leader()?;
         http::get(self.address(leader), "/tepui/v1/masters")
     }
 
-    /// Something that is in the log, under a name of its own: a weight of 2 for a role.
+    /// Sets a role's weight to 2. Tests use this to commit a named record to the log.
     ///
     /// # Errors
-    /// When nobody takes it.
+    /// If no leader accepts the write in time.
     pub fn set_weight(&self, role: &str) -> Result<()> {
         self.set_weights(&[role])
     }
 
-    /// The same for many roles at once, in one entry of the log.
+    /// Sets the weight of several roles to 2 in a single log entry.
     ///
     /// # Errors
-    /// When nobody takes it.
+    /// If no leader accepts the write in time.
     pub fn set_weights(&self, roles: &[impl AsRef<str>]) -> Result<()> {
         let weights = roles
             .iter()
@@ -319,10 +321,10 @@ impl MultiMasterCluster {
         })
     }
 
-    /// The roles that have weights, as the leader knows them.
+    /// Returns the roles that have a weight, according to the leader.
     ///
     /// # Errors
-    /// When there is no leader.
+    /// If there is no leader.
     pub fn weighted_roles(&self) -> Result<Vec<String>> {
         let leader = self.wait_for_leader()?;
         let weights = http::get(self.address(leader), "/weights")?;
@@ -332,10 +334,10 @@ impl MultiMasterCluster {
             .collect())
     }
 
-    /// The leader's entry for the master with this index, if it has one.
+    /// Returns the newest entry for a master in the leader's member list, if any.
     ///
     /// # Errors
-    /// When there is no leader.
+    /// If there is no leader.
     pub fn member_entry(&self, index: usize) -> Result<Option<Value>> {
         let list = self.list_members()?;
         let raft_address = &self.masters[index].raft_address;
@@ -344,10 +346,10 @@ impl MultiMasterCluster {
         Ok(newest.cloned())
     }
 
-    /// Waits until a master votes and is connected; its id.
+    /// Waits until a master is a connected voter, and returns its member ID.
     ///
     /// # Errors
-    /// When it does not come to that.
+    /// On timeout.
     pub fn wait_for_voter(&self, index: usize) -> Result<u64> {
         wait_for(
             "the new master to become a voter",
@@ -360,10 +362,10 @@ impl MultiMasterCluster {
         )
     }
 
-    /// Waits until a master has everything that the leader has.
+    /// Waits until a master has caught up with the leader's log.
     ///
     /// # Errors
-    /// When it does not come to that.
+    /// On timeout.
     pub fn wait_for_follower(&self, index: usize) -> Result<()> {
         wait_for("the follower to catch up", http::DEFAULT_TIMEOUT, || {
             let entry = self.member_entry(index)?.context("entry")?;
@@ -372,10 +374,10 @@ impl MultiMasterCluster {
         })
     }
 
-    /// Waits until a master that runs has written `text` to its log.
+    /// Waits until a running master has logged `text`.
     ///
     /// # Errors
-    /// When it does not run, or does not.
+    /// If it is not running, or on timeout.
     pub fn wait_for_log(&self, index: usize, text: &str) -> Result<()> {
         wait_for(text, http::DEFAULT_TIMEOUT, || {
             let output = self.process(index)?.output();
@@ -383,10 +385,10 @@ impl MultiMasterCluster {
         })
     }
 
-    /// Waits until a master ends by itself; what it wrote.
+    /// Waits until a master exits on its own, and returns its log.
     ///
     /// # Errors
-    /// When it does not run, or goes on.
+    /// If it was not started, or on timeout.
     pub fn wait_for_exit(&mut self, index: usize) -> Result<String> {
         wait_for("a master to exit", http::DEFAULT_TIMEOUT, || {
             let process = self.masters[index].process.as_mut().context("process")?;
@@ -396,18 +398,18 @@ impl MultiMasterCluster {
         Ok(process.output())
     }
 
-    /// Starts an agent that knows all masters, and waits until the leader has it.
+    /// Starts an agent configured with all masters and waits until it has registered.
     ///
     /// # Errors
-    /// When it does not register.
+    /// If the agent does not register in time.
     pub fn add_agent(&mut self, flags: &[&str]) -> Result<usize> {
         self.add_agent_with_master(&self.addresses(), flags)
     }
 
-    /// The same with a `--master` of its own.
+    /// Starts an agent with the given `--master` value and waits until it has registered.
     ///
     /// # Errors
-    /// When it does not register.
+    /// If the agent does not register in time.
     pub fn add_agent_with_master(&mut self, master: &str, flags: &[&str]) -> Result<usize> {
         let index = self.agents.len();
         let work_dir = self.temp_dir.path().join(format!("agent-{index}"));
@@ -417,10 +419,11 @@ impl MultiMasterCluster {
         Ok(index)
     }
 
-    /// Starts an agent again that was killed, with the flags given, and waits until the leader has it.
+    /// Kills an agent if it is running, restarts it with the given flags, and waits until it has
+    /// reregistered.
     ///
     /// # Errors
-    /// When it does not come back.
+    /// If the agent does not reregister in time.
     pub fn restart_agent(&mut self, index: usize, flags: &[&str]) -> Result<()> {
         let old = &mut self.agents[index];
         old.kill()?;
@@ -429,10 +432,10 @@ impl MultiMasterCluster {
         self.wait_for_agent(index)
     }
 
-    /// Waits until the leader has the agent as active.
+    /// Waits until the leader lists the agent as active.
     ///
     /// # Errors
-    /// When it does not come.
+    /// On timeout.
     pub fn wait_for_agent(&self, index: usize) -> Result<()> {
         let pid = format!("slave(1)@{}", self.agents[index].address);
         wait_for("the agent", http::DEFAULT_TIMEOUT, || {
@@ -454,7 +457,7 @@ impl Drop for MultiMasterCluster {
         for agent in &mut self.agents {
             let _ = agent.kill();
         }
-        // Tests return their failures: what the masters said would be lost.
+        // Tests return errors instead of panicking, so the masters' logs would otherwise be lost.
         if std::env::var_os("TEPUI_KEEP").is_some() {
             for master in &self.masters {
                 if let Some(process) = &master.process {
@@ -466,10 +469,10 @@ impl Drop for MultiMasterCluster {
     }
 }
 
-/// What a command of `tepui master` answered: standard output, or standard error of a failure.
+/// Runs a `tepui master` subcommand and returns its stdout.
 ///
 /// # Errors
-/// The command cannot be run, or failed.
+/// If the command cannot be run or fails. The error then holds its stderr.
 pub fn run_master_command(masters: &str, args: &[&str]) -> Result<String> {
     let output = std::process::Command::new(cluster::binary("tepui"))
         .args(["--master", masters, "master"])

@@ -1,5 +1,5 @@
-//! A scheduler written from the public description of the v1 HTTP API, in JSON, that
-//! shares no code with the product: what a stranger's client sees.
+//! A scheduler for tests, written against the public v1 HTTP API (JSON). It shares no code with the
+//! product, so it sees what a third-party client sees.
 
 use crate::http::{self, Response, StreamingResponse};
 use anyhow::{Context, Result, bail};
@@ -13,24 +13,24 @@ use std::{
 /// A subscribed framework.
 #[derive(Debug)]
 pub struct TestScheduler {
-    /// The master.
+    /// The master's address.
     pub master: SocketAddr,
-    /// The framework's id.
+    /// The ID that the master assigned to the framework.
     pub framework_id: String,
     /// `Mesos-Stream-Id` of the subscription.
     pub stream_id: String,
     stream: StreamingResponse,
-    /// Events that came while another was waited for.
+    /// Events that arrived while waiting for a different one.
     pending: VecDeque<Value>,
-    /// Every event of the stream so far, in order.
+    /// All events received so far, in order.
     pub received: Vec<Value>,
 }
 
 impl TestScheduler {
-    /// Subscribes with this `FrameworkInfo`.
+    /// Subscribes with the given `FrameworkInfo`.
     ///
     /// # Errors
-    /// When the first event is not SUBSCRIBED.
+    /// If the first event is not SUBSCRIBED.
     pub fn subscribe(master: SocketAddr, info: Value) -> Result<TestScheduler> {
         let mut call = json!({ "type": "SUBSCRIBE", "subscribe": { "framework_info": info } });
         if let Some(id) = info.get("id") {
@@ -68,10 +68,10 @@ impl TestScheduler {
         Ok(scheduler)
     }
 
-    /// A framework with nothing special about it.
+    /// Subscribes with a minimal `FrameworkInfo`.
     ///
     /// # Errors
-    /// As [`Scheduler::subscribe`].
+    /// As for [`TestScheduler::subscribe`].
     pub fn subscribe_default(master: SocketAddr, name: &str) -> Result<TestScheduler> {
         Self::subscribe(master, json!({ "user": "root", "name": name }))
     }
@@ -83,10 +83,10 @@ impl TestScheduler {
         Ok(event)
     }
 
-    /// Reads until the server ends the stream.
+    /// Reads events until the server closes the stream.
     ///
     /// # Errors
-    /// When it does not within [`http::PATIENCE`] of silence.
+    /// If the stream stays open and idle for [`http::DEFAULT_TIMEOUT`].
     pub fn read_to_end(&mut self) -> Result<()> {
         self.stream.set_read_timeout(http::DEFAULT_TIMEOUT)?;
         while let Some(record) = self.stream.next_record()? {
@@ -96,10 +96,10 @@ impl TestScheduler {
         Ok(())
     }
 
-    /// The next event for which `wanted` holds; others are kept for later calls.
+    /// Returns the next event that matches `predicate`. Other events are buffered for later calls.
     ///
     /// # Errors
-    /// When the stream ends or nothing fits within `patience`.
+    /// If the stream ends or no event matches within `timeout`.
     pub fn wait_for_event(
         &mut self,
         description: &str,
@@ -134,16 +134,17 @@ impl TestScheduler {
         }
     }
 
-    /// The events that nobody waited for so far, as one line.
+    /// Formats the buffered events as one line.
     fn format_pending(&self) -> String {
         let pending: Vec<String> = self.pending.iter().map(Value::to_string).collect();
         pending.join(" ")
     }
 
-    /// The next offer for which `fits` holds, with the others of its event declined.
+    /// Returns the next offer that matches `predicate`, declining all others received with or
+    /// before it.
     ///
     /// # Errors
-    /// As [`Scheduler::event`].
+    /// As for [`TestScheduler::wait_for_event`].
     pub fn wait_for_offer(&mut self, mut predicate: impl FnMut(&Value) -> bool) -> Result<Value> {
         loop {
             let event =
@@ -166,7 +167,7 @@ impl TestScheduler {
     /// Declines an offer.
     ///
     /// # Errors
-    /// When the master does not answer 202.
+    /// If the master does not return 202.
     pub fn decline(&self, offer: &Value, refuse_seconds: f64) -> Result<()> {
         self.call_expecting_accepted(json!({
             "type": "DECLINE",
@@ -177,10 +178,10 @@ impl TestScheduler {
         }))
     }
 
-    /// The next update of a task, acknowledged when it wants to be.
+    /// Returns the next status update of a task, and acknowledges it if it has a UUID.
     ///
     /// # Errors
-    /// As [`Scheduler::event`].
+    /// As for [`TestScheduler::wait_for_event`].
     pub fn wait_for_update(&mut self, task: &str, timeout: Duration) -> Result<Value> {
         let event = self.wait_for_event(&format!("update of {task}"), timeout, |it| {
             it["type"] == "UPDATE" && it["update"]["status"]["task_id"]["value"] == task
@@ -192,10 +193,10 @@ impl TestScheduler {
         Ok(status)
     }
 
-    /// Updates of a task until `state`, acknowledged; the states seen on the way.
+    /// Acknowledges a task's status updates until it reaches `state`, and returns that status.
     ///
     /// # Errors
-    /// When another terminal state comes first, or none in time.
+    /// If a different terminal state arrives first, or on timeout.
     pub fn wait_for_state(&mut self, task: &str, state: &str) -> Result<Value> {
         loop {
             let status = self.wait_for_update(task, http::DEFAULT_TIMEOUT)?;
@@ -214,10 +215,10 @@ impl TestScheduler {
         }
     }
 
-    /// Acknowledges a status.
+    /// Acknowledges a status update.
     ///
     /// # Errors
-    /// When the master does not answer 202.
+    /// If the master does not return 202.
     pub fn acknowledge(&self, status: &Value) -> Result<()> {
         self.call_expecting_accepted(json!({
             "type": "ACKNOWLEDGE",
@@ -232,7 +233,7 @@ impl TestScheduler {
     /// Launches tasks on an offer.
     ///
     /// # Errors
-    /// When the master does not answer 202.
+    /// If the master does not return 202.
     pub fn launch(&self, offer: &Value, tasks: Vec<Value>) -> Result<()> {
         self.call_expecting_accepted(json!({
             "type": "ACCEPT",
@@ -247,7 +248,7 @@ impl TestScheduler {
     /// Sends a call that must be accepted.
     ///
     /// # Errors
-    /// When the master does not answer 202.
+    /// If the master does not return 202.
     pub fn call_expecting_accepted(&self, call: Value) -> Result<()> {
         let response = self.call(call.clone())?;
         if response.status != 202 {
@@ -256,10 +257,10 @@ impl TestScheduler {
         Ok(())
     }
 
-    /// Sends a call with the framework's and the stream's id.
+    /// Sends a call with the framework ID and stream ID filled in.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// If there is no response.
     pub fn call(&self, mut call: Value) -> Result<Response> {
         call["framework_id"] = json!({ "value": self.framework_id });
         let headers = [("Mesos-Stream-Id", self.stream_id.as_str())];
@@ -267,7 +268,7 @@ impl TestScheduler {
     }
 }
 
-/// A command task for an offer's agent.
+/// Builds a command task for the offer's agent.
 pub fn command_task(id: &str, offer: &Value, cpus: f64, mem: f64, command: &str) -> Value {
     json!({
         "name": id,
@@ -281,7 +282,7 @@ pub fn command_task(id: &str, offer: &Value, cpus: f64, mem: f64, command: &str)
     })
 }
 
-/// The amount of a scalar in an offer.
+/// Returns the total amount of a scalar resource in an offer.
 pub fn scalar_amount(offer: &Value, name: &str) -> f64 {
     let resources = offer["resources"].as_array().into_iter().flatten();
     resources

@@ -1,4 +1,4 @@
-//! A scheduler of ours as a process: of services, or of jobs.
+//! Runs a built-in scheduler (Marathon or Chronos) as a process.
 
 use crate::{cluster::binary, http};
 use anyhow::{Result, ensure};
@@ -11,28 +11,28 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// Ended with its test.
+/// A built-in scheduler process, killed on drop.
 #[derive(Debug)]
 pub struct SchedulerProcess {
     child: Child,
-    /// Where it listens.
+    /// The listen address.
     pub address: SocketAddr,
 }
 
 impl Drop for SchedulerProcess {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 impl SchedulerProcess {
-    /// Starts a binary with these flags, and does not wait. `master` is as `--master` takes it; what it says goes into
-    /// `folder`.
+    /// Spawns a binary with the given flags, without waiting for it. `master` is the value of
+    /// `--master`. Output is logged to a file in `log_dir`.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// If the process cannot be spawned.
     pub fn spawn(
         name: &str,
         log_dir: &Path,
@@ -57,16 +57,16 @@ impl SchedulerProcess {
     /// Sends a signal.
     ///
     /// # Errors
-    /// When the process is gone.
+    /// If the process does not exist.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = rustix::process::Pid::from_child(&self.child);
         Ok(rustix::process::kill_process(pid, signal)?)
     }
 
-    /// A request that is to succeed; the answer is null where there is nothing to say.
+    /// Sends a request that must succeed. Returns the JSON response, or null if the body is empty.
     ///
     /// # Errors
-    /// With what is said when it does not.
+    /// If the status is not 2xx. The error includes the response body.
     pub fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
         let headers = [("Content-Type", "application/json")];
         let body = match body {

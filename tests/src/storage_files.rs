@@ -1,12 +1,12 @@
-//! The folders of masters, for those who damage them.
+//! Helpers for tests that inspect or corrupt a master's storage files.
 
 use anyhow::{Context, Result};
 use std::path::{Path, PathBuf};
 
-/// The newest file in a folder with this ending that is not empty.
+/// Returns the newest (last by name) non-empty file with this extension in a directory.
 ///
 /// # Errors
-/// There is none.
+/// If there is no such file.
 pub fn newest_file(dir: &Path, extension: &str) -> Result<PathBuf> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -20,10 +20,10 @@ pub fn newest_file(dir: &Path, extension: &str) -> Result<PathBuf> {
     paths.into_iter().max().with_context(missing)
 }
 
-/// The largest file in a folder with this ending.
+/// Returns the largest file with this extension in a directory.
 ///
 /// # Errors
-/// There is none.
+/// If there is no such file.
 pub fn largest_file(dir: &Path, extension: &str) -> Result<PathBuf> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -36,10 +36,10 @@ pub fn largest_file(dir: &Path, extension: &str) -> Result<PathBuf> {
     paths.into_iter().max().map(|it| it.1).with_context(missing)
 }
 
-/// Turns bytes around in the middle of a file, where no crash writes.
+/// Inverts four bytes in the middle of a file, which a crash cannot cause.
 ///
 /// # Errors
-/// It cannot be read or written.
+/// If the file cannot be read or written.
 pub fn corrupt_file(path: &Path) -> Result<()> {
     let mut bytes = std::fs::read(path)?;
     let middle = bytes.len() / 2;
@@ -49,10 +49,11 @@ pub fn corrupt_file(path: &Path) -> Result<()> {
     Ok(std::fs::write(path, bytes)?)
 }
 
-/// The folders of rows in that of a master: one, and more only while rows of another arrive.
+/// Returns the record store directories in a master's work directory. There is more than one only
+/// while a snapshot is being received.
 ///
 /// # Errors
-/// It cannot be read.
+/// If the directory cannot be read.
 pub fn record_store_dirs(work_dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(work_dir.join("replica"))? {
@@ -66,10 +67,10 @@ pub fn record_store_dirs(work_dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The most memory that a process has had, in bytes.
+/// Returns the peak resident memory (`VmHWM`) of a process, in bytes.
 ///
 /// # Errors
-/// It is gone.
+/// If the process does not exist.
 pub fn peak_memory(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:"));

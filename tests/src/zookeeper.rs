@@ -1,4 +1,4 @@
-//! Debian's ZooKeeper server on loopback, and an old client that looks for masters in it.
+//! Runs Debian's ZooKeeper server on loopback, and legacy clients that discover masters through it.
 
 use crate::cluster::{free_port, pymesos_python, wait_for};
 use anyhow::{Context, Result, ensure};
@@ -13,11 +13,11 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// A server, with a disk of its own.
+/// A ZooKeeper server with its own data directory.
 #[derive(Debug)]
 pub struct ZooKeeperServer {
     child: Option<Child>,
-    /// Where it listens.
+    /// The client port.
     pub port: u16,
     temp_dir: TempDir,
 }
@@ -26,10 +26,10 @@ fn install_script() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/zookeeper.sh")
 }
 
-/// The Python that has kazoo. Installs both it and the server when they are not there.
+/// Returns a Python interpreter with kazoo, installing kazoo and the server if needed.
 ///
 /// # Errors
-/// When they cannot be had.
+/// If the installation fails.
 pub fn kazoo_python() -> Result<String> {
     let output = Command::new(install_script())
         .stderr(Stdio::inherit())
@@ -42,10 +42,10 @@ pub fn kazoo_python() -> Result<String> {
 }
 
 impl ZooKeeperServer {
-    /// A server that does not run yet.
+    /// Allocates a port and directory for a server without starting it.
     ///
     /// # Errors
-    /// When it cannot be installed.
+    /// If ZooKeeper cannot be installed.
     pub fn configure() -> Result<ZooKeeperServer> {
         kazoo_python()?;
         Ok(ZooKeeperServer {
@@ -55,20 +55,20 @@ impl ZooKeeperServer {
         })
     }
 
-    /// A server that answers.
+    /// Starts a new server and waits until it responds.
     ///
     /// # Errors
-    /// When it does not.
+    /// If it does not respond in time.
     pub fn start() -> Result<ZooKeeperServer> {
         let mut zookeeper = ZooKeeperServer::configure()?;
         zookeeper.start_process()?;
         Ok(zookeeper)
     }
 
-    /// Starts it with what its disk holds, and waits until it answers.
+    /// Starts the server on its existing data directory and waits until it responds.
     ///
     /// # Errors
-    /// When it does not.
+    /// If it does not respond in time.
     pub fn start_process(&mut self) -> Result<()> {
         let dir = self.temp_dir.path();
         let data = dir.join("data");
@@ -99,7 +99,7 @@ impl ZooKeeperServer {
         let port = self.port;
         wait_for("ZooKeeper", Duration::from_secs(60), || {
             let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-            // One that has only begun takes the question and never answers it.
+            // A server that is still starting accepts the request but never responds.
             socket.set_read_timeout(Some(Duration::from_millis(500)))?;
             socket.write_all(b"ruok")?;
             socket.shutdown(Shutdown::Write)?;
@@ -110,23 +110,23 @@ impl ZooKeeperServer {
         .with_context(|| std::fs::read_to_string(dir.join("log")).unwrap_or_default())
     }
 
-    /// `kill -9`.
+    /// Kills the server with `SIGKILL`.
     ///
     /// # Errors
-    /// When it cannot be waited for.
+    /// If waiting for the process fails.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
-            // It may have ended already.
+            // The process may have exited already.
             let _ = child.kill();
             child.wait()?;
         }
         Ok(())
     }
 
-    /// Takes its disk: nobody's session is known any more.
+    /// Deletes the data directory, which invalidates all sessions.
     ///
     /// # Errors
-    /// When it runs, or the disk cannot be taken.
+    /// If the server is running or the directory cannot be deleted.
     pub fn wipe(&self) -> Result<()> {
         ensure!(
             self.child.is_none(),
@@ -135,15 +135,15 @@ impl ZooKeeperServer {
         Ok(std::fs::remove_dir_all(self.temp_dir.path().join("data"))?)
     }
 
-    /// `zk://` with this path, such as `/mesos`; `user` is `user:password@` or nothing.
+    /// Returns the `zk://` URL for a path such as `/mesos`. `user` is `user:password@` or empty.
     pub fn url(&self, user: &str, path: &str) -> String {
         format!("zk://{user}127.0.0.1:{}{path}", self.port)
     }
 
-    /// Runs a command of the old client, and what it says last.
+    /// Runs a command of the legacy client and returns its last output line as JSON.
     ///
     /// # Errors
-    /// When it fails.
+    /// If the command fails.
     pub fn run_legacy_client(&self, command: &str, path: &str) -> Result<Value> {
         let output = self.client_command(command, path)?.output()?;
         ensure!(output.status.success(), "{output:?}");
@@ -162,18 +162,18 @@ impl ZooKeeperServer {
         Ok(client)
     }
 
-    /// An old client that watches who leads.
+    /// Spawns a legacy client that watches for leader changes.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If the process cannot be spawned.
     pub fn spawn_watcher(&self, path: &str) -> Result<LegacyZkClient> {
         self.spawn(self.client_command("watch", path)?)
     }
 
-    /// A master of Mesos, as far as others see it here.
+    /// Spawns a client that registers in ZooKeeper as a Mesos master would.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If the process cannot be spawned or does not register in time.
     pub fn spawn_fake_mesos_master(&self, path: &str) -> Result<LegacyZkClient> {
         let master = self.spawn(self.client_command("mesos", path)?)?;
         wait_for("the fake Mesos master", Duration::from_secs(30), || {
@@ -182,10 +182,10 @@ impl ZooKeeperServer {
         Ok(master)
     }
 
-    /// A framework with pymesos that finds its masters here.
+    /// Spawns a pymesos framework that discovers its masters through this server.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// If the process cannot be spawned.
     pub fn spawn_framework(&self, path: &str) -> Result<LegacyZkClient> {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/zookeeper_framework.py");
         let mut framework = Command::new(pymesos_python()?);
@@ -211,7 +211,7 @@ impl Drop for ZooKeeperServer {
     }
 }
 
-/// A client that runs and writes down what it sees.
+/// A running ZooKeeper client that logs its observations as JSON lines.
 #[derive(Debug)]
 pub struct LegacyZkClient {
     child: Child,
@@ -219,7 +219,7 @@ pub struct LegacyZkClient {
 }
 
 impl LegacyZkClient {
-    /// What it has seen, oldest first.
+    /// Returns the client's observations, oldest first.
     pub fn observations(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         text.lines()
@@ -227,16 +227,16 @@ impl LegacyZkClient {
             .collect()
     }
 
-    /// What it wrote, as it is.
+    /// Returns the client's raw output.
     pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Waits until it takes the master that listens on this port for the leader; the node's name,
-    /// its content, and how long that took.
+    /// Waits until the client sees the master on this port as the leader. Returns the znode's name,
+    /// its content and the elapsed time.
     ///
     /// # Errors
-    /// When it does not.
+    /// On timeout.
     pub fn wait_for_leader(
         &self,
         port: u16,
@@ -257,10 +257,10 @@ impl LegacyZkClient {
         Ok((name, info, started.elapsed()))
     }
 
-    /// Waits until it knows these masters alone, by their ports, the leader first.
+    /// Waits until the client lists exactly the masters on these ports, with the first as leader.
     ///
     /// # Errors
-    /// When it does not.
+    /// On timeout.
     pub fn wait_for_masters(&self, ports: &[u16], timeout: Duration) -> Result<()> {
         let result = wait_for("the legacy client to list all masters", timeout, || {
             let observations = self.observations();
@@ -280,10 +280,10 @@ impl LegacyZkClient {
         result.with_context(|| format!("expected {ports:?}, got {:?}", self.observations().last()))
     }
 
-    /// Waits until it finds nobody.
+    /// Waits until the client finds no master, and returns the elapsed time.
     ///
     /// # Errors
-    /// When it does not.
+    /// On timeout.
     pub fn wait_for_no_leader(&self, timeout: Duration) -> Result<Duration> {
         let started = Instant::now();
         wait_for("the legacy client to find no master", timeout, || {
@@ -299,7 +299,7 @@ impl LegacyZkClient {
 
 impl Drop for LegacyZkClient {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

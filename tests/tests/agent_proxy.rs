@@ -1,5 +1,5 @@
-//! What a master shows of its agents, and of the past: sandboxes and output through the agents' own links, what
-//! was measured, and what happened.
+//! Tests the master's agent proxy (sandboxes and task output, read over the agent link), usage
+//! measurements and event history.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use tepui_tests::{
 };
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// More than connections and their buffers hold on the way.
+/// Larger than all socket and proxy buffers combined.
 const LARGE_FILE_BYTES: u64 = 300 << 20;
 
 fn start_cluster() -> Result<(Cluster, String)> {
@@ -55,7 +55,7 @@ fn master_proxies_agent_reads_and_slow_readers_do_not_block_the_link() -> Result
     })?;
     ensure!(search["lines"][0]["text"] == "An Error came", "{search}");
     ensure!(search["more"] == false, "{search}");
-    // `seq` wrote that much before it.
+    // Bytes that `seq` wrote before the matching line.
     let seq_bytes = 588_895;
     ensure!(search["lines"][0]["offset"] == seq_bytes, "{search}");
     let output = format!("{proxy_prefix}/tepui/v1/output?{executor_query}&offset={seq_bytes}");
@@ -79,7 +79,7 @@ fn master_proxies_agent_reads_and_slow_readers_do_not_block_the_link() -> Result
     )?;
     ensure!(runs["runs"][0]["stderr"] == 5, "{runs}");
 
-    // So many that none of their answers is taken: the agent is to obey all the same.
+    // Opens several downloads and never reads them. The agent must still handle launches and kills.
     let sandbox = format!(
         "/frameworks/{}/executors/web/runs/latest",
         framework.framework_id
@@ -113,7 +113,7 @@ fn master_proxies_agent_reads_and_slow_readers_do_not_block_the_link() -> Result
     );
     drop(slow_readers);
 
-    // What is not there, or not meant for readers.
+    // Missing resources, paths that are not proxied, and an incomplete query.
     for (path, status) in [
         (format!("{proxy_prefix}/api/v1"), 404),
         ("/tepui/v1/agents/nobody/state".to_owned(), 404),
@@ -190,13 +190,13 @@ fn master_reports_usage_series_and_event_history() -> Result<()> {
         "task_killed",
     ];
     wait_for("the events", WAIT_TIMEOUT, || {
-        // Who is a member is said by another part of the log, at its own time.
+        // Membership events come from a different part of the log, so their order is not fixed.
         let events = events(master, "event!=master_added")?;
         Ok((events == expected).then_some(()))
     })?;
     ensure!(events(master, "task=bad+level=error")? == ["task_failed"]);
 
-    // They are there after a restart, and those of before are told once.
+    // Events survive a restart and are not duplicated.
     cluster.master.kill()?;
     cluster.restart_master()?;
     let all_events = wait_for("the new leader", WAIT_TIMEOUT, || {

@@ -1,4 +1,4 @@
-//! What accounts may see and do, at real processes: rules of `--acls`, and what holds without any.
+//! End-to-end authorization tests: what principals may view and do, with `--acls` and without.
 
 use anyhow::{Context, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -10,7 +10,8 @@ use tepui_tests::{
     scheduler::{TestScheduler, command_task, scalar_amount},
 };
 
-/// Two frameworks' accounts and an operator's; the secret of each is its name.
+/// Writes credentials for two framework principals and one operator. Each secret equals the
+/// principal's name.
 fn write_credentials(dir: &Path) -> Result<String> {
     let file = dir.join("credentials");
     std::fs::write(&file, "web web\nbatch batch\nops ops\n")?;
@@ -59,7 +60,7 @@ fn subscribe_framework(cluster: &Cluster, principal: &str, user: &str) -> Result
     TestScheduler::subscribe(cluster.master.address, info)
 }
 
-/// Runs a task that stays.
+/// Launches a long-running task and waits for TASK_RUNNING.
 fn launch_long_task(framework: &mut TestScheduler, id: &str) -> Result<()> {
     let fits = |it: &Value| scalar_amount(it, "cpus") >= 0.1 && scalar_amount(it, "mem") >= 32.0;
     let offer = framework.wait_for_offer(fits)?;
@@ -70,7 +71,8 @@ fn launch_long_task(framework: &mut TestScheduler, id: &str) -> Result<()> {
     framework.wait_for_state(id, "TASK_RUNNING").map(drop)
 }
 
-/// Operators see everything, `web` what is of user `nobody` and of its own role.
+/// Returns ACLs under which `ops` sees everything, and `web` only the objects of user `nobody` and
+/// of its own role.
 fn view_acls() -> Value {
     let principals = |names: &[&str]| json!({ "values": names });
     let all = json!({ "type": "ANY" });
@@ -102,7 +104,7 @@ fn view_acls() -> Value {
     rules
 }
 
-/// The texts at the end of a path of keys, where `*` stands for each of a list.
+/// Returns the sorted strings at a dot-separated key path, descending into every element of arrays.
 fn strings_at(value: &Value, path: &str) -> Vec<String> {
     let Some((key, rest)) = path.split_once('.') else {
         let text = value[path].as_str();
@@ -253,7 +255,7 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
     let state = get_as(agent, "web", "/state")?;
     ensure!(strings_at(&state, "frameworks.name") == ["web"], "{state}");
 
-    // As a whole, or not at all.
+    // These endpoints are allowed or denied as a whole, not filtered.
     for address in [master, agent] {
         ensure!(get_as(address, "ops", "/state")?.get("flags").is_some());
         ensure!(get_as(address, "web", "/state")?.get("flags").is_none());
@@ -270,7 +272,8 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
     }
     ensure!(send_as(agent, "web", "GET", "/containers", "")?.status == 200);
 
-    // Sandboxes are their users', through the master as well.
+    // Sandbox access is authorized by the task's user, both directly and through the master's
+    // proxy.
     let agents = get_as(master, "ops", "/slaves")?;
     let agent_id = agents["slaves"][0]["id"]
         .as_str()
@@ -315,7 +318,7 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
         }
     }
 
-    // Events, too: of what batch does web hears nothing.
+    // The event stream is filtered too: `web` receives no events about `batch`.
     let subscribe = json!({ "type": "SUBSCRIBE" }).to_string();
     let headers = self::auth_headers("web");
     let headers: Vec<_> = headers.iter().map(|(name, it)| (*name, &**it)).collect();
@@ -336,7 +339,7 @@ fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
         }
     }
 
-    // Rules are read again.
+    // The ACL file is reloaded when it changes.
     std::fs::write(&file, "{}")?;
     wait_for("the ACLs to be reloaded", DEFAULT_TIMEOUT, || {
         let open = send_as(master, "web", "GET", "/flags", "")?.status == 200;
@@ -354,7 +357,7 @@ fn without_acls_only_operators_may_stop_workloads_of_other_principals() -> Resul
         "--operators=ops",
     ];
     let mut cluster = Cluster::start(&flags)?;
-    // An agent may have rules of its own.
+    // An agent can have its own ACLs.
     let deny_games = r#"[{"principals": {"type": "NONE"}, "users": {"values": ["games"]}}]"#;
     cluster.add_agent(&[
         "--containerizers=process",

@@ -1,4 +1,5 @@
-//! What browsers get, and what pages of others do not: the interface, cookies, and masters that do not lead.
+//! Tests browser access: the web UI, session cookies, CSRF protection, and requests to non-leading
+//! masters.
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -17,13 +18,13 @@ fn basic_auth(principal: &str, secret: &str) -> String {
     format!("Basic {pair}")
 }
 
-/// The cookie that a master gives for the account `ops`, as a browser sends it back.
+/// Logs in as `ops` and returns the session cookie as a browser would send it.
 fn log_in(master: SocketAddr) -> Result<String> {
     let authorization = basic_auth("ops", "secret");
     let headers = [UI_HEADER, ("Authorization", &*authorization)];
     let response = wait_for("a session", DEFAULT_TIMEOUT, || {
         let response = http::send(master, "POST", "/tepui/v1/session", &headers, b"")?;
-        // It may still be on its way into the cluster.
+        // The master may still be joining the cluster.
         Ok((response.status != 503).then_some(response))
     })?;
     ensure!(response.status == 200, "{response:?}");
@@ -63,7 +64,8 @@ fn csrf_requests_and_foreign_cookies_are_rejected() -> Result<()> {
         headers.extend_from_slice(extra_headers);
         Ok(set_weight(master, &headers)?.status)
     };
-    // A form of a page that is no page of ours, in a browser that says so, and in one that does not.
+    // A cross-site form submission, from a browser that marks it as such and from one that does
+    // not.
     let cross_site = [
         ("Origin", "http://evil.example"),
         ("Sec-Fetch-Site", "cross-site"),
@@ -72,11 +74,13 @@ fn csrf_requests_and_foreign_cookies_are_rejected() -> Result<()> {
     ensure!(status_with(&[])? == 403);
     ensure!(status_with(&[UI_HEADER, cross_site[1]])? == 403);
     ensure!(status_with(&[UI_HEADER])? == 200);
-    // Behind a proxy a page has another origin. No page of others sends this header without being asked before.
+    // Behind a proxy the UI has a different origin. A cross-site page cannot send the UI header
+    // without a CORS preflight.
     ensure!(status_with(&[UI_HEADER, cross_site[0]])? == 200);
     let preflight = http::send(master, "OPTIONS", "/weights", &[cross_site[0]], b"")?;
     ensure!(preflight.header("access-control-allow-origin").is_none());
-    // The same account with the same password, in another cluster: whatever the cookie is called there.
+    // Another cluster rejects the cookie under either cluster's cookie name, although principal and
+    // password are the same.
     let (_, value) = cookie.split_once('=').context("cookie has no value")?;
     let other_cookie = log_in(other_cluster.master.address)?;
     let (name, _) = other_cookie.split_once('=').context("cookie has no name")?;
@@ -86,7 +90,7 @@ fn csrf_requests_and_foreign_cookies_are_rejected() -> Result<()> {
             &[UI_HEADER, ("Cookie", &cookie)],
         )?;
         ensure!(rejected.status == 401, "{rejected:?}");
-        // The browser would open a window of its own.
+        // `WWW-Authenticate` would make the browser open its own login dialog.
         ensure!(
             rejected.header("www-authenticate").is_none(),
             "{rejected:?}"
@@ -143,7 +147,7 @@ fn browsers_get_the_web_ui_and_api_clients_are_unaffected() -> Result<()> {
         ensure!(content_type_options == Some("nosniff"), "{response:?}");
     }
     ensure!(get("/ui/assets/older.js", "*/*")?.status == 404);
-    // The interface only shows things; `tepui` is not concerned.
+    // `--webui_readonly` restricts the web UI only, not the `tepui` CLI.
     ensure!(set_weight(master, &[UI_HEADER])?.status == 403);
     ensure!(set_weight(master, &[])?.status == 200);
     let call = |kind: &str| {
@@ -155,7 +159,8 @@ fn browsers_get_the_web_ui_and_api_clients_are_unaffected() -> Result<()> {
     Ok(())
 }
 
-/// Whoever reads, and whichever master he asks: reading needs no account here, and changing something does.
+/// Checks every kind of reader against every master. Here, reads need no authentication but writes
+/// do.
 #[test]
 fn list_rows_report_forbidden_actions() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -206,7 +211,7 @@ fn list_rows_report_forbidden_actions() -> Result<()> {
     Ok(())
 }
 
-/// With masters that know each other, and with masters that could be anybody on this machine.
+/// Runs once with masters that authenticate each other by a cluster key, and once without.
 #[test]
 fn every_master_serves_web_ui_requests() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -219,7 +224,7 @@ fn every_master_serves_web_ui_requests() -> Result<()> {
         for index in 0..3 {
             masters.start_master(index)?;
         }
-        // Its list of masters is the first thing that a leader has.
+        // The member list is the first thing that a leader has available.
         let basic = basic_auth("ops", "secret");
         let basic = [("Authorization", &*basic)];
         let find_leader = |masters: &MultiMasterCluster, old: Option<usize>| {
@@ -250,7 +255,7 @@ fn every_master_serves_web_ui_requests() -> Result<()> {
         let anonymous = http::send(follower, "GET", "/tepui/v1/list/roles", &[UI_HEADER], b"")?;
         ensure!(anonymous.status == 401, "{anonymous:?}");
 
-        // A stream goes through, and ends with the leader.
+        // A stream is forwarded to the leader and ends when the leader dies.
         let mut sse_headers = ui_headers.to_vec();
         sse_headers.push(("Accept", "text/event-stream"));
         let request = http::request_bytes("GET", "/tepui/v1/list/roles", &sse_headers, b"");
@@ -268,7 +273,7 @@ fn every_master_serves_web_ui_requests() -> Result<()> {
             ensure!(list.status == 200, "{list:?}");
             Ok(list.header("tepui-stale").is_none().then_some(()))
         })?;
-        // Without a majority there is what there was.
+        // Without a quorum, the follower serves stale data.
         masters.kill((leader + 2) % 3)?;
         wait_for("a stale response", DEFAULT_TIMEOUT, || {
             let list = http::send(follower, "GET", "/tepui/v1/list/roles", &ui_headers, b"")?;

@@ -1,4 +1,5 @@
-//! `docs/chronos-api.md` says what becomes of each path, parameter, field and error of Chronos.
+//! Checks that `docs/chronos-api.md` gives the support status of each Chronos path, parameter,
+//! field and error.
 
 use anyhow::Result;
 use tepui_tests::doc_tables::{SupportPage, SupportRule};
@@ -147,10 +148,10 @@ fn chronos_api_support_tables_are_complete() -> Result<()> {
         page: "chronos-api.md",
         kinds: KINDS,
         rules: RULES,
-        // They have a page of their own.
+        // Flags are documented on a separate page.
         is_covered_elsewhere: |kind, scope| kind == "flag" || (kind, scope) == ("rule", "flag"),
         display_path: |row| {
-            // The last column but one says whether 3.0 has it.
+            // The second to last column says whether Chronos 3.0 has the path.
             let prefix = if row[10] == "no" {
                 "/scheduler/"
             } else {

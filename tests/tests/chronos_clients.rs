@@ -1,4 +1,4 @@
-//! Programs that were written for Chronos, at the real door of `tepui-chronos`.
+//! Tests existing Chronos clients against the HTTP API of a real `tepui-chronos`.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -21,14 +21,14 @@ fn start() -> Result<(Cluster, ChronosProcess)> {
     Ok((cluster, jobs))
 }
 
-/// A job as its clients read it, by its name.
+/// Returns the job called `name` from the job list, as clients read it.
 fn find_job(jobs: &ChronosProcess, prefix: &str, name: &str) -> Result<Option<Value>> {
     let all = jobs.request("GET", &format!("{prefix}/jobs"), &Value::Null)?;
     let mut all = all.as_array().context("a list")?.iter();
     Ok(all.find(|it| it["name"] == name).cloned())
 }
 
-/// The client library as it is on PyPI.
+/// Runs the unmodified client library from PyPI.
 #[test]
 fn chronos_python_client_runs_unmodified() -> Result<()> {
     let python = cluster::pymesos_python()?;
@@ -46,7 +46,8 @@ fn chronos_python_client_runs_unmodified() -> Result<()> {
     Ok(())
 }
 
-/// Its state compares what it wants with what it reads, and takes a schedule for the same when its count and its step are.
+/// Salt's state module compares the desired job with the one it reads. It treats schedules as equal
+/// if their repeat count and interval match.
 #[test]
 fn salt_state_converges_job_to_its_configuration() -> Result<()> {
     let (_cluster, jobs) = start()?;
@@ -69,7 +70,7 @@ fn salt_state_converges_job_to_its_configuration() -> Result<()> {
         job["command"] == "echo hi" && job["owner"] == "me@example.com",
         "{job}"
     );
-    // Whatever differs is sent with all that was read.
+    // Salt merges its changes into the job that it read and posts the result.
     desired["command"] = "echo ho".into();
     let mut merged = job.clone();
     merged["command"] = desired["command"].clone();
@@ -84,8 +85,8 @@ fn salt_state_converges_job_to_its_configuration() -> Result<()> {
     Ok(())
 }
 
-/// It sends the jobs of a template, the first ones without a schedule, asks for each by its name until it has run, and
-/// deletes them all.
+/// The INDIGO orchestrator submits the jobs of a template (root jobs without a schedule), polls
+/// each by name until it has run, and deletes them all.
 #[test]
 fn indigo_orchestrator_runs_a_template() -> Result<()> {
     const PREFIX: &str = "/v1/scheduler";
@@ -106,7 +107,7 @@ fn indigo_orchestrator_runs_a_template() -> Result<()> {
     second["parents"] = json!(["11ee-first"]);
     second["retries"] = 0.into();
     jobs.request("POST", &format!("{PREFIX}/dependency"), &second)?;
-    // FRESH, SUCCESS and FAILURE are made of the two counters.
+    // It derives FRESH, SUCCESS and FAILURE from the two counters.
     for (name, expected_counts) in [("11ee-first", [1, 0]), ("11ee-second", [0, 1])] {
         let path = format!("{PREFIX}/jobs/search?name={name}");
         wait_for(name, DEFAULT_TIMEOUT, || {
@@ -132,7 +133,8 @@ fn indigo_orchestrator_runs_a_template() -> Result<()> {
     Ok(())
 }
 
-/// Adds machines for jobs that are `queued` in the fourth column, as many as their cpus and memory need.
+/// CLUES adds hosts for jobs that are `queued` in the fourth CSV column, according to their CPU and
+/// memory needs.
 #[test]
 fn clues_autoscaler_sees_queued_jobs() -> Result<()> {
     let (_cluster, jobs) = start()?;
@@ -155,7 +157,8 @@ fn clues_autoscaler_sees_queued_jobs() -> Result<()> {
     Ok(())
 }
 
-/// All that `tests/golden/chronos.tsv` names, whoever reads it.
+/// Checks the fields and environment variables listed in `tests/golden/chronos.tsv`, whether or not
+/// a known client reads them.
 #[test]
 fn responses_and_task_environment_match_chronos() -> Result<()> {
     let (cluster, jobs) = start()?;
@@ -185,7 +188,7 @@ fn responses_and_task_environment_match_chronos() -> Result<()> {
     let stat = http::get(jobs.address, "/v1/scheduler/job/stat/told")?;
     ensure!(keys(&stat) == names_of("field", "JobStat"), "{stat}");
     let task = &stat["taskStatHistory"][0];
-    // The other number is that of a request alone.
+    // `numAdditionalElementsProcessed` appears only in requests.
     let mut expected = names_of("field", "TaskStat");
     expected.remove("numAdditionalElementsProcessed");
     ensure!(keys(task) == expected, "{task}");
@@ -246,7 +249,7 @@ fn responses_and_task_environment_match_chronos() -> Result<()> {
     Ok(())
 }
 
-/// What scripts and the pages of Chronos 3 do to a job.
+/// Covers the job operations that scripts and the Chronos 3 web UI perform.
 #[test]
 fn manual_job_operations_take_effect() -> Result<()> {
     let (_cluster, jobs) = start()?;
@@ -298,7 +301,7 @@ fn manual_job_operations_take_effect() -> Result<()> {
     Ok(())
 }
 
-/// The executor is told the job's data, says what becomes of the run, and ends with it.
+/// The executor receives the job's data, reports the run's status, and exits when the run ends.
 #[test]
 fn job_can_use_custom_executor() -> Result<()> {
     let (_cluster, jobs) = start()?;

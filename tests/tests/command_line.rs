@@ -1,4 +1,4 @@
-//! The operator's command line against a real cluster.
+//! Tests the `tepui` CLI against a real cluster.
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -59,11 +59,11 @@ fn run_streams_output_and_returns_exit_status() -> Result<()> {
     let message = "Command exited with status 3";
     let last = tasks[0]["statuses"].as_array().and_then(|it| it.last());
     ensure!(tasks[0]["message"] == message, "{tasks}");
-    // As `/tasks` has it.
+    // The message also appears in the last status, as in `/tasks`.
     ensure!(last.is_some_and(|it| it["message"] == message), "{tasks}");
     let agents = run_cli(&cluster, &["agents"])?;
     ensure!(stdout_text(&agents).contains("active"), "{agents:?}");
-    // A reader that goes away before the end is no error to speak of.
+    // A closed stdout pipe ends the command silently with status 141 (`SIGPIPE`).
     let mut closed_pipe = Command::new(binary("tepui"))
         .arg(format!("--master={}", cluster.master.address))
         .args(["agents", "--json"])
@@ -138,7 +138,8 @@ fn errors_suggest_a_remedy() -> Result<()> {
     Ok(())
 }
 
-/// Flags that ask everybody for an account, and the file of one.
+/// Returns master and agent flags that require authentication, and the path of a valid credential
+/// file.
 fn auth_flags(dir: &Path) -> Result<(Vec<String>, Vec<String>, PathBuf)> {
     let account = json!({ "principal": "ops", "secret": "hidden words" });
     let (credentials_file, secret_file) = (dir.join("credentials"), dir.join("credential"));
@@ -248,7 +249,7 @@ fn master_flag_accepts_common_address_formats() -> Result<()> {
     Ok(())
 }
 
-/// A run whose standard error is read line by line.
+/// Spawns the CLI and returns it with an iterator over its stderr lines.
 fn spawn_with_stderr_lines(
     cluster: &Cluster,
     args: &[&str],
@@ -282,7 +283,7 @@ fn run_explains_why_task_cannot_be_placed() -> Result<()> {
     Ok(())
 }
 
-/// At every stage: while it waits for an offer, while its task runs, with a master and without.
+/// Covers each stage: waiting for an offer and running the task, with the master up and down.
 #[test]
 fn sigint_terminates_run() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -332,7 +333,8 @@ fn empty_environment_variables_are_ignored() -> Result<()> {
             ["MASTER", "PRINCIPAL", "SECRET", "SECRET_FILE"].map(|it| (format!("TEPUI_{it}"), "")),
         )
         .output()?;
-    // Whoever answers there, or does not: it was asked.
+    // Anything but a usage error (2) shows that the default master was contacted, whether or not it
+    // responded.
     ensure!(output.status.code() != Some(2), "{output:?}");
     Ok(())
 }
@@ -355,7 +357,7 @@ fn local_cluster_exits_on_signal_and_cleans_up() -> Result<()> {
             Ok((entry_count()? > 0).then_some(()))
         })?;
         let lines = BufReader::new(local.stdout.take().context("stdout")?).lines();
-        // What comes later is read, too: it must not end for want of a reader.
+        // Keeps reading the remaining output, so that the process does not exit on a closed pipe.
         let mut lines = lines.map_while(Result::ok);
         lines
             .find(|it| it.contains(ready_marker))
@@ -395,7 +397,7 @@ fn local_cluster_reports_process_holding_its_port() -> Result<()> {
 
 #[test]
 fn second_local_cluster_uses_next_free_ports() -> Result<()> {
-    // In a network of its own, where nobody else has 5050.
+    // Uses a private network namespace, where port 5050 is free.
     let script = r#"
         ip link set lo up
         "$1" local --containerizers=process --agents=1 >"$2/first" 2>&1 &
@@ -412,7 +414,7 @@ fn second_local_cluster_uses_next_free_ports() -> Result<()> {
     let output = Command::new("unshare")
         .args(["--net", "sh", "-c", script, "sh"])
         .args([binary("tepui").as_os_str(), dir.path().as_os_str()])
-        // As on a bare machine, where no certificates of authorities are installed.
+        // Simulates a minimal host without CA certificates.
         .env("SSL_CERT_FILE", "/dev/null")
         .env("SSL_CERT_DIR", "/dev/null")
         .output()?;
@@ -428,7 +430,7 @@ fn second_local_cluster_uses_next_free_ports() -> Result<()> {
 
 #[test]
 fn concurrently_started_local_clusters_get_distinct_ports() -> Result<()> {
-    // In a network of its own, where nobody else has 5050.
+    // Uses a private network namespace, where port 5050 is free.
     let script = r#"
         ip link set lo up
         for each in 1 2 3; do

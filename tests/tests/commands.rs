@@ -1,4 +1,4 @@
-//! The nouns and verbs of the command line, against a real cluster.
+//! Tests the CLI subcommands against a real cluster.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -31,7 +31,7 @@ fn command(cluster: &Cluster, line: &str) -> Command {
     command
 }
 
-/// What a command that succeeds prints.
+/// Runs a command that must succeed and returns its stdout.
 fn stdout_of(cluster: &Cluster, line: &str) -> Result<String> {
     let output = tepui(cluster, line)?;
     ensure!(output.status.success(), "{line}: {output:?}");
@@ -43,7 +43,7 @@ fn json(cluster: &Cluster, line: &str) -> Result<Value> {
     serde_json::from_str(&stdout).with_context(|| format!("{line}: {stdout}"))
 }
 
-/// A cluster where one task has ended and one goes on.
+/// Starts a cluster with one finished task and one running task.
 fn cluster_with_tasks() -> Result<Cluster> {
     let mut cluster = Cluster::start(&["--cluster=blue"])?;
     cluster.add_agent(AGENT)?;
@@ -55,10 +55,10 @@ fn cluster_with_tasks() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Objects whose keys are data.
+/// JSON objects whose keys are data, not field names.
 const MAP_FIELDS: &[&str] = &["agents", "tasks", "frameworks", "attributes", "labels"];
 
-/// Every field below a value with its type, a line each.
+/// Adds the path and type of every field under `value` to `fields`, one line per field.
 fn collect_fields(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Null => return,
@@ -87,8 +87,8 @@ fn collect_fields(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
     fields.insert(format!("{path} {kind}"));
 }
 
-/// Programs rely on these: a field may come, and none may go or become something else. `UPDATE=1` adds those
-/// that came.
+/// Scripts depend on the JSON output: fields may be added, but not removed or changed in type.
+/// `UPDATE=1` adds new fields to the golden file.
 #[test]
 fn json_output_is_backward_compatible() -> Result<()> {
     let cluster = cluster_with_tasks()?;
@@ -257,7 +257,7 @@ fn shell_completion_offers_task_ids_and_contexts() -> Result<()> {
     };
     let master = format!("--master={}", cluster.master.address);
     stdout_of(&cluster, &format!("{master} context add blue"))?;
-    // The first one is the current one: no word of it is needed any more.
+    // The first context becomes the current one, so later commands need not name it.
     for words in [
         &["tepui", "kill", "w"][..],
         &["tepui", &master, "logs", "we"],

@@ -1,7 +1,8 @@
-//! The shape of the workspace: who may use whom, and which crates stay pure.
+//! Architecture tests: the allowed dependencies between workspace crates, and the purity of the
+//! state machine crates.
 //!
-//! Reads `cargo metadata` and the sources, so that a forbidden arrow or a clock in a pure
-//! crate fails here and not in a review.
+//! The tests read `cargo metadata` and the sources, so that a forbidden dependency or a clock read
+//! in a pure crate fails a test instead of relying on review.
 
 use serde_json::Value;
 use std::{
@@ -10,8 +11,8 @@ use std::{
     process::Command,
 };
 
-/// The arrows of the design: a crate and what of ours it may use. What is not drawn does
-/// not exist. `bench` and `tests` may use everything; nothing uses them.
+/// Each crate with the workspace crates it may depend on. Any other dependency is forbidden.
+/// `bench` and `tests` may depend on everything, and nothing depends on them.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-errors", &[]),
     ("tepui-beneath", &[]),
@@ -50,7 +51,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("tepui-operator-api", &["tepui-tls"]),
-    // Reached through crate `rocksdb`, in the place of the registry's.
+    // Used through the `rocksdb` crate, replacing the registry's version.
     ("librocksdb-sys", &[]),
     (
         "tepui-master-machine",
@@ -163,10 +164,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// May use everything.
+/// Crates that may depend on any other crate.
 const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-tests"];
 
-/// Crates without tokio, clock, I/O and randomness, and where their sources are.
+/// Crates that use no tokio, clock, I/O or randomness, with their directories.
 const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-errors", "errors"),
     ("tepui-model", "model"),
@@ -180,11 +181,11 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-driver-machine", "frameworks/driver/machine"),
     ("tepui-marathon-machine", "frameworks/marathon/machine"),
     ("tepui-chronos-machine", "frameworks/chronos/machine"),
-    // What runs it (arguments, threads, a clock) is beside its sources.
+    // The simulator's runner (arguments, threads, clock) is outside `src`.
     ("tepui-sim", "sim"),
 ];
 
-/// Crates that a pure crate may not even name as a dependency.
+/// Crates that a pure crate may not depend on.
 const IMPURE_CRATES: &[&str] = &[
     "tokio",
     "rand",
@@ -208,11 +209,11 @@ const IMPURE_CRATES: &[&str] = &[
     "time",
 ];
 
-/// Words that a pure crate's source may not contain.
+/// Strings that may not occur in a pure crate's source.
 const IMPURE_PATTERNS: &[&str] = &[
     "std::time::Instant",
     "std::time::SystemTime",
-    // Of `jiff`, too, whose calendar and zones are fine.
+    // Also matches `jiff`, whose calendar and time zone functions are allowed.
     "::now()",
     "TimeZone::system",
     "std::fs",
@@ -227,8 +228,8 @@ const IMPURE_PATTERNS: &[&str] = &[
     "eprintln!",
 ];
 
-/// Sources of an agent that open paths by their names, and whose those are. What a task may write to
-/// is reached by `tepui_beneath` alone.
+/// Agent source files that may access files by path, with the paths they access. Anything that a
+/// task can write to must be accessed through `tepui_beneath`.
 const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/checkpoint.rs", "the checkpoints"),
     ("agent/src/config.rs", "paths given in flags"),
@@ -294,7 +295,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
 ];
 
-/// What opens a path by its name.
+/// Calls that access a file by path.
 const PATH_ACCESS_PATTERNS: &[&str] = &[
     "File::open",
     "OpenOptions",
@@ -313,7 +314,7 @@ fn workspace_root() -> PathBuf {
         .to_owned()
 }
 
-/// Name of each package of the workspace with the names of its normal dependencies.
+/// Returns the normal (non-dev, non-build) dependencies of each workspace package.
 fn workspace_dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args([
@@ -440,7 +441,7 @@ fn pure_crates_use_no_clock_io_or_randomness() {
     );
 }
 
-/// Whether a line calls a function of `std::fs`, or what comes to the same.
+/// Returns whether a line calls a `std::fs` function or an equivalent.
 fn accesses_by_path(line: &str) -> bool {
     let calls = line.match_indices("fs::").any(|(at, module)| {
         let is_fs_module = !line[..at].ends_with(|it: char| it.is_alphanumeric());

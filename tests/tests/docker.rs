@@ -1,4 +1,4 @@
-//! Tasks as containers of a real engine.
+//! Tests tasks that run as containers on a real Docker engine.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -17,10 +17,11 @@ const AGENT: &[&str] = &[
     "--resources=cpus:8;mem:8192;disk:8192;ports:[31000-31999]",
 ];
 
-/// The image of the tests, made once from busybox.
+/// Test image, built once from busybox.
 const IMAGE: &str = "tepui-test:1";
 
-/// Fails loudly when there is no engine: these tests are never skipped.
+/// Ensures that Docker is running and the test image exists. Panics if no engine is available:
+/// these tests are never skipped.
 fn ensure_test_image() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -60,7 +61,7 @@ fn with_docker_container(mut task: Value, docker: Value) -> Value {
     task
 }
 
-/// Waits until nothing that this cluster started is left in the engine.
+/// Tears down the framework and waits until none of the named containers is running.
 fn teardown_and_wait_for_removal(scheduler: &TestScheduler, names: &[String]) -> Result<()> {
     scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
     wait_for("the containers to be gone", Duration::from_secs(60), || {
@@ -218,7 +219,8 @@ fn containers_survive_agent_restart() -> Result<()> {
     teardown_and_wait_for_removal(&scheduler, &[name])
 }
 
-/// A row is added to a file of a database whose folder is the sandbox's `data`, once more.
+/// Appends a row to a database file, whose directory is mounted from the sandbox's `data`, and
+/// prints the file.
 const ADD_ROW: &str = "echo row-1 >> /var/lib/mysql/rows; cat /var/lib/mysql/rows; sleep 1000";
 
 #[test]
@@ -291,7 +293,7 @@ fn persistent_volume_keeps_data_across_tasks() -> Result<()> {
         wait_for_content(cluster.agents[0].address, "stdout")?;
         wait_for_content(cluster.agents[0].address, "data/rows")?;
         if run == 1 {
-            // The next agent shows it, too.
+            // The file is still served after an agent restart.
             cluster.restart_agent(0, AGENT)?;
             wait_for_content(cluster.agents[0].address, "data/rows")?;
         }
@@ -324,7 +326,7 @@ fn orphan_container_is_killed_after_work_dir_removal() -> Result<()> {
     scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
-/// Process id of every running container whose name is ours, by name.
+/// Returns the PID of every running `mesos-` container, by container name.
 fn container_pids() -> Result<BTreeMap<String, String>> {
     let list = Command::new("docker")
         .args(["ps", "-q", "--filter", "name=mesos-"])
@@ -336,7 +338,7 @@ fn container_pids() -> Result<BTreeMap<String, String>> {
             .args(["inspect", "--format", "{{.Name}} {{.State.Pid}}", id])
             .output()?;
         let line = String::from_utf8(inspect.stdout)?;
-        // It may have ended in between.
+        // The container may have exited since it was listed.
         if let Some((name, pid)) = line.trim().split_once(' ') {
             pids.insert(name.trim_start_matches('/').to_owned(), pid.to_owned());
         }

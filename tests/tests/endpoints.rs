@@ -1,11 +1,10 @@
-//! Reading a cluster by the names that clients use for its endpoints.
+//! Tests the endpoint aliases and route fallbacks that clients rely on.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tepui_tests::{cluster::Cluster, http};
 
-/// Agents are called `slaves` by old clients and `agents` by new ones, with the prefix of
-/// the master and without.
+/// Old clients request `slaves` and new ones `agents`, with or without the `/master` prefix.
 #[test]
 fn agents_endpoint_is_alias_of_slaves() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -38,7 +37,7 @@ fn agents_endpoint_is_alias_of_slaves() -> Result<()> {
     Ok(())
 }
 
-/// Tools that were written for Mesos before 1.8 ask for `.json` names.
+/// Tools written for Mesos before 1.8 request paths that end in `.json`.
 #[test]
 fn read_endpoints_accept_json_suffix() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -95,8 +94,8 @@ fn read_endpoints_accept_json_suffix() -> Result<()> {
     Ok(())
 }
 
-/// What has no route is answered by the longest parent that has one, on masters and agents alike:
-/// clients in Python and the exporter `mae` ask below `/api/v1`.
+/// On masters and agents, a path without a route is served by its longest routed prefix. Python
+/// clients and the `mae` exporter request paths under `/api/v1`.
 #[test]
 fn unknown_path_falls_back_to_longest_prefix() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -121,8 +120,8 @@ fn unknown_path_falls_back_to_longest_prefix() -> Result<()> {
     Ok(())
 }
 
-/// Calls that are answered by a stream are refused for what is wrong with them, not for the type
-/// that their client takes.
+/// An invalid streaming call is rejected with the error for the call itself, not with an error
+/// about its `Accept` header.
 #[test]
 fn streaming_calls_return_call_specific_errors() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -163,7 +162,7 @@ fn streaming_calls_return_call_specific_errors() -> Result<()> {
         ),
         ("text/html", &output, 406),
         ("application/recordio", &health, 406),
-        // Its own calls come as a stream.
+        // This call must be sent as a streaming request.
         ("application/recordio", &input, 415),
     ] {
         let response = send(accept, call)?;

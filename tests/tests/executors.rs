@@ -1,4 +1,4 @@
-//! Executors of frameworks: programs of theirs that run their tasks.
+//! Tests custom executors: framework-supplied programs that run the framework's tasks.
 
 use anyhow::{Context, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -15,7 +15,7 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:4096;disk:4096;ports:[31000-31099]",
 ];
 
-/// A task of the trial executor, one for all of them.
+/// Returns a task for the test executor, which all tasks share.
 fn task(name: &str, offer: &Value, mem: f64) -> Value {
     let mut task = scheduler::command_task(name, offer, 0.5, mem, "");
     let fields = task.as_object_mut().expect("a task");
@@ -30,7 +30,7 @@ fn task(name: &str, offer: &Value, mem: f64) -> Value {
     task
 }
 
-/// All that the agent offers.
+/// Waits for an offer of all the agent's CPUs.
 fn wait_for_full_offer(scheduler: &mut TestScheduler) -> Result<Value> {
     scheduler.wait_for_offer(|it| scheduler::scalar_amount(it, "cpus") == 4.0)
 }
@@ -50,13 +50,13 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
     }
     scheduler.wait_for_state("short", "TASK_FINISHED")?;
 
-    // It has what its tasks have, and gives back what is over.
+    // The executor holds the resources of its running tasks and releases those of the finished one.
     let agent = cluster.agents[0].address;
     let offered_cpus = |offer: &Value| scheduler::scalar_amount(offer, "cpus");
     let offer = scheduler.wait_for_offer(|it| (offered_cpus(it) - 2.9).abs() < 1e-9)?;
     let statistics = http::get(agent, "/monitor/statistics")?;
     let limit = &statistics[0]["statistics"]["mem_limit_bytes"];
-    // A limit that was there stays: something may be in it.
+    // The memory limit is not lowered, because the memory may still be in use.
     ensure!(*limit == json!(256 << 20), "{statistics}");
     let state = http::get(agent, "/state")?;
     let executors = &state["frameworks"][0]["executors"];
@@ -66,7 +66,7 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
         "{executors}"
     );
 
-    // Whoever is there hears of it.
+    // A framework message reaches the running executor, which echoes it.
     let agent_id = offer["agent_id"].clone();
     let data = BASE64_STANDARD.encode("ping");
     let (executor_id, message) = (json!({ "value": "trial" }), "MESSAGE");
@@ -78,7 +78,7 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
         })?;
     ensure!(response["message"]["data"] == data, "{response}");
 
-    // The agent is killed and comes back; the executor is the same.
+    // After an agent crash and restart, the same executor process resubscribes.
     let output = || -> Result<String> {
         let directory = executors[0]["directory"].as_str().context("directory")?;
         Ok(fs::read_to_string(format!("{directory}/stdout"))?)
@@ -94,7 +94,7 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
     )?;
     scheduler.wait_for_state("one", "TASK_KILLED")?;
 
-    // Its end is that of its tasks.
+    // Shutting down the executor fails its remaining tasks.
     let call = json!({ "agent_id": agent_id, "executor_id": executor_id });
     scheduler.call_expecting_accepted(json!({ "type": "SHUTDOWN", "shutdown": call }))?;
     let status = scheduler.wait_for_state("two", "TASK_FAILED")?;
@@ -113,7 +113,7 @@ fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> 
     Ok(())
 }
 
-/// What a stranger says in an executor's name is refused where there are accounts.
+/// With credentials configured, executor calls without a valid token are rejected.
 #[test]
 fn executor_api_rejects_unauthenticated_calls() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;

@@ -1,4 +1,5 @@
-//! Why is a framework offered what it is offered? Three doors, one answer.
+//! Tests that the allocator's offer explanation is the same over the GET endpoint, the v1 operator
+//! API and gRPC.
 
 use anyhow::{Context, Result, ensure};
 use prost::Message;
@@ -15,7 +16,7 @@ use tonic::{Code, Status, transport::Endpoint};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks over gRPC.
+/// Sends an operator call over gRPC.
 fn call_grpc(master: SocketAddr, call: Call) -> Result<Result<Response, Status>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -27,7 +28,7 @@ fn call_grpc(master: SocketAddr, call: Call) -> Result<Result<Response, Status>>
     })
 }
 
-/// Without the seconds that go by from one question to the next.
+/// Removes the remaining-time fields, which change between requests.
 fn without_durations(mut explanation: Value) -> Value {
     for client in explanation["clients"].as_array_mut().into_iter().flatten() {
         for reason in client["reasons"].as_array_mut().into_iter().flatten() {
@@ -153,7 +154,7 @@ fn invalid_request_error_names_the_field() -> Result<()> {
             response.text()
         );
     }
-    // Nobody is in the role: an answer, not an error.
+    // A role without frameworks yields an empty explanation, not an error.
     let empty_role = http::get(master, "/allocator/explain?role=quiet")?;
     ensure!(
         empty_role["complete"] == true && empty_role["clients"].is_null(),

@@ -1,4 +1,4 @@
-//! Our answers beside those of a real Mesos, exchange by exchange.
+//! Golden tests: compares each of Tepui's HTTP responses with one recorded from a real Mesos.
 
 use anyhow::Result;
 use std::collections::BTreeMap;
@@ -8,18 +8,18 @@ use tepui_tests::{
     scheduler::TestScheduler,
 };
 
-/// What the recorded agent was started with.
+/// Flags of the recorded agent.
 const AGENT: &[&str] = &[
     "--resources=cpus:8;mem:8192;disk:20000;ports:[31000-32000]",
     "--attributes=rack:r1;zone:z2;cores:8",
     "--containerizers=process",
 ];
 
-/// Ids in the recorded files.
+/// IDs that appear in the recordings.
 const MASTER_ID: &str = "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a";
 const STREAM_ID: &str = "c4547a6c-d835-4101-a661-6efd589d08be";
 
-/// Repeats the exchanges of `files` and collects every difference that nobody meant.
+/// Replays the exchanges in `files` and returns all unintended differences.
 fn replay(
     cluster: &Cluster,
     files: &[&str],
@@ -29,7 +29,7 @@ fn replay(
     let mut findings = Vec::new();
     for file in files {
         for exchange in golden::load(file, replacements)? {
-            // The answer to a subscription is a stream; the stream tests repeat those.
+            // Subscriptions respond with a stream and are covered by the stream tests.
             let streams = exchange.response["headers"]["Mesos-Stream-Id"].is_string();
             if streams || exchange.response["records"].is_array() {
                 continue;

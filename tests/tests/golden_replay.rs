@@ -1,4 +1,4 @@
-//! The life of a framework as a real Mesos saw it, call by call and event by event.
+//! Replays a framework's lifecycle recorded from a real Mesos, comparing every call and event.
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
@@ -9,14 +9,14 @@ use tepui_tests::{
     golden_replay::GoldenReplay,
 };
 
-/// What the recorded agent was started with.
+/// Flags of the recorded agent.
 const AGENT: &[&str] = &[
     "--resources=cpus:8;mem:8192;disk:20000;ports:[31000-32000]",
     "--attributes=rack:r1;zone:z2;cores:8",
     "--containerizers=process",
 ];
 
-/// Recorded while one task ran and two had ended.
+/// Recorded with one task running and two terminated.
 const RUNNING_RECORDINGS: &[&str] = &[
     "3-running-master-v0",
     "3-running-master-v1",
@@ -26,7 +26,7 @@ const RUNNING_RECORDINGS: &[&str] = &[
     "3-running-queries",
 ];
 
-/// Recorded after the second subscription, when all tasks but one had ended.
+/// Recorded after the second subscription, when all tasks but one had terminated.
 const FINISHED_RECORDINGS: &[&str] = &[
     "4-all-tasks-over-master-v0",
     "4-all-tasks-over-master-v1",
@@ -37,7 +37,8 @@ const FINISHED_RECORDINGS: &[&str] = &[
 /// Method, path and body of a write.
 type Write = (&'static str, &'static str, &'static str);
 
-/// Writes that `writes.jsonl` shows only by their effect: before which exchange, and what.
+/// Writes that are not in `writes.jsonl` but whose effects are, keyed by the exchange that they
+/// precede.
 const UNRECORDED_WRITES: &[(&str, &[Write])] = &[
     (
         "GET /quota",
@@ -81,7 +82,7 @@ const MACHINES: &str = r#"[{"hostname":"nowhere.example","ip":"10.9.9.9"}]"#;
 const SCHEDULE: &str = r#"{"windows":[{"machine_ids":[{"hostname":"nowhere.example","ip":"10.9.9.9"}],"unavailability":{"start":{"nanoseconds":2000000000000000000},"duration":{"nanoseconds":3600000000000}}}]}"#;
 const RESERVED: &str = "slaveId=2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a-S0&resources=%5B%7B%22name%22%3A%20%22cpus%22%2C%20%22type%22%3A%20%22SCALAR%22%2C%20%22scalar%22%3A%20%7B%22value%22%3A%201%7D%2C%20%22reservations%22%3A%20%5B%7B%22type%22%3A%20%22DYNAMIC%22%2C%20%22role%22%3A%20%22resv%22%2C%20%22principal%22%3A%20%22p%22%7D%5D%7D%5D";
 
-/// The exchanges of a file up to the one of this name, and those from it on.
+/// Splits `exchanges` before the one called `name`.
 fn split_at_name(
     exchanges: &[RecordedExchange],
     name: &str,
@@ -106,7 +107,7 @@ fn framework_lifecycle_matches_recording() -> Result<()> {
         replay.replay(&golden::load(file, &no_replacements)?)?;
     }
 
-    // Recorded among the malformed calls, which a test of their own repeats.
+    // These calls were recorded with the malformed calls, which a separate test replays.
     let task = |id: &str| json!({ "name": id, "task_id": { "value": id }, "agent_id": { "value": "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a-S0" } });
     replay.call(
         &json!({ "type": "ACCEPT", "accept": { "offer_ids": [], "operations": [

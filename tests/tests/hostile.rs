@@ -1,4 +1,5 @@
-//! Malformed, oversized and hostile clients: a clear refusal, and nobody else notices.
+//! Tests that malformed, oversized and hostile requests are rejected with a clear error and do not
+//! affect other clients.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -18,7 +19,7 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]",
 ];
 
-/// A framework that works goes on working: it gets an offer and runs a task.
+/// Checks that a well-behaved framework can still get an offer and run a task.
 fn assert_still_serves(cluster: &Cluster, name: &str) -> Result<()> {
     let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, name)?;
     let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 0.5)?;
@@ -28,11 +29,11 @@ fn assert_still_serves(cluster: &Cluster, name: &str) -> Result<()> {
     scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
-/// Sends bytes, closes the sending half, and reads what comes.
+/// Sends `bytes`, shuts down the write half of the socket, and returns the response.
 fn send_raw(address: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>> {
     let mut socket = TcpStream::connect(address)?;
     socket.set_read_timeout(Some(http::DEFAULT_TIMEOUT))?;
-    // The server may refuse before it has read everything.
+    // The server may reject the request before reading all of it.
     let _ = socket.write_all(bytes);
     let _ = socket.shutdown(std::net::Shutdown::Write);
     let mut response = Vec::new();
@@ -45,7 +46,7 @@ fn garbage_input_does_not_affect_master_or_agent() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let addresses = [cluster.master.address, cluster.agents[0].address];
-    // A cheap generator is enough: what matters is that it is not HTTP.
+    // Xorshift is enough: the bytes only need to be invalid HTTP.
     let mut state = 0x9e37_79b9_7f4a_7c15u64;
     for address in addresses {
         for length in [1, 10, 1000, 100_000] {
@@ -59,7 +60,7 @@ fn garbage_input_does_not_affect_master_or_agent() -> Result<()> {
                 .collect();
             send_raw(address, &bytes)?;
         }
-        // The preface of HTTP/2 and then nothing sensible.
+        // The HTTP/2 preface followed by an invalid frame.
         send_raw(
             address,
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nnonsense that is no frame",
@@ -126,13 +127,13 @@ fn invalid_body_error_names_the_field() -> Result<()> {
     assert_still_serves(&cluster, "after-bad-bodies")
 }
 
-/// Each empty element is two bytes to send, and thousands to keep.
+/// Decode amplification: an empty element takes two bytes on the wire and thousands in memory.
 #[test]
 fn bodies_with_too_many_elements_are_rejected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
-    // ACCEPT, with as many empty operations.
+    // An ACCEPT call with 2^20 empty operations.
     let operations = [0x12, 0x00].repeat(1 << 20);
     let accept = [&b"\x10\x03\x22\x80\x80\x80\x01"[..], &operations].concat();
     let objects = format!("[{}{{}}]", "{\"a\":0},".repeat(1 << 20));
@@ -216,7 +217,8 @@ fn oversized_bodies_are_rejected_without_being_read() -> Result<()> {
     assert_still_serves(&cluster, "after-large-bodies")
 }
 
-/// Who is refused before its body was read repeats it with a password, on the same connection.
+/// A client that is rejected before its body is read can retry with a password on the same
+/// connection.
 #[test]
 fn connection_is_reusable_after_rejection() -> Result<()> {
     let directory = tempfile::tempdir()?;
@@ -260,7 +262,8 @@ fn connection_is_reusable_after_rejection() -> Result<()> {
             let response = connection.exchange(&request)?.context("closed")?;
             ensure!(response.status == 405, "{length}: {response:?}");
         }
-        // A client that asks before it sends is told that it need not, and to connect anew.
+        // A client that sends `Expect: 100-continue` is rejected before it sends the body, and must
+        // reconnect.
         let expects = ("Expect", "100-continue");
         let mut head = http::request_bytes("POST", "/api/v1", &[json, expects], &call);
         head.truncate(head.len() - call.len());
@@ -274,7 +277,7 @@ fn connection_is_reusable_after_rejection() -> Result<()> {
     Ok(())
 }
 
-/// What HTTP or the API does not know is said to be so.
+/// Unknown HTTP methods and API call types get an explicit error status.
 #[test]
 fn unknown_methods_and_calls_are_rejected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -300,7 +303,7 @@ fn unknown_methods_and_calls_are_rejected() -> Result<()> {
     Ok(())
 }
 
-/// What any page that a browser of this machine shows can have it send.
+/// Covers the requests that any web page can make a browser on this host send.
 #[test]
 fn csrf_and_dns_rebinding_are_rejected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -346,7 +349,7 @@ fn csrf_and_dns_rebinding_are_rejected() -> Result<()> {
     assert_still_serves(&cluster, "after-pages")
 }
 
-/// Tasks that a framework must not be able to have: each gets a status that says why.
+/// Each invalid task gets a TASK_ERROR update with the reason.
 #[test]
 fn invalid_tasks_are_rejected_individually() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -388,7 +391,8 @@ fn invalid_tasks_are_rejected_individually() -> Result<()> {
     }
     scheduler.wait_for_state("good", "TASK_FINISHED")?;
 
-    // Resources that cannot be read spoil the whole launch, as with Mesos, and nothing else.
+    // As in Mesos, unparsable resources fail every task of that launch. Later launches are
+    // unaffected.
     let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
     let mut backward = scheduler::command_task("backward", &offer, 0.1, 32.0, "true");
     backward["resources"] = json!([{ "name": "ports", "type": "RANGES", "ranges": { "range": [{ "begin": 9, "end": 1 }] } }]);
@@ -406,7 +410,8 @@ fn invalid_tasks_are_rejected_individually() -> Result<()> {
     Ok(())
 }
 
-/// A scheduler that never reads is disconnected, and everybody else goes on meanwhile.
+/// A scheduler that never reads its event stream is disconnected, and other frameworks are still
+/// served.
 #[test]
 fn stalled_subscriber_is_disconnected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -437,7 +442,7 @@ fn stalled_subscriber_is_disconnected() -> Result<()> {
             .map(|n| json!({ kind: { "value": value(n) } }))
             .collect()
     };
-    // Reconciliation of tasks waits for its reader, however much is asked.
+    // Task reconciliation applies backpressure, however many tasks are requested.
     let tasks = json!({
         "type": "RECONCILE", "framework_id": id, "reconcile": { "tasks": make_ids("task_id") }
     });
@@ -445,7 +450,8 @@ fn stalled_subscriber_is_disconnected() -> Result<()> {
         let response = http::post(master, "/api/v1/scheduler", &stream, &tasks)?;
         ensure!(response.status == 202, "{response:?}");
     }
-    // That of operations answers an event each at once: more than sockets and queue hold.
+    // Operation reconciliation emits one event per operation immediately, which overflows the
+    // socket buffers and the queue.
     let operations = make_ids("operation_id");
     let reconcile = json!({
         "type": "RECONCILE_OPERATIONS", "framework_id": id,
@@ -456,14 +462,14 @@ fn stalled_subscriber_is_disconnected() -> Result<()> {
         Duration::from_secs(60),
         || {
             let response = http::post(master, "/api/v1/scheduler", &stream, &reconcile)?;
-            // 403: the framework is not subscribed any more.
+            // 403 means that the framework is not subscribed.
             Ok((response.status == 403).then_some(()))
         },
     )?;
     assert_still_serves(&cluster, "beside-a-sleeper")
 }
 
-/// What a panic inside a step costs: the connection that caused it, and nothing else.
+/// A panic in a state machine step closes the connection that caused it and affects nothing else.
 #[test]
 fn panic_closes_only_the_causing_connection() -> Result<()> {
     let mut cluster = Cluster::start(&["--inject_panics"])?;
@@ -475,7 +481,7 @@ fn panic_closes_only_the_causing_connection() -> Result<()> {
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("before", "TASK_RUNNING")?;
 
-    // A step over a call of another framework panics.
+    // Inject a panic into a step that handles another framework's call.
     let culprit = TestScheduler::subscribe_default(master, "culprit")?;
     let master_id = || Ok::<_, anyhow::Error>(http::get(master, "/state")?["id"].clone());
     let accepts = format!(
@@ -511,13 +517,13 @@ fn panic_closes_only_the_causing_connection() -> Result<()> {
         },
     )?;
     ensure!(cluster.master.output().contains("a step panicked"));
-    // The term goes on: the same master, and nothing is counted from zero again.
+    // The leader term continues: the master ID is unchanged and no counter is reset.
     ensure!(master_id()? == id, "the master ID changed");
     let after = read_counters()?;
     let mut pairs = before.iter().zip(&after);
     ensure!(pairs.all(|(a, b)| a <= b), "{before:?}, then {after:?}");
 
-    // The same stream and the same agent link go on, without a new SUBSCRIBED.
+    // The bystander's stream and the agent link keep working, without a new SUBSCRIBED.
     let kill = json!({ "type": "KILL", "kill": { "task_id": { "value": "before" } } });
     scheduler.call_expecting_accepted(kill)?;
     scheduler.wait_for_state("before", "TASK_KILLED")?;
@@ -528,7 +534,7 @@ fn panic_closes_only_the_causing_connection() -> Result<()> {
     Ok(())
 }
 
-/// A task that writes without end fills its sandbox to a bound, not the disk.
+/// A task that writes output endlessly is limited by log rotation and cannot fill the disk.
 #[test]
 fn unbounded_task_output_is_rotated() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -539,7 +545,7 @@ fn unbounded_task_output_is_rotated() -> Result<()> {
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("writer", "TASK_RUNNING")?;
     let sandboxes = cluster.agents[0].work_dir.clone();
-    // Once it has rotated, the total cannot grow further.
+    // After rotation the total size is bounded.
     wait_for("the output to rotate", http::DEFAULT_TIMEOUT, || {
         let rotated = list_files(&sandboxes)?
             .iter()
@@ -555,12 +561,12 @@ fn unbounded_task_output_is_rotated() -> Result<()> {
     scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
-/// Every file below a folder, by name, with its size.
+/// Returns the name and size of every file under `directory`, recursively.
 fn list_files(directory: &std::path::Path) -> Result<Vec<(String, u64)>> {
     let mut files = Vec::new();
     let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
-        // Folders come and go while the agent works.
+        // The agent creates and removes directories concurrently.
         let Ok(entries) = std::fs::read_dir(directory) else {
             continue;
         };
@@ -581,13 +587,14 @@ fn list_files(directory: &std::path::Path) -> Result<Vec<(String, u64)>> {
     Ok(files)
 }
 
-/// A frame of HTTP/2.
+/// Encodes an HTTP/2 frame.
 fn http2_frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
     let length = &u32::try_from(content.len()).unwrap_or(0).to_be_bytes()[1..];
     [length, &[kind, flags], &stream.to_be_bytes(), content].concat()
 }
 
-/// Begins a call of gRPC with the head of a long message, and waits for an answer to that.
+/// Starts a gRPC call, sends only the start of a 10 MiB message, and returns whether the master
+/// responds anyway.
 fn responds_before_message_ends(master: SocketAddr, method: &str) -> Result<bool> {
     let mut headers = Vec::new();
     for (name, value) in [
@@ -621,7 +628,7 @@ fn responds_before_message_ends(master: SocketAddr, method: &str) -> Result<bool
         }
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
         std::io::copy(&mut (&socket).take(length.into()), &mut std::io::sink())?;
-        // Headers of the one stream that there is.
+        // A HEADERS frame, which must belong to the only open stream.
         if head[3] == 1 {
             return Ok(true);
         }

@@ -1,5 +1,5 @@
-//! The container images, built from the binaries at hand, and the cluster of the compose
-//! file, which survives the death of a master.
+//! Builds the container images from the local binaries and checks that the Docker Compose cluster
+//! survives the loss of a master.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -34,7 +34,7 @@ fn images_build_without_a_registry_and_start() -> Result<()> {
     check_compose_survives_master_failure(root)
 }
 
-/// The compose file's own cluster: one of its masters is killed while a task runs.
+/// Starts the Compose cluster and kills its leading master while a task runs.
 fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
     let install = root.join("scripts/compose.sh");
     let installed = Command::new(install).status()?;
@@ -59,7 +59,7 @@ fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
     let agent_list = compose.run(&["run", "--rm", "-T", "cli"])?;
     ensure!(agent_list.matches("active").count() == 3, "{agent_list}");
 
-    // A task through the failover, for a framework that knows every master.
+    // Keep a task running across the failover. Its framework is configured with every master.
     let runtime = tokio::runtime::Runtime::new()?;
     let mut task = runtime.block_on(LongTask::start(&masters))?;
     compose.run(&["kill", &format!("master-{}", first + 1)])?;
@@ -75,7 +75,7 @@ fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A container that runs until a file appears in its sandbox, and its framework.
+/// A framework with one container task, which runs until a file appears in a mounted directory.
 struct LongTask {
     session: Session,
     stop_dir: tempfile::TempDir,
@@ -119,7 +119,8 @@ impl LongTask {
         }
     }
 
-    /// Waits for the next leader, then lets the task end and waits for its end.
+    /// Waits for resubscription with the new leader, then tells the task to exit and waits for it
+    /// to finish.
     async fn finish(&mut self) -> Result<()> {
         loop {
             let event =
@@ -139,7 +140,7 @@ impl LongTask {
     }
 }
 
-/// A project of the compose file, with ports and folders of its own.
+/// A Docker Compose project with its own ports and directories.
 struct Compose {
     file: PathBuf,
     project: String,

@@ -1,5 +1,5 @@
-//! `tepui-marathon import` and `tepui-chronos import`: from a Marathon and a Chronos that answer what one has answered,
-//! and from another `tepui-marathon`.
+//! Tests `tepui-marathon import` and `tepui-chronos import`, from mock servers that replay recorded
+//! Marathon and Chronos responses, and from another `tepui-marathon`.
 
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
@@ -18,20 +18,21 @@ use tepui_tests::{
     marathon::MarathonProcess,
 };
 
-/// What Marathon 1.11 has answered, by path.
+/// Recorded responses of Marathon 1.11, by path.
 const MARATHON_RESPONSES: &str = include_str!("../golden/marathon-living.json");
 const AGENT: &[&str] = &[
     "--containerizers=process",
     "--resources=cpus:8;mem:4096;disk:4096;ports:[31000-31099]",
 ];
 
-/// A server that answers as recorded, for as long as the test runs; only reads, and only by Ann.
+/// Starts a server that replays `responses` until the test ends. It serves only GET requests
+/// authenticated as `ann`.
 fn start_mock_server(responses: Value) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            // A client that goes is no loss.
+            // A client that disconnects early is harmless.
             let _ = handle_request(client, &responses);
         }
     });
@@ -63,7 +64,7 @@ fn handle_request(client: TcpStream, responses: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Whether everything could be taken, and what was said.
+/// Runs `tepui-marathon import`. Returns whether everything could be imported, and the output.
 fn import(from: &str, to: &MarathonProcess, args: &[&str]) -> Result<(bool, String)> {
     run_import("tepui-marathon", from, to.address, args)
 }
@@ -75,7 +76,7 @@ fn run_import(program: &str, from: &str, to: SocketAddr, words: &[&str]) -> Resu
         .stdin(Stdio::null())
         .output()?;
     let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
-    // Columns are as wide as what is in them.
+    // Collapse whitespace, because column widths depend on the content.
     let words = |it: &str| it.split_whitespace().collect::<Vec<_>>().join(" ");
     let lines: Vec<String> = printed.lines().map(words).collect();
     Ok((output.status.success(), lines.join("\n")))
@@ -128,7 +129,7 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     services.wait_for_app("/ticker", 1)?;
     let web = services.wait_for_app("/shop/web", 1)?;
     ensure!(web["portDefinitions"][0]["port"] == 10000, "{web}");
-    // It waits for its secret, and keeps nobody else from running.
+    // The app waits for its secret without blocking other apps.
     let secret = http::send(
         services.address,
         "PUT",
@@ -139,7 +140,7 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     ensure!(secret.status == 204, "{secret:?}");
     services.wait_for_app("/developer/service", 1)?;
 
-    // Once more: what was changed here meanwhile stays.
+    // Importing again preserves changes made on the target.
     services.request("PUT", "/v2/apps/shop/web", &json!({"instances": 2}))?;
     services.request("PUT", "/v2/apps/ticker", &json!({"labels": {"a": "b"}}))?;
     services.wait_for_app("/shop/web", 2)?;
@@ -154,7 +155,7 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
         ],
     )?;
 
-    // Group by group to another one, that runs beside it.
+    // Import a single group into a second `tepui-marathon` on the same cluster.
     let flags = ["--framework_name=other"];
     let other = MarathonProcess::spawn(cluster.dir(), &master, free_port()?, &flags)?;
     other.wait_for_leader()?;
@@ -169,7 +170,7 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     assert_contains_all(&printed, &["are the same"])
 }
 
-/// Every job that Chronos 3.0.2 has shown in a recording, under a name of its own.
+/// Returns every distinct job in the Chronos 3.0.2 recording, each with a unique name.
 fn recorded_jobs() -> Result<Vec<Value>> {
     let recording = include_str!("../../frameworks/chronos/machine/tests/golden/definitions.jsonl");
     let (mut seen, mut jobs) = (BTreeSet::new(), Vec::new());
@@ -179,7 +180,8 @@ fn recorded_jobs() -> Result<Vec<Value>> {
             Value::Array(list) => list.clone(),
             one => vec![one.clone()],
         };
-        // Lists have files in both ways, and this job alone only in the old one.
+        // Job lists give URIs in both the old and the new form; this job alone has only the old
+        // form.
         let is_listed = |it: &Value| it["retries"].is_number() && it["uris"] != json!([""]);
         for mut job in recorded.into_iter().filter(is_listed) {
             job["name"] = Value::Null;
@@ -211,7 +213,7 @@ fn jobs_are_imported_from_recorded_chronos() -> Result<()> {
         &printed,
         &["(Chronos 3)", &format!("{} imported;", jobs.len())],
     )?;
-    // They are the same here as there, however odd.
+    // A second import finds every job identical on both sides, including the unusual ones.
     let (_, printed) = import(&[])?;
     assert_contains_all(
         &printed,

@@ -1,4 +1,5 @@
-//! Jobs from `tepui job` to their tasks and to their owners, through the real `tepui-chronos`.
+//! End-to-end tests of a real `tepui-chronos`, from the `tepui job` CLI to tasks and owner
+//! notifications.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -31,7 +32,7 @@ fn tepui(jobs: &ChronosProcess, cluster: &Cluster, args: &[&str]) -> Result<Outp
     command.output().context("tepui")
 }
 
-/// What a command that succeeds prints.
+/// Runs a command that must succeed and returns its stdout.
 fn stdout_of(jobs: &ChronosProcess, cluster: &Cluster, args: &[&str]) -> Result<String> {
     let output = tepui(jobs, cluster, args)?;
     ensure!(output.status.success(), "{args:?}: {output:?}");
@@ -119,7 +120,7 @@ fn job_cli_manages_jobs_across_scheduler_crash() -> Result<()> {
     let graph = run(&["job", "graph"])?;
     ensure!(graph.contains("nightly\n└─ report\n"), "{graph}");
 
-    // Killed without a word while a task runs; the next one goes on with it.
+    // Kill the scheduler while a task runs; its successor adopts the task.
     run(&["job", "run", "long"])?;
     jobs.wait_for_runs("long", &["running"])?;
     let before = jobs.wait_for_runs("long", &["running"])?;
@@ -156,7 +157,7 @@ fn job_cli_manages_jobs_across_scheduler_crash() -> Result<()> {
     Ok(())
 }
 
-/// A job whose time comes while nobody leads, and one that the schedule starts by itself.
+/// One job is started by its schedule; another becomes due while no scheduler is running.
 #[test]
 fn run_due_during_downtime_starts_after_restart() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -183,7 +184,7 @@ fn run_due_during_downtime_starts_after_restart() -> Result<()> {
     Ok(())
 }
 
-/// Masters refuse a framework as a whole for one role that it may not have.
+/// The master rejects the whole framework if one of its roles is not permitted.
 #[test]
 fn rejected_role_blocks_only_its_own_jobs() -> Result<()> {
     let mut cluster = Cluster::start(&["--roles=batch"])?;
@@ -210,7 +211,7 @@ fn rejected_role_blocks_only_its_own_jobs() -> Result<()> {
     )?;
     start("good")?;
     jobs.wait_for_runs("good", &["succeeded"])?;
-    // The next leader names all roles at once when it subscribes.
+    // The next leader subscribes with all roles at once.
     drop(jobs);
     let jobs = ChronosProcess::start(&cluster, port, &[])?;
     jobs.request("PUT", "/v1/scheduler/job/good", &Value::Null)?;
@@ -219,13 +220,13 @@ fn rejected_role_blocks_only_its_own_jobs() -> Result<()> {
     Ok(())
 }
 
-/// Seconds since the epoch.
+/// Returns the seconds since the Unix epoch.
 fn unix_now() -> Result<u64> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?;
     Ok(now.as_secs())
 }
 
-/// A time of today or soon after, as `date` writes it.
+/// Formats a Unix time as ISO 8601 in UTC, using `date`.
 fn format_timestamp(seconds: u64) -> String {
     let at = format!("--date=@{seconds}");
     let output = Command::new("date")
@@ -235,7 +236,7 @@ fn format_timestamp(seconds: u64) -> String {
     output.unwrap_or_default()
 }
 
-/// A mail server that takes everything, and what it was sent.
+/// Starts an SMTP server that accepts every message. Returns its port and the received messages.
 fn mail_server() -> Result<(u16, Receiver<String>)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
@@ -280,7 +281,7 @@ fn receive_mail(client: TcpStream) -> Result<String> {
     Ok(mail)
 }
 
-/// An address of the web, and the bodies that were sent there.
+/// Starts a webhook server. Returns its port and the received JSON bodies.
 fn webhook_server() -> Result<(u16, Receiver<Value>)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
@@ -358,7 +359,7 @@ fn owners_are_notified_of_failed_runs() -> Result<()> {
     let path = path.with_context(|| link.to_owned())?;
     let output = http::send(jobs.address, "GET", path, &[], &[])?.text();
     ensure!(output == "no disk\n", "{link}: {output}");
-    // All who read there have one.
+    // Slack gets a single message, regardless of the number of owners.
     let text = chat_messages
         .recv_timeout(timeout)
         .context("no Slack message")?;

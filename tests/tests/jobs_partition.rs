@@ -1,5 +1,6 @@
-//! What Jepsen found in Chronos in 2015: after a partition jobs ran late, or never again. Here hosts fall silent instead,
-//! which is the same for all others.
+//! Regression test for the Chronos bugs that Jepsen found in 2015: after a network partition, jobs
+//! ran late or never again. Partitions are simulated by pausing processes, which looks the same to
+//! their peers.
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
@@ -18,7 +19,7 @@ use tepui_tests::{
 };
 
 const RUNS_PATH: &str = "/v1/scheduler/job/tick/runs";
-/// Longer than any lease, and than the masters' patience with each other.
+/// Longer than any lease and than the masters' election timeout.
 const PAUSE_DURATION: Duration = Duration::from_secs(8);
 
 struct JobCluster {
@@ -54,7 +55,7 @@ impl JobCluster {
         Ok(cluster)
     }
 
-    /// The scheduler that leads, as those say that answer.
+    /// Returns the index of the leading scheduler, as reported by the first one that responds.
     fn leader(&self) -> Result<usize> {
         wait_for("a leading scheduler", DEFAULT_TIMEOUT, || {
             let reported_leader = self.schedulers.iter().find_map(|it| {
@@ -72,7 +73,8 @@ impl JobCluster {
         Ok(runs.as_array().context("runs")?.clone())
     }
 
-    /// Waits until runs that are due from now on begin within a second, and end.
+    /// Waits until three new runs have each launched within a second of their due time and
+    /// succeeded.
     fn wait_for_punctual_runs(&self) -> Result<()> {
         let previous_count = self.runs()?.len();
         wait_for("runs on time", DEFAULT_TIMEOUT, || {
@@ -119,7 +121,8 @@ fn jobs_resume_after_every_partition() -> Result<()> {
     first.request("POST", "/v1/scheduler/iso8601", &job)?;
     cluster.wait_for_punctual_runs()?;
 
-    // Most masters, so that nothing can be decided; then whoever leads the jobs, who lives on deposed.
+    // Pause a majority of the masters, so that nothing commits. Then pause the leading scheduler,
+    // which resumes after it has been deposed.
     let leader = cluster.masters.wait_for_leader()?;
     let paused = [leader, (leader + 1) % 3];
     paused
@@ -135,7 +138,7 @@ fn jobs_resume_after_every_partition() -> Result<()> {
     wait_for_duration(PAUSE_DURATION)?;
     cluster.schedulers[leader].signal(Signal::CONT)?;
     cluster.wait_for_punctual_runs()?;
-    // And an agent that its masters do not hear.
+    // Pause the agent, so that the masters lose contact with it.
     cluster.masters.agents[0].signal(Signal::STOP)?;
     wait_for_duration(PAUSE_DURATION)?;
     cluster.masters.agents[0].signal(Signal::CONT)?;
@@ -143,7 +146,7 @@ fn jobs_resume_after_every_partition() -> Result<()> {
     check_runs(&cluster.runs()?, &run_log)
 }
 
-/// Each due time has its run or its entry, and each run was done once.
+/// Checks that the run history covers every due time and that no run executed twice.
 fn check_runs(runs: &[Value], run_log: &Path) -> Result<()> {
     let mut next = None;
     let mut succeeded = 0;
@@ -163,7 +166,7 @@ fn check_runs(runs: &[Value], run_log: &Path) -> Result<()> {
         lines.len() == text.lines().count(),
         "a run executed twice: {text}"
     );
-    // The last one may be under way.
+    // The last run may still be in progress.
     ensure!(
         lines.len() >= succeeded,
         "{succeeded} runs have succeeded, but only {} executed",

@@ -1,5 +1,5 @@
-//! What clients and agents see of several masters: where followers send them, what they may
-//! read there, and how soon everything goes on after the end of a leader.
+//! Tests a multi-master cluster as clients and agents see it: redirects from followers, stale
+//! reads, and recovery after the leader fails.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tepui_scheduler_api::{Event, Events, Options, Session, Transport, task, v1};
 use tepui_tests::{http, masters::MultiMasterCluster};
 
-/// Nothing here takes longer on a machine that does anything at all.
+/// Generous enough for even a heavily loaded host.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
@@ -57,7 +57,7 @@ fn followers_redirect_to_leader_and_serve_stale_reads() -> Result<()> {
         metrics["master/elected"]
     );
 
-    // It may hear of the agent a moment later than the leader.
+    // The follower may learn of the agent slightly later than the leader.
     let knows_agent = || {
         let stale = http::send(follower_addr, "GET", "/slaves?stale=true", &[], b"")?;
         ensure!(stale.status == 200 && stale.header("tepui-stale") == Some("true"));
@@ -76,7 +76,8 @@ fn followers_redirect_to_leader_and_serve_stale_reads() -> Result<()> {
     let fresh = http::send(leader_addr, "GET", "/slaves?stale=true", &[], b"")?;
     ensure!(fresh.status == 200 && fresh.header("tepui-stale").is_none());
 
-    // Nobody leads without a majority: 503, at once or after the wait that was asked for.
+    // Without a quorum there is no leader. Requests get 503, immediately or after the time given in
+    // `tepui-wait`.
     masters.kill(leader)?;
     masters.kill((leader + 2) % 3)?;
     let is_leaderless = || {
@@ -110,7 +111,7 @@ async fn next_offer(session: &mut Session) -> Result<v1::Offer> {
     }
 }
 
-/// Framework and agent were given one master alone, which is the first to die.
+/// The framework and the agent are configured with only one master, the first to be killed.
 async fn check_framework_survives_failover(transport: Transport) -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
     let leader = masters.wait_for_leader()?;

@@ -1,4 +1,4 @@
-//! HAProxy in front of a service, with the tasks in it that Marathon's API names.
+//! Tests HAProxy as a load balancer for a service, with its backends synced from the Marathon API.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -22,28 +22,28 @@ use tepui_tests::{
 };
 
 const INSTANCES: u64 = 20;
-/// HAProxy's places for tasks: more than there ever are.
+/// Number of HAProxy server slots; more than the peak number of tasks.
 const SERVER_SLOTS: u16 = 60;
-/// A whole upgrade with everything that dies meanwhile takes some 10 s, and many times as long where many
-/// tests run.
+/// An upgrade with all its failovers takes about 10 s, and many times longer when many tests run
+/// concurrently.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(150);
-/// Between two requests of one client.
+/// Delay between the requests of one client.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
-/// Between two looks at the tasks.
+/// Interval for polling the task list.
 const SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Ended with its test.
+/// An HAProxy process, killed on drop.
 struct HaProxy {
     child: Child,
     address: SocketAddr,
     socket: PathBuf,
-    /// The place of each port.
+    /// The server slot of each task port.
     slots: BTreeMap<u64, u16>,
 }
 
 impl Drop for HaProxy {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -57,7 +57,7 @@ impl HaProxy {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let socket = dir.join("haproxy.sock");
         let file = dir.join("haproxy.cfg");
-        // A request that a task took with it is sent to another one: it only reads.
+        // Requests are read-only, so one that is lost with a dying task can be retried on another.
         let config = format!(
             "global
   stats socket {} level admin
@@ -97,7 +97,7 @@ backend web
         Ok(balancer)
     }
 
-    /// Says something at its door for operators.
+    /// Sends commands to HAProxy's admin socket and returns the response.
     fn admin_command(&self, commands: &str) -> Result<String> {
         let mut admin_socket = UnixStream::connect(&self.socket)?;
         writeln!(admin_socket, "{commands}")?;
@@ -107,7 +107,7 @@ backend web
         Ok(response)
     }
 
-    /// Has these tasks in it and no others.
+    /// Makes the tasks on these ports the only enabled backends.
     fn set_backends(&mut self, ports: &[u64]) -> Result<()> {
         let removed = self.slots.keys().filter(|it| !ports.contains(it));
         for port in removed.copied().collect::<Vec<_>>() {
@@ -132,7 +132,7 @@ backend web
     }
 }
 
-/// Ports of the tasks that are healthy, as the first of these says it that answers.
+/// Returns the ports of the healthy tasks, according to the first Marathon instance that responds.
 fn healthy_ports(marathons: &[SocketAddr]) -> Option<Vec<u64>> {
     let tasks = |it: &SocketAddr| http::get(*it, "/v2/tasks?status=running").ok();
     let tasks = marathons.iter().find_map(tasks)?;
@@ -144,7 +144,7 @@ fn healthy_ports(marathons: &[SocketAddr]) -> Option<Vec<u64>> {
     Some(tasks.filter_map(|it| it["ports"][0].as_u64()).collect())
 }
 
-/// What clients do and see until the end.
+/// State shared by the client threads and the backend sync thread.
 #[derive(Default)]
 struct LoadGenerator {
     stopped: AtomicBool,
@@ -152,7 +152,7 @@ struct LoadGenerator {
 }
 
 impl LoadGenerator {
-    /// Asks on and on; the first request that fails is the end of it.
+    /// Sends requests until stopped, or until one fails.
     fn send_requests(&self, address: SocketAddr) -> Result<()> {
         while !self.stopped.load(Relaxed) {
             let response = http::send(address, "GET", "/", &[], b"")?;
@@ -163,7 +163,7 @@ impl LoadGenerator {
         Ok(())
     }
 
-    /// Keeps a balancer as the API says.
+    /// Keeps HAProxy's backends in sync with the Marathon API until stopped.
     fn sync_backends(&self, balancer: &mut HaProxy, marathons: &[SocketAddr]) -> Result<()> {
         while !self.stopped.load(Relaxed) {
             if let Some(ports) = healthy_ports(marathons) {
@@ -175,8 +175,9 @@ impl LoadGenerator {
     }
 }
 
-/// A task answers until it is killed for good, as one that drains its connections does: what dies between the
-/// head of an answer and its body cannot be asked again.
+/// Returns an app whose tasks ignore `SIGTERM` and serve until `SIGKILL`, like a server that drains
+/// its connections. A request cannot be retried if the task dies between the response headers and
+/// the body.
 fn web_app(content: &str) -> Value {
     let serve = "exec busybox httpd -f -p 127.0.0.1:$PORT0";
     json!({
@@ -190,7 +191,7 @@ fn web_app(content: &str) -> Value {
     })
 }
 
-/// Waits until everything is as the last change wanted it.
+/// Waits until the deployment has finished and all instances are healthy.
 fn wait_for_deployment(marathon: &MarathonProcess) -> Result<()> {
     wait_for("all instances", UPGRADE_TIMEOUT, || {
         let app = http::get(marathon.address, "/v2/apps/web")?["app"].take();
@@ -249,7 +250,7 @@ fn no_request_fails_during_rolling_upgrade_with_failovers() -> Result<()> {
     Ok(())
 }
 
-/// Replaces all tasks, while the leading master, the leading `tepui-marathon` and an agent are killed.
+/// Replaces all tasks while killing the leading master, the leading `tepui-marathon` and an agent.
 fn upgrade_with_failures(
     masters: &mut MultiMasterCluster,
     marathons: &mut Vec<MarathonProcess>,
@@ -265,7 +266,7 @@ fn upgrade_with_failures(
     masters.kill(masters.wait_for_leader()?)?;
     masters.agents[0].kill()?;
     drop(marathons.remove(leader));
-    // Its tasks went on without it; ending them takes an agent.
+    // The agent's tasks kept running, and only the agent can kill them.
     masters.restart_agent(0, &["--containerizers=process", &agents[0]])?;
     wait_for_deployment(&marathons[0])
 }

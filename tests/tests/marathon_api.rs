@@ -1,4 +1,5 @@
-//! `docs/marathon-api.md` says what becomes of each path, parameter, header, error and event of Marathon.
+//! Checks that `docs/marathon-api.md` gives the support status of every Marathon path, parameter,
+//! header, error and event.
 
 use anyhow::Result;
 use tepui_tests::doc_tables::{SupportPage, SupportRule};
@@ -209,7 +210,7 @@ const RULES: &[SupportRule] = &[
     ("field", "*", "*", "works", DEFINITIONS_TEST),
 ];
 
-/// Types of which definitions of apps and groups are made.
+/// Types that make up app and group definitions.
 const DEFINITION_TYPES: &[&str] = &[
     "App",
     "AppCheck",
@@ -268,7 +269,7 @@ fn every_marathon_api_item_has_a_support_status() -> Result<()> {
         page: "marathon-api.md",
         kinds: KINDS,
         rules: RULES,
-        // Flags have a page of their own, and answers are compared with recorded ones.
+        // Flags are documented on a separate page, and responses are compared with recordings.
         is_covered_elsewhere: |kind, scope| match kind {
             "field" => !DEFINITION_TYPES.contains(&scope),
             _ => matches!(kind, "flag" | "type" | "legacyfield" | "taskenv"),

@@ -1,9 +1,10 @@
-//! What Marathon 1.11 answered while tasks ran, beside what `tepui-marathon` answers.
+//! Golden tests: compares the responses of `tepui-marathon` with those recorded from Marathon 1.11
+//! while tasks were running.
 //!
-//! `golden/marathon-running.jsonl` is a recording: a line names a scenario, and the lines below it are its
-//! requests in order, each with the status and what was answered. Those without a status only lead to the next
-//! ones, some `until` an answer has these values. What is decided without tasks is compared in
-//! `frameworks/marathon/machine/tests/definitions`.
+//! In `golden/marathon-running.jsonl`, one line names a scenario and the following lines are its
+//! requests in order, each with the recorded status and response. Requests without a status only
+//! set up the next ones; some are repeated `until` the response has the given values. Behavior that
+//! needs no tasks is compared in `frameworks/marathon/machine/tests/definitions`.
 
 #[path = "../../frameworks/marathon/machine/tests/definitions/compare.rs"]
 mod compare;
@@ -18,11 +19,11 @@ use tepui_tests::{
 };
 
 const RECORDING: &str = include_str!("../golden/marathon-running.jsonl");
-/// What is read may lag behind what was done, there as here.
+/// Reads may lag behind writes, in Marathon as in Tepui.
 const MAX_READ_LAG: Duration = Duration::from_secs(10);
-/// Answered otherwise on purpose: Marathon announces a restart where only the number of instances changes.
+/// Intentional differences: Marathon reports a restart even if only the instance count changes.
 const DEVIATIONS: [&str; 1] = ["PUT /v2/groups/shop?dryRun=true"];
-/// What browsers and caches are told with each answer.
+/// Cache and browser security headers expected on each response.
 const STANDARD_HEADERS: [(&str, &str); 5] = [
     ("cache-control", "no-cache, no-store, must-revalidate"),
     ("expires", "0"),
@@ -31,7 +32,7 @@ const STANDARD_HEADERS: [(&str, &str); 5] = [
     ("x-xss-protection", "1; mode=block"),
 ];
 
-/// A request of a recording, with the ids of now in the place of those of then.
+/// A recorded request, with the recorded IDs replaced by those of this run.
 struct RecordedStep {
     step: Value,
     request: String,
@@ -82,7 +83,7 @@ impl RecordedStep {
         http::send(address, method, path, &headers, body.as_bytes())
     }
 
-    /// Where an answer is not what it should be.
+    /// Returns the differences between `response` and the recorded response.
     fn differences(&self, response: &Response) -> Vec<String> {
         let mut differences = Vec::new();
         let expected = &self.step;
@@ -117,7 +118,7 @@ impl RecordedStep {
                 "Marathon-Deployment-Id header present: {has_deployment_id}"
             ));
         }
-        // Nothing that could be shown is in some.
+        // A 204 response has no body to cache or render.
         let standard_headers = STANDARD_HEADERS.iter().filter(|_| status != 204);
         for (name, value) in standard_headers.copied() {
             let actual = response.header(name);
@@ -142,7 +143,7 @@ impl RecordedStep {
     }
 }
 
-/// The words of errors are our own.
+/// Masks error messages, whose wording is Tepui-specific.
 fn mask_error_text(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -160,7 +161,7 @@ fn mask_error_text(value: &mut Value) {
     }
 }
 
-/// What is at a path like `tasks.0.id`.
+/// Returns the value at a dotted path such as `tasks.0.id`.
 fn value_at_path<'a>(json: &'a Value, path: &str) -> Option<&'a Value> {
     match path {
         "" => Some(json),
@@ -201,7 +202,7 @@ fn responses_with_running_tasks_match_marathon() -> Result<()> {
             } else {
                 DEFAULT_TIMEOUT
             };
-            // What is still different then is in the report.
+            // Differences that remain after the timeout go into the report.
             let _ = wait_for("a matching response", timeout, || {
                 response = step.send(services.address)?;
                 differences = step.differences(&response);
@@ -232,7 +233,7 @@ fn responses_with_running_tasks_match_marathon() -> Result<()> {
     Ok(())
 }
 
-/// `--http_max_concurrent_requests`
+/// Requests beyond `--http_max_concurrent_requests` get 503.
 #[test]
 fn requests_over_concurrency_limit_are_rejected() -> Result<()> {
     let cluster = Cluster::start(&[])?;

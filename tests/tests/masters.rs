@@ -1,4 +1,4 @@
-//! Several masters: they form a cluster, lose one after the other, and forget nothing.
+//! Tests that several masters form a cluster and survive successive failures without losing state.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -29,8 +29,8 @@ fn weights(masters: &MultiMasterCluster, leader: usize) -> Result<Value> {
     http::get(masters.address(leader), "/weights")
 }
 
-/// All start at once; the leader is killed; what was written is there, at the next one and,
-/// when it comes back, at the first.
+/// Kills the leader repeatedly. Each new leader has all earlier writes, and the old one rejoins as
+/// a follower.
 #[test]
 fn three_masters_survive_successive_leader_failures() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -52,7 +52,7 @@ fn three_masters_survive_successive_leader_failures() -> Result<()> {
     Ok(())
 }
 
-/// Started one by one, in any order; nothing is founded before all are there.
+/// Masters may start in any order; the cluster is bootstrapped only once all of them are up.
 #[test]
 fn bootstrap_waits_for_all_peers() -> Result<()> {
     let mut masters = MultiMasterCluster::configure(3, &[])?;
@@ -75,7 +75,7 @@ fn bootstrap_waits_for_all_peers() -> Result<()> {
     Ok(())
 }
 
-/// A master that lost its quorum soon answers nobody, in the same process; it follows when the
+/// A leader that loses its quorum steps down and returns 503 without exiting. It rejoins when the
 /// others are back.
 #[test]
 fn leader_without_quorum_stops_serving() -> Result<()> {
@@ -102,7 +102,8 @@ fn leader_without_quorum_stops_serving() -> Result<()> {
     Ok(())
 }
 
-/// With one of three masters dead, the leader outlives pauses of the other one, and its own.
+/// With one of three masters down, the leader keeps its term through a pause of the remaining
+/// follower and a pause of its own.
 #[test]
 fn paused_master_does_not_trigger_election() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -115,7 +116,7 @@ fn paused_master_does_not_trigger_election() -> Result<()> {
     };
     let term = metric("tepui/raft/term")?;
     for paused in [(leader + 2) % 3, leader] {
-        // Several election time-outs.
+        // Pause for several election timeouts.
         let started_at = Instant::now();
         masters.pause(paused)?;
         wait_for("a second to pass", http::DEFAULT_TIMEOUT, || {
@@ -134,7 +135,7 @@ fn paused_master_does_not_trigger_election() -> Result<()> {
     Ok(())
 }
 
-/// A task outlives the leader that launched it, and its update arrives at the next one.
+/// A task survives the leader that launched it, and the next leader receives its status updates.
 #[test]
 fn task_survives_leader_failover() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;

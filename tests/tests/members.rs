@@ -1,5 +1,5 @@
-//! The masters change: joining, removal, lost disks, backups, a lost quorum. The commands are
-//! those of the operator's page on high availability.
+//! Tests Raft membership changes: join, removal, disk loss, backup and restore, and quorum loss.
+//! The commands are those of the high availability guide.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -17,7 +17,7 @@ use tepui_tests::{
     storage_files::{corrupt_file, newest_file},
 };
 
-/// From one master to three, without a stop; then the first goes.
+/// Grows from one master to three without downtime, then kills the first.
 #[test]
 fn a_cluster_grows_by_joining() -> Result<()> {
     let mut masters = MultiMasterCluster::start(1, &[])?;
@@ -37,7 +37,8 @@ fn a_cluster_grows_by_joining() -> Result<()> {
     Ok(())
 }
 
-/// Holds more silent connections to a port than it has places for, and replaces those that are closed.
+/// Holds more idle connections to a port than its connection limit allows, and replaces those that
+/// the server closes.
 fn flood_with_idle_connections(address: &str, stop: &AtomicBool) {
     let mut idle: VecDeque<TcpStream> = VecDeque::new();
     while !stop.load(Ordering::Relaxed) {
@@ -46,7 +47,7 @@ fn flood_with_idle_connections(address: &str, stop: &AtomicBool) {
         {
             idle.push_back(new);
         }
-        // The oldest is closed first.
+        // The server closes the oldest connection first.
         let Some(mut oldest) = idle.pop_front() else {
             continue;
         };
@@ -59,7 +60,7 @@ fn flood_with_idle_connections(address: &str, stop: &AtomicBool) {
     }
 }
 
-/// Silent connections keep masters neither from coming back nor from electing a leader.
+/// Idle connections on the Raft ports prevent neither a restart nor an election.
 #[test]
 fn idle_connections_do_not_block_cluster_restart() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -88,8 +89,8 @@ fn idle_connections_do_not_block_cluster_restart() -> Result<()> {
     Ok(())
 }
 
-/// One is added by command, leadership is handed to it, and the first is removed: what it says
-/// then tells what to do.
+/// Adds masters with the CLI, transfers leadership and removes the first master, checking the
+/// output at each step.
 #[test]
 fn masters_are_added_and_removed_by_command() -> Result<()> {
     let mut masters = MultiMasterCluster::start(1, &[])?;
@@ -110,7 +111,7 @@ fn masters_are_added_and_removed_by_command() -> Result<()> {
             printed.contains(&format!("master {expected} at {address} is a voter")),
             "{printed}"
         );
-        // Asked again it is no error.
+        // Adding a master is idempotent.
         let printed = run_master_command(&masters.addresses(), &["add", &address])?;
         ensure!(printed.contains("is a voter"), "{printed}");
     }
@@ -127,10 +128,11 @@ fn masters_are_added_and_removed_by_command() -> Result<()> {
         list["masters"].as_array().map(Vec::len) == Some(2),
         "{list}"
     );
-    // Comes back from the dead, and learns that it is gone.
+    // A master that was removed while down learns of its removal on restart.
     masters.start_master(0)?;
     wait_for_removed_master_exit(&mut masters, 0)?;
-    // Removing the leader hands leadership over first. It lives, and learns it at once.
+    // Removing the leader first transfers leadership. Since it is running, it learns of its removal
+    // immediately.
     let leader = masters.wait_for_leader()?;
     let id = (leader + 1).to_string();
     run_master_command(&masters.addresses(), &["remove", &id])?;
@@ -139,7 +141,7 @@ fn masters_are_added_and_removed_by_command() -> Result<()> {
     Ok(())
 }
 
-/// A member that was removed says so and ends.
+/// Waits until a removed master exits, and checks that it logged the reason.
 fn wait_for_removed_master_exit(masters: &mut MultiMasterCluster, index: usize) -> Result<()> {
     wait_for("the removed master to exit", http::DEFAULT_TIMEOUT, || {
         let process = masters.masters[index].process.as_mut();
@@ -151,8 +153,7 @@ fn wait_for_removed_master_exit(masters: &mut MultiMasterCluster, index: usize) 
     Ok(())
 }
 
-/// Followers, too, end when they are removed while they live; who is asked for the members is not
-/// misled by them meanwhile.
+/// A running follower also exits when removed, and does not appear in the member list afterwards.
 #[test]
 fn running_follower_exits_when_removed() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -169,7 +170,8 @@ fn running_follower_exits_when_removed() -> Result<()> {
     Ok(())
 }
 
-/// What would leave no quorum is refused with the reason.
+/// Commands that would lose the quorum, or that name an unknown or unreachable master, are rejected
+/// with the reason.
 #[test]
 fn invalid_membership_commands_are_rejected() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -213,7 +215,7 @@ fn invalid_membership_commands_are_rejected() -> Result<()> {
     Ok(())
 }
 
-/// A wiped master is another one: it learns, votes, and its old self is gone.
+/// A wiped master rejoins under a new ID, catches up and becomes a voter. Its old ID is removed.
 #[test]
 fn a_lost_disk_is_replaced() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -229,7 +231,7 @@ fn a_lost_disk_is_replaced() -> Result<()> {
         list["masters"].as_array().map(Vec::len) == Some(3),
         "{list}"
     );
-    // Its vote counts, and it has everything.
+    // The new member counts toward the quorum and has all the state.
     let third = (0..3)
         .find(|it| *it != leader && *it != wiped)
         .context("third")?;
@@ -241,7 +243,7 @@ fn a_lost_disk_is_replaced() -> Result<()> {
     Ok(())
 }
 
-/// Every master is replaced, one after the other; nothing of the first ones is left.
+/// Replaces the masters one at a time until none of the original ones is left.
 #[test]
 fn all_masters_are_replaced_one_by_one() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -273,8 +275,8 @@ fn all_masters_are_replaced_one_by_one() -> Result<()> {
     Ok(())
 }
 
-/// A backup of a running cluster makes a new one, of the next incarnation; masters of the old one
-/// are refused there.
+/// Restoring a backup of a running cluster creates a cluster with the same ID and a higher
+/// incarnation. Truncated or corrupt backups are rejected.
 #[test]
 fn restore_from_backup_starts_new_incarnation() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -293,7 +295,7 @@ fn restore_from_backup_starts_new_incarnation() -> Result<()> {
     std::fs::write(&truncated, &bytes[..bytes.len() - 5])?;
     let mut restored = MultiMasterCluster::configure(1, &[])?;
     let work_dir = restored.masters[0].work_dir.display().to_string();
-    // In what says of when it is.
+    // Flip a bit in the metadata that says when the backup was taken.
     let mut changed = bytes.clone();
     changed[40] ^= 1;
     let damaged = masters.dir().join("damaged");
@@ -334,8 +336,8 @@ fn restore_from_backup_starts_new_incarnation() -> Result<()> {
     Ok(())
 }
 
-/// Two of three masters are gone for good: the third becomes the cluster by an explicit command,
-/// with everything it had, and the dead are refused should they come back.
+/// Two of three masters are permanently lost. `recover` turns the third into a one-member cluster
+/// with all its state, and the lost masters are rejected if they return.
 #[test]
 fn a_lost_quorum_is_recovered() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -371,7 +373,7 @@ fn a_lost_quorum_is_recovered() -> Result<()> {
     masters.start_master(survivor)?;
     ensure!(masters.wait_for_leader()? == survivor);
     ensure!(masters.weighted_roles()? == ["kept"]);
-    // The former leader does not know that it was given up.
+    // The former leader does not know that the cluster was recovered without it.
     masters.start_master(leader)?;
     wait_for(
         "the old incarnation to be rejected",
@@ -393,7 +395,7 @@ fn a_lost_quorum_is_recovered() -> Result<()> {
     Ok(())
 }
 
-/// Masters of two clusters do not speak to each other, and say why.
+/// Masters of different clusters reject each other's connections and log the reason.
 #[test]
 fn masters_of_different_clusters_reject_each_other() -> Result<()> {
     let one = MultiMasterCluster::start(1, &[])?;
@@ -405,7 +407,7 @@ fn masters_of_different_clusters_reject_each_other() -> Result<()> {
         .context("a master of another cluster was added")?
         .to_string();
     ensure!(error.contains("belongs to cluster"), "{error}");
-    // A master of the one cluster starts at the address of a member of the other.
+    // Start a master of a different cluster on the Raft address of a member.
     let leader = other.wait_for_leader()?;
     let replaced = (0..3).find(|it| *it != leader).context("a follower")?;
     other.kill(replaced)?;
@@ -432,7 +434,8 @@ fn masters_of_different_clusters_reject_each_other() -> Result<()> {
     Ok(())
 }
 
-/// With a key only those that know it take part; without one a port for others is not opened.
+/// With a cluster key, a master that has a different key or none cannot join. The key can be
+/// rotated without a restart.
 #[test]
 fn cluster_key_is_required_to_join() -> Result<()> {
     let directory = tempfile::tempdir()?;
@@ -470,7 +473,8 @@ fn cluster_key_is_required_to_join() -> Result<()> {
         list["masters"].as_array().map(Vec::len) == Some(3),
         "{list}"
     );
-    // Another key in the same file: what is connected stays, who comes back proves the new one.
+    // Rotate the key in place: existing connections stay open, and reconnecting masters must prove
+    // the new key.
     key("right", "00112233445566778899aabbccddeeff\n")?;
     for index in 0..3 {
         wait_for("the key to be reloaded", http::DEFAULT_TIMEOUT, || {
@@ -487,14 +491,15 @@ fn cluster_key_is_required_to_join() -> Result<()> {
     Ok(())
 }
 
-/// A master that was away for longer than the log is kept gets all rows, while the leader goes on.
+/// A master that was down for longer than the log is retained receives a snapshot while the leader
+/// keeps serving.
 #[test]
 fn lagging_follower_receives_snapshot() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &["--raft_log_keep=0"])?;
     let leader = masters.wait_for_leader()?;
     let lagging = (0..3).find(|it| *it != leader).context("a follower")?;
     masters.kill(lagging)?;
-    // The log is cut by 64 KiB.
+    // The log is compacted in units of 64 KiB.
     let long = "x".repeat(900);
     for round in 0..120 {
         masters.set_weight(&format!("{long}-{round}"))?;
@@ -514,7 +519,7 @@ fn lagging_follower_receives_snapshot() -> Result<()> {
                 .then_some(()))
         },
     )?;
-    // It has everything: with it as the only other voter, and after a restart.
+    // It has all the state: it forms a quorum with the leader alone, also after a restart.
     let third = (0..3)
         .find(|it| *it != leader && *it != lagging)
         .context("third")?;
@@ -528,8 +533,8 @@ fn lagging_follower_receives_snapshot() -> Result<()> {
     Ok(())
 }
 
-/// Damaged rows are fetched anew, since the log has forgotten nothing; a damaged log is told, and
-/// nothing is served from it.
+/// A corrupt record store is refetched from a peer, which is safe because the Raft log is intact. A
+/// corrupt log is reported and the master exits without serving from it.
 #[test]
 fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -540,7 +545,7 @@ fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
         .context("third")?;
     let store = masters.masters[victim].work_dir.join("replica");
     let mut round = 0;
-    // Several flushes, of one a second.
+    // Wait for several flushes, which happen once per second.
     wait_for("records to be written", http::DEFAULT_TIMEOUT, || {
         masters.set_weight(&format!("role-{}", round % 20))?;
         round += 1;
@@ -589,18 +594,19 @@ fn corrupt_store_is_refetched_and_corrupt_log_is_fatal() -> Result<()> {
         process.output()
     );
     drop(process);
-    // As it says: without its folder, the same flags make it a new member.
+    // Follow the error's advice: with the store directory moved away, the same flags make it join
+    // as a new member.
     std::fs::rename(&store, store.with_extension("damaged"))?;
     masters.start_master(victim)?;
     masters.wait_for_voter(victim)?;
     Ok(())
 }
 
-/// A small disk of its own, taken away at the end.
+/// A small tmpfs mount, unmounted on drop.
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    /// Nothing where this process may not mount.
+    /// Mounts an 8 MiB tmpfs at `path`. Returns `None` unless running as root.
     fn mount(path: &std::path::Path) -> Result<Option<SmallDisk>> {
         if !rustix::process::geteuid().is_root() {
             return Ok(None);
@@ -627,7 +633,8 @@ impl Drop for SmallDisk {
     }
 }
 
-/// A full disk ends its master, with the reason, and nobody else's; with room it goes on.
+/// A master whose disk is full exits with the reason, and the others continue. It rejoins once
+/// space is available.
 #[test]
 fn full_disk_stops_only_its_own_master() -> Result<()> {
     let mut masters = MultiMasterCluster::configure(3, &[])?;
@@ -648,8 +655,9 @@ fn full_disk_stops_only_its_own_master() -> Result<()> {
     })?;
     let process = masters.masters[2].process.take().context("process")?;
     let output = process.output();
-    // Which of the two comes last is a matter of luck: see `Room` in `replication`.
-    // Debian's RocksDB has its assertions, and aborts when another thread writes behind the failure.
+    // Either ENOSPC or the free-space check (`DiskSpaceMonitor` in `replication`) may come first.
+    // Debian builds RocksDB with assertions, so it may also abort when another thread writes after
+    // the failure.
     let aborted = "rocksdb::WritableFileWriter";
     let expected_errors = [
         "No space left on device",
@@ -675,7 +683,7 @@ fn full_disk_stops_only_its_own_master() -> Result<()> {
     Ok(())
 }
 
-/// Leadership goes round while somebody writes: what was acknowledged is there.
+/// Transfers leadership repeatedly during writes. No acknowledged write may be lost.
 #[test]
 fn leadership_transfer_under_load_loses_no_writes() -> Result<()> {
     let masters = MultiMasterCluster::start(3, &[])?;

@@ -1,5 +1,5 @@
-//! Rows that are damaged, and rows on their way to a master that lags: whatever is interrupted
-//! leaves no half of anything.
+//! Tests recovery from a corrupt record store and snapshot transfer to a lagging master. An
+//! interrupted transfer must leave no partial state.
 
 use anyhow::{Result, ensure};
 use std::path::PathBuf;
@@ -19,14 +19,14 @@ fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
         .block_on(future)
 }
 
-/// Rows in blocks of a table, of which one in the middle is damaged: the disk says so when the
-/// block is read and not before.
+/// Corrupts a block in the middle of an SST file of the record store. The corruption is detected
+/// only when that block is read.
 fn corrupt_sst_block(masters: &mut MultiMasterCluster, victim: usize) -> Result<()> {
     let long = "x".repeat(900);
     for round in 0..60 {
         masters.set_weight(&format!("{long}-{round}"))?;
     }
-    // In order, which writes the rows; the next start makes a table of what was written.
+    // A graceful shutdown flushes the records, and the next start turns them into an SST file.
     let store_open_message = "opened the Raft store";
     let process = masters.process(victim)?;
     process.signal(rustix::process::Signal::TERM)?;
@@ -53,7 +53,7 @@ fn corrupt_block_is_repaired_from_snapshot() -> Result<()> {
     corrupt_sst_block(&mut masters, victim)?;
     masters.start_master(victim)?;
     masters.wait_for_log(victim, "replacing the local state with a snapshot")?;
-    // It is as good as before: with it as the only other one.
+    // The repaired master forms a quorum with the leader alone.
     masters.wait_for_follower(victim)?;
     masters.kill(third)?;
     masters.set_weight("with-the-repaired")?;
@@ -73,16 +73,16 @@ fn single_master_reports_corrupt_store() -> Result<()> {
     for part in ["is corrupted", "block checksum mismatch", "from a backup"] {
         ensure!(error_text.contains(part), "{part}: {output}");
     }
-    // Asked again it does not guess either.
+    // A second start fails as well, instead of serving incomplete state.
     masters.start_master(0)?;
     masters.wait_for_exit(0)?;
     Ok(())
 }
 
-/// Rows of 40 MiB.
+/// Number of 1 MiB variables, for 40 MiB of state.
 const VARIABLE_COUNT: usize = 40;
 
-/// Writes the same variables again, with other values.
+/// Overwrites all variables with values derived from `round`.
 fn write_variables(masters: &MultiMasterCluster, round: usize) -> Result<()> {
     run(async {
         let state = State::new(masters.addresses().split(','))?;
@@ -96,7 +96,7 @@ fn write_variables(masters: &MultiMasterCluster, round: usize) -> Result<()> {
     })
 }
 
-/// Everything is there, as it was written last.
+/// Checks that every variable has the value written in `round`.
 fn check_values(masters: &MultiMasterCluster, round: usize) -> Result<()> {
     run(async {
         let state = State::new(masters.addresses().split(','))?;
@@ -110,7 +110,7 @@ fn check_values(masters: &MultiMasterCluster, round: usize) -> Result<()> {
     })
 }
 
-/// Three masters, one of which is away and needs all rows.
+/// Three masters, one of which is down and so far behind that it needs a snapshot.
 struct LaggingCluster {
     masters: MultiMasterCluster,
     leader: usize,
@@ -136,7 +136,7 @@ impl LaggingCluster {
         Ok(cluster)
     }
 
-    /// Nothing of what is written here is in the logs when this returns.
+    /// Writes a new round of values and waits until it has been compacted out of the logs.
     fn fall_behind(&mut self) -> Result<()> {
         self.round += 1;
         write_variables(&self.masters, self.round)?;
@@ -145,11 +145,12 @@ impl LaggingCluster {
             .as_u64()
             .unwrap_or_default();
         wait_for("the logs to be compacted", http::DEFAULT_TIMEOUT, || {
-            // An entry and a while: rows are written after entries.
+            // Records are flushed some time after an entry, so append another one.
             self.masters.set_weight("tick")?;
             for index in [self.leader, self.third] {
                 let list = http::get(self.masters.address(index), "/tepui/v1/masters");
-                // Followers send on to the leader, whose word must do for both.
+                // Followers redirect to the leader, so the leader's compaction index stands in for
+                // both.
                 let compacted_index = list.ok().and_then(|it| it["cut"].as_u64());
                 if compacted_index.is_some_and(|it| it + 2 < last) {
                     return Ok(None);
@@ -161,7 +162,7 @@ impl LaggingCluster {
 
     fn store_directories(&self) -> Result<Vec<PathBuf>> {
         let directories = record_store_dirs(&self.masters.masters[self.follower].work_dir)?;
-        // Files beside them name the folder in use.
+        // Skip the files next to them, which name the active directory.
         Ok(directories.into_iter().filter(|it| it.is_dir()).collect())
     }
 
@@ -173,7 +174,7 @@ impl LaggingCluster {
             > before)
     }
 
-    /// Starts the one that is away and returns amid the transfer of the rows: it is stopped.
+    /// Starts the lagging follower and pauses it in the middle of the snapshot transfer.
     fn pause_during_snapshot(&mut self) -> Result<()> {
         for _ in 0..5 {
             self.masters.start_master(self.follower)?;
@@ -198,17 +199,17 @@ impl LaggingCluster {
             if directories.len() == 2 && !self.has_installed_snapshot(before)? {
                 return Ok(());
             }
-            // Too late.
+            // The transfer has already finished; try again.
             self.masters.kill(self.follower)?;
             self.fall_behind()?;
         }
         anyhow::bail!("could not pause the follower during a snapshot transfer")
     }
 
-    /// It follows, with all rows and one folder of them.
+    /// Checks that the follower has caught up, with all records in a single store directory.
     fn check_caught_up(mut self) -> Result<()> {
         self.masters.wait_for_follower(self.follower)?;
-        // The folder before a swap goes when rows are next written.
+        // The replaced directory is deleted at the next flush.
         wait_for("a single store directory", http::DEFAULT_TIMEOUT, || {
             self.masters.set_weight("tick")?;
             Ok((self.store_directories()?.len() == 1).then_some(()))
@@ -223,8 +224,8 @@ impl LaggingCluster {
     }
 }
 
-/// A receiver that takes nothing costs its sender no memory and nobody's time; killed and started
-/// again it begins anew, and nothing of the first attempt is left.
+/// A stalled snapshot receiver neither grows the sender's memory nor blocks writes. After a crash
+/// it restarts the transfer and deletes the partial snapshot.
 #[test]
 fn snapshot_transfer_restarts_after_receiver_crash() -> Result<()> {
     let mut cluster = LaggingCluster::start()?;
@@ -232,7 +233,7 @@ fn snapshot_transfer_restarts_after_receiver_crash() -> Result<()> {
     let before = peak_memory(sender)?;
     cluster.pause_during_snapshot()?;
     for round in 0..10 {
-        // Of the leader alone: the one that is stopped answers nobody.
+        // Send directly to the leader, because the paused master does not respond.
         let body = format!(r#"[{{"role":"amid-{round}","weight":2.0}}]"#);
         let headers = [("Content-Type", "application/json")];
         let address = cluster.masters.address(cluster.leader);
@@ -269,7 +270,8 @@ fn snapshot_transfer_restarts_after_receiver_crash() -> Result<()> {
     cluster.check_caught_up()
 }
 
-/// The sender dies: what it sent goes with it, without a restart, and the next leader sends all.
+/// When the sender dies, the receiver deletes the partial snapshot without restarting, and the next
+/// leader sends a complete one.
 #[test]
 fn next_leader_resends_snapshot_after_sender_crash() -> Result<()> {
     let mut cluster = LaggingCluster::start()?;
@@ -289,7 +291,7 @@ fn next_leader_resends_snapshot_after_sender_crash() -> Result<()> {
             Ok((!partial.iter().all(|it| remaining.contains(it))).then_some(()))
         },
     )?;
-    // Only who has everything can lead now, and it sends its rows.
+    // Only the up-to-date master can win the election, and it sends its snapshot.
     cluster.leader = cluster.masters.wait_for_leader()?;
     ensure!(cluster.leader == cluster.third);
     cluster

@@ -1,10 +1,10 @@
-//! The cluster's version is raised when every voter knows it, and then binds all. The next release
-//! is this one that pretends to be it.
+//! Tests rolling upgrades. The cluster version can be raised once every voter supports it, and is
+//! then required of all masters. The current binary simulates the next release.
 
 use anyhow::{Context, Result, ensure};
 use tepui_tests::masters::{MultiMasterCluster, run_master_command};
 
-/// Installs the pretended release on a master that runs, and waits until it follows.
+/// Restarts a master as the simulated next release and waits until it follows.
 fn install_next_release(masters: &mut MultiMasterCluster, index: usize) -> Result<()> {
     masters.set_environment(
         index,
@@ -34,21 +34,22 @@ fn rolling_upgrade_raises_cluster_version() -> Result<()> {
     install_next_release(&mut masters, followers[0])?;
     assert_upgrade_rejected(&masters, "versions up to 2")?;
     install_next_release(&mut masters, followers[1])?;
-    // The leader last, and only it is of the old release now.
+    // Upgrade the leader last. It is now the only master on the old release.
     assert_upgrade_rejected(&masters, "version")?;
     masters.set_weight("amid")?;
     run_master_command(&masters.addresses(), &["transfer"])?;
     install_next_release(&mut masters, leader)?;
     let stdout = run_master_command(&masters.addresses(), &["upgrade"])?;
     ensure!(stdout.contains("the cluster is at version 3"), "{stdout}");
-    // Every birth logs what only the new release knows; all go on.
+    // Each new leader term logs an operation that only the new release knows; all masters keep
+    // running.
     for round in 0..2 {
         run_master_command(&masters.addresses(), &["transfer"])?;
         masters.set_weight(&format!("after-{round}"))?;
     }
     let current_leader = masters.wait_for_leader()?;
 
-    // An older release ends, and says why; its store stays what it is.
+    // A downgraded master exits with the reason and leaves its store untouched.
     let downgraded = (current_leader + 1) % 3;
     masters.set_environment(downgraded, &[("TEPUI_TEST", "1")]);
     masters.restart(downgraded)?;

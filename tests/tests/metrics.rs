@@ -1,4 +1,4 @@
-//! The metrics, by their names and by what they count: dashboards made for Mesos go on working.
+//! Tests that metric names and values match Mesos, so that existing dashboards keep working.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -14,10 +14,10 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]",
 ];
 
-/// The framework in the recording.
+/// Framework ID in the recording.
 const RECORDED_FRAMEWORK_ID: &str = "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a-0000";
 
-/// What a recorded Mesos showed.
+/// Returns the metric names in a recording of Mesos.
 fn recorded_metric_names(file: &str) -> Result<BTreeSet<String>> {
     let text = std::fs::read_to_string(golden::golden_dir().join(file))?;
     let all: Vec<Value> = text
@@ -33,7 +33,7 @@ fn metric_names(snapshot: &Value) -> Result<BTreeSet<String>> {
     Ok(metrics.keys().cloned().collect())
 }
 
-/// Waits until the metrics have these values.
+/// Waits until the metrics have the expected values.
 fn wait_for_metrics(address: SocketAddr, expected: &[(String, f64)]) -> Result<()> {
     let mut last = Vec::new();
     let result = wait_for("the metrics", http::DEFAULT_TIMEOUT, || {
@@ -47,7 +47,8 @@ fn wait_for_metrics(address: SocketAddr, expected: &[(String, f64)]) -> Result<(
     result.with_context(|| last.join(", "))
 }
 
-/// As in the recording: one task runs, one has finished, one has failed, and an offer was declined.
+/// Reproduces the recorded state: one task running, one finished, one failed, and one offer
+/// declined.
 #[test]
 fn metric_names_match_mesos() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -91,7 +92,7 @@ fn metric_names_match_mesos() -> Result<()> {
                 "{server}: {name} is missing"
             );
         }
-        // A row that is not needed any more is to be deleted.
+        // Rows of `metrics-missing.tsv` that match no missing metric must be deleted.
         rows.retain(|row| !missing.iter().any(|name| covers(row, name)));
         ensure!(
             rows.is_empty(),
@@ -101,8 +102,8 @@ fn metric_names_match_mesos() -> Result<()> {
     Ok(())
 }
 
-/// Tasks that are over before their agent has said that they run are counted like all others,
-/// and so is everything else that a framework does.
+/// Checks a framework's task, call, event and offer counters, including tasks that terminate before
+/// the agent reports them as running.
 #[test]
 fn framework_activity_is_counted() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -142,7 +143,7 @@ fn framework_activity_is_counted() -> Result<()> {
             scheduler.wait_for_state(id, "TASK_KILLED")?;
         }
     }
-    // A task that the master refuses never was the framework's.
+    // A task that the master rejects does not count toward the framework's terminal tasks.
     let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 3.0)?;
     scheduler.launch(
         &offer,

@@ -1,4 +1,4 @@
-//! Output of tasks through the command line: every byte, once, in order.
+//! Tests that the CLI delivers every byte of task output exactly once and in order.
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,7 +17,7 @@ const AGENT: &[&str] = &["--resources=cpus:4;mem:2048;disk:4096;ports:[31000-310
 const TIMEOUT: Duration = Duration::from_secs(120);
 const IMAGE: &str = "tepui-test:1";
 
-/// More lines than an agent keeps of one stream: 79 MB.
+/// More lines than an agent retains per stream: 79 MB.
 const LINE_COUNT: u32 = 10_000_000;
 
 fn start_cluster() -> Result<Cluster> {
@@ -39,14 +39,14 @@ fn wait_for_exit(mut child: Child) -> Result<Output> {
     Ok(child.wait_with_output()?)
 }
 
-/// Reads what `seq 1 last` writes and compares every byte.
+/// Reads the output of `seq 1 last` and verifies every byte.
 struct SequenceReader<R> {
     reader: R,
     last: u32,
     next: u32,
 }
 
-/// Takes what should come, and compares it with what does.
+/// A writer that compares the bytes written to it with the bytes read from `R`.
 struct ComparingWriter<'a, R>(&'a mut R, Vec<u8>);
 
 impl<R: Read> Write for ComparingWriter<'_, R> {
@@ -80,7 +80,7 @@ impl<R: Read> SequenceReader<R> {
         }
     }
 
-    /// So many lines.
+    /// Reads and verifies the next `count` lines.
     fn read(&mut self, count: u32) -> Result<()> {
         let end = self.last.min(self.next + count - 1);
         let mut expected =
@@ -94,7 +94,7 @@ impl<R: Read> SequenceReader<R> {
         Ok(())
     }
 
-    /// All that are left, and nothing behind them.
+    /// Reads and verifies the remaining lines, and checks that nothing follows them.
     fn read_to_end(&mut self) -> Result<()> {
         self.read(self.last)?;
         ensure!(
@@ -109,7 +109,7 @@ fn take_stdout(child: &mut Child) -> Result<std::process::ChildStdout> {
     child.stdout.take().context("stdout")
 }
 
-/// The sandbox of a task, once it is there.
+/// Waits for a task's sandbox to exist and returns its path.
 fn wait_for_sandbox(cluster: &Cluster, task: &str) -> Result<PathBuf> {
     let slaves = cluster.agents[0].work_dir.join("slaves");
     let entries = |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -133,7 +133,7 @@ fn paused_reader_loses_no_output() -> Result<()> {
     let mut numbers = SequenceReader::new(take_stdout(&mut run)?, LINE_COUNT);
     numbers.read(1)?;
     let sandbox = wait_for_sandbox(&cluster, "slow")?;
-    // Nobody reads until the agent has no more room.
+    // Stop reading until the agent's output files are full.
     let full = sandbox.join("stdout.4");
     wait_for("the files to be full", TIMEOUT, || {
         Ok(full.exists().then_some(()))
@@ -173,7 +173,7 @@ fn agent_crash_loses_no_output() -> Result<()> {
     Ok(())
 }
 
-/// Bytes that are no text, and no newline at the end, on both streams.
+/// Writes invalid UTF-8 without a trailing newline to both streams.
 const BINARY_OUTPUT_SCRIPT: &str = r"printf 'a\377\000\nb'; printf '\376x' >&2; exit 3";
 
 #[test]
@@ -197,7 +197,8 @@ fn binary_output_is_preserved() -> Result<()> {
     Ok(())
 }
 
-/// Goes back and forth. Between two writes at one moment there is no order: they come by two pipes.
+/// Alternates between stdout and stderr. It sleeps in between because the streams use separate
+/// pipes, so simultaneous writes have no defined order.
 const ALTERNATING_SCRIPT: &str =
     "for it in 1 2 3 4 5; do echo out $it; sleep 0.2; echo err $it >&2; sleep 0.2; done";
 
@@ -214,7 +215,7 @@ fn stdout_and_stderr_are_interleaved_in_order() -> Result<()> {
             .args(arguments)
             .output()?;
         let text = String::from_utf8(output.stdout)?;
-        // Ours say who speaks.
+        // The CLI's own messages start with `tepui:`.
         let lines = text.lines().filter(|it| !it.starts_with("tepui:"));
         Ok(lines.map(str::to_owned).collect())
     };
@@ -251,7 +252,7 @@ fn lost_output_is_reported() -> Result<()> {
     let master = cluster.master.address;
     let mut scheduler = TestScheduler::subscribe_default(master, "free")?;
     let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
-    // Nobody reads it: it is never slowed.
+    // Without a reader there is no backpressure, so old output is rotated away.
     let script = format!("seq 1 {LINE_COUNT}; echo end >&2; sleep 1000");
     let task = scheduler::command_task("free", &offer, 1.0, 64.0, &script);
     scheduler.launch(&offer, vec![task])?;
@@ -278,7 +279,7 @@ fn lost_output_is_reported() -> Result<()> {
     let mut numbers = SequenceReader::new(retained, LINE_COUNT);
     numbers.next = String::from_utf8_lossy(next).parse()?;
     numbers.read_to_end()?;
-    // The end is there, and that is all that was asked for.
+    // Requesting only the tail succeeds, because that part is retained.
     let output = tepui(&cluster, &["logs", "--stdout", "--bytes=9", "free"]).output()?;
     ensure!(
         output.status.success() && output.stdout == b"10000000\n",

@@ -1,4 +1,5 @@
-//! Resources that are given away once more: from the agent's estimator to a task on them.
+//! Tests oversubscription, from the agent's resource estimator to a task that runs on revocable
+//! resources.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use tepui_tests::{
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits until these metrics have these values.
+/// Waits until the metrics have the expected values.
 fn wait_for_metrics(address: SocketAddr, expected: &[(&str, f64)]) -> Result<()> {
     wait_for(&format!("{expected:?}"), TIMEOUT, || {
         let metrics = http::get(address, "/metrics/snapshot")?;
@@ -53,7 +54,7 @@ fn task_runs_on_revocable_resources() -> Result<()> {
         "{agents}"
     );
 
-    // Who does not bear losing them does not see them.
+    // A framework without the REVOCABLE_RESOURCES capability is not offered them.
     let mut plain = TestScheduler::subscribe_default(master, "plain")?;
     let offer = plain.wait_for_offer(|_| true)?;
     ensure!(revocable_resources(&offer).is_empty(), "{offer}");
@@ -72,7 +73,8 @@ fn task_runs_on_revocable_resources() -> Result<()> {
     ensure!(cpus.len() == 1 && cpus[0]["name"] == "cpus", "{offer}");
     ensure!(cpus[0]["scalar"]["value"] == 4.0, "{offer}");
 
-    // Two of them and some memory that is the agent's own. The task tells its shares, and stays.
+    // Use two revocable CPUs and some non-revocable memory. The task writes its CPU shares to a
+    // file and keeps running.
     let script = "p=$(grep -E '^[0-9]+:([a-z_]+,)*cpu(,[a-z_]+)*:' /proc/self/cgroup | cut -d: -f3); \
                   if [ -n \"$p\" ]; then cat /sys/fs/cgroup/cpu$p/cpu.shares > shares; \
                   else cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/cpu.weight > shares; fi; \
@@ -97,10 +99,11 @@ fn task_runs_on_revocable_resources() -> Result<()> {
         let text = std::fs::read_to_string(format!("{sandbox}/shares"))?;
         Ok(text.trim().parse::<u64>().ok())
     })?;
-    // Ten a cpu; a weight, in cgroups of version 2, is a shadow of that.
+    // A revocable CPU gets 10 shares. With cgroups v2, 20 shares map to a weight of 1.
     ensure!(cpu_shares == 20 || cpu_shares == 1, "{cpu_shares}");
 
-    // Another leader hears of it from the agent, and goes on where the one before was.
+    // After a master restart, the agent reports its revocable resources again and the accounting is
+    // restored.
     cluster.restart_master()?;
     wait_for_metrics(master, &expected_metrics(2.0))?;
     let mut info_with_id = info;
@@ -117,7 +120,8 @@ fn task_runs_on_revocable_resources() -> Result<()> {
     revocable_framework.wait_for_state("t", "TASK_KILLED")?;
     wait_for_metrics(master, &expected_metrics(0.0))?;
 
-    // Without an estimator there is nothing: the offers that were made of it come back.
+    // Restarting the agent without an estimator removes its revocable resources and rescinds their
+    // offers.
     cluster.restart_agent(
         agent,
         &[

@@ -1,4 +1,5 @@
-//! Tasks as processes: limits, kills, output.
+//! Tests tasks that run as host processes: resource limits, kills, output, fetching and health
+//! checks.
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -41,7 +42,7 @@ fn oom_kill_is_reported_as_memory_limitation() -> Result<()> {
     Ok(())
 }
 
-/// A grandchild that has left the session of its task dies with it.
+/// A kill also terminates a grandchild that has left the task's session.
 #[test]
 fn kill_terminates_all_descendants() -> Result<()> {
     let (cluster, mut scheduler, offer) = start_cluster("family")?;
@@ -68,11 +69,11 @@ fn kill_terminates_all_descendants() -> Result<()> {
     Ok(())
 }
 
-/// Processes that sleep for exactly this long.
+/// Counts the `sleep` processes whose argument is `marker`.
 fn count_sleep_processes(marker: &str) -> Result<usize> {
     let mut count = 0;
     for process in procfs::process::all_processes()? {
-        // A process may end while it is looked at.
+        // A process may exit while it is being inspected.
         let argv = process.and_then(|it| it.cmdline()).unwrap_or_default();
         if argv.len() == 2 && argv[0] == "sleep" && argv[1] == marker {
             count += 1;
@@ -81,7 +82,7 @@ fn count_sleep_processes(marker: &str) -> Result<usize> {
     Ok(count)
 }
 
-/// What a task was told, and what it wrote, is nobody else's to read on this machine.
+/// Other users on the host can read neither a task's environment nor its output.
 #[test]
 fn other_host_users_cannot_read_task_secrets() -> Result<()> {
     let (cluster, mut scheduler, offer) = start_cluster("secretive")?;
@@ -102,7 +103,7 @@ fn other_host_users_cannot_read_task_secrets() -> Result<()> {
         let matches = grep.uid(user).gid(user).output()?;
         Ok(String::from_utf8(matches.stdout)?)
     };
-    // The masters' log, the agent's checkpoints, the task's output.
+    // Root finds the secret in the master's log, the agent's checkpoints and the task's output.
     wait_for(
         "the secret to reach all three files",
         http::DEFAULT_TIMEOUT,
@@ -110,10 +111,11 @@ fn other_host_users_cannot_read_task_secrets() -> Result<()> {
     )?;
     let matches = files_readable_by(65_534)?;
     ensure!(matches.is_empty(), "{matches}");
-    // What only the launch needed is gone.
+    // Files that were needed only for the launch have been deleted.
     let matches = files_readable_by(0)?;
     ensure!(!matches.contains("/containers/"), "{matches}");
-    // A volume leads past the folders above a file.
+    // A volume bypasses the permissions of parent directories, so the file itself must be
+    // protected.
     let checkpoints = cluster.agents[0].work_dir.join("meta/checkpoint.log");
     ensure!(
         matches.contains(&checkpoints.display().to_string()),
@@ -154,14 +156,15 @@ fn kill_escalates_after_grace_period() -> Result<()> {
     Ok(())
 }
 
-/// A server below a shell: the shell dies of the signal at once, the server needs a moment.
+/// On SIGTERM the shell exits immediately, while the server that it started needs time to shut
+/// down.
 #[test]
 fn child_of_shell_gets_full_grace_period() -> Result<()> {
     let (cluster, mut scheduler, offer) = start_cluster("server")?;
     let line = "sh -c 'trap \"echo closing; sleep 1; echo closed; exit 0\" TERM; \
                 echo up; while :; do sleep 0.1; done'; true";
     let mut task = scheduler::command_task("server", &offer, 0.2, 32.0, line);
-    // Longer than anybody here waits.
+    // Longer than any timeout in this test.
     task["kill_policy"] = json!({ "grace_period": { "nanoseconds": 3_600_000_000_000_u64 } });
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("server", "TASK_RUNNING")?;
@@ -180,7 +183,7 @@ fn child_of_shell_gets_full_grace_period() -> Result<()> {
     Ok(())
 }
 
-/// One of a task's output files, whole.
+/// Returns the full contents of one of a task's output files.
 fn read_task_output(
     cluster: &Cluster,
     scheduler: &TestScheduler,
@@ -194,8 +197,8 @@ fn read_task_output(
     Ok(read["data"].as_str().unwrap_or_default().to_owned())
 }
 
-/// The work folder was removed while the agent was down, as its own message advises: the
-/// master reports the task lost, so it must not run on.
+/// The work directory is removed while the agent is down, as an agent error message advises. The
+/// master reports the task as lost, so its processes must be killed.
 #[test]
 fn lost_task_is_killed_after_work_dir_removal() -> Result<()> {
     let (mut cluster, mut scheduler, offer) = start_cluster("lost")?;
@@ -218,7 +221,7 @@ fn lost_task_is_killed_after_work_dir_removal() -> Result<()> {
     )
 }
 
-/// A packed Python environment: its interpreter is a link to the machine's.
+/// In a packed Python environment, the interpreter is a symlink to the host's.
 #[test]
 fn archive_with_absolute_symlink_is_extracted() -> Result<()> {
     let (cluster, mut scheduler, offer) = start_cluster("packed")?;
@@ -242,7 +245,8 @@ fn archive_with_absolute_symlink_is_extracted() -> Result<()> {
     Ok(())
 }
 
-/// Whatever is wrong with a task, its sandbox says it; and nothing is silently left out.
+/// A launch error appears in the status update and in the sandbox's stderr. Unsupported fields are
+/// not silently ignored.
 #[test]
 fn launch_errors_are_written_to_sandbox_stderr() -> Result<()> {
     let (cluster, mut scheduler, offer) = start_cluster("failing")?;
@@ -274,8 +278,8 @@ fn launch_errors_are_written_to_sandbox_stderr() -> Result<()> {
     Ok(())
 }
 
-/// What a task uses is what it was given: cpu time against the periods in which it was
-/// throttled, not against a clock.
+/// A task's CPU usage matches its allocation. CPU time is measured against CFS periods, not
+/// wall-clock time.
 #[test]
 fn cfs_quota_enforces_fractional_cpu() -> Result<()> {
     let (cluster, mut scheduler, offer) = start_cluster("spinner")?;
@@ -293,7 +297,7 @@ fn cfs_quota_enforces_fractional_cpu() -> Result<()> {
         let (cpu, periods) = sample()?;
         Ok((periods > 0.0).then_some((cpu, periods)))
     })?;
-    // Twenty periods of 100 ms later it has had half of each, give or take one.
+    // Over twenty 100 ms periods the task gets half of each, give or take one period.
     let (cpu_later, periods_later) = wait_for("periods to pass", http::DEFAULT_TIMEOUT, || {
         let (later, now) = sample()?;
         Ok((now >= periods + 20.0).then_some((later, now)))
@@ -337,7 +341,8 @@ fn health_checks_are_reported_and_kill_unhealthy_tasks() -> Result<()> {
     scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
-/// As `docs/probes.md` says it, up to the answer of a master that is asked what it knows.
+/// Checks the behavior described in `docs/probes.md`, including probe statuses in reconciliation
+/// updates.
 #[test]
 fn probe_statuses_are_reported_individually() -> Result<()> {
     let (_cluster, mut scheduler, offer) = start_cluster("probed")?;

@@ -1,4 +1,4 @@
-//! `/metrics` as Prometheus sees it, and what `docs/monitoring` makes of it.
+//! Tests `/metrics` with a real Prometheus, and the alerts and dashboard in `docs/monitoring`.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ fn monitoring_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring")
 }
 
-/// Has Debian's Prometheus installed where it is not.
+/// Installs Debian's Prometheus package if it is missing.
 fn ensure_prometheus_installed() -> Result<()> {
     let is_installed = |name| Command::new(name).arg("--version").output().is_ok();
     if is_installed("prometheus") && is_installed("promtool") {
@@ -37,7 +37,7 @@ fn assert_success(output: &Output) -> Result<()> {
     Ok(())
 }
 
-/// `promtool check metrics`: also what it would only advise against.
+/// Runs `promtool check metrics`, which also fails on lint warnings.
 fn check_metrics(text: &[u8]) -> Result<()> {
     let mut promtool = Command::new("promtool")
         .args(["check", "metrics"])
@@ -74,7 +74,7 @@ fn each_alert_fires_when_it_should() -> Result<()> {
     Ok(())
 }
 
-/// Ended with its test.
+/// A Prometheus process, killed on drop.
 struct Prometheus {
     child: Child,
     address: SocketAddr,
@@ -82,7 +82,7 @@ struct Prometheus {
 
 impl Drop for Prometheus {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -106,7 +106,7 @@ impl Prometheus {
 
     fn start_with_jobs(cluster: &Cluster, jobs: &Value) -> Result<Prometheus> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
-        // JSON is YAML.
+        // JSON is valid YAML.
         let config = json!({
             "global": { "evaluation_interval": "1s" },
             "rule_files": [monitoring_directory().join("alerts.yml")],
@@ -133,7 +133,7 @@ impl Prometheus {
     }
 }
 
-/// Names of ours in a text.
+/// Returns the `tepui_` metric names that occur in `text`.
 fn tepui_metric_names(text: &str) -> BTreeSet<String> {
     let is_part = |it: char| it.is_ascii_alphanumeric() || it == '_';
     let words = text.split(|it| !is_part(it));
@@ -149,7 +149,7 @@ fn metrics_used_by_dashboard_and_alerts_exist() -> Result<()> {
     let mut framework = TestScheduler::subscribe_default(cluster.master.address, "a \"name\"\\1")?;
     let offer = framework.wait_for_offer(|it| scalar_amount(it, "cpus") >= 1.0)?;
     let fails = command_task("fails", &offer, 0.1, 32.0, "false");
-    // One that ends with a reason.
+    // This task terminates with a `reason`.
     let large = command_task("large", &offer, 1000.0, 32.0, "true");
     framework.launch(&offer, vec![fails, large])?;
     framework.wait_for_state("fails", "TASK_FAILED")?;
@@ -158,7 +158,7 @@ fn metrics_used_by_dashboard_and_alerts_exist() -> Result<()> {
         let response = http::send(address, "GET", "/metrics", &[], b"")?;
         ensure!(response.status == 200, "{response:?}");
         check_metrics(&response.body)?;
-        // Whoever adds a metric names it in `server/src/prometheus/names.rs`.
+        // Every new metric needs a name in `server/src/prometheus/names.rs`.
         ensure!(
             response.text().contains("\ntepui_metrics_unnamed 0\n"),
             "{}",
@@ -187,7 +187,7 @@ fn metrics_used_by_dashboard_and_alerts_exist() -> Result<()> {
     Ok(())
 }
 
-/// As it finds those of Marathon.
+/// Prometheus's `marathon_sd_configs` discovery works against `tepui-marathon`.
 #[test]
 fn marathon_service_discovery_finds_services() -> Result<()> {
     ensure_prometheus_installed()?;

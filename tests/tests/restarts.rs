@@ -1,4 +1,4 @@
-//! What survives `kill -9`.
+//! Tests that state and tasks survive `kill -9` of a master or an agent.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -18,8 +18,8 @@ fn durable_framework_info(name: &str) -> serde_json::Value {
     json!({ "user": "root", "name": name, "failover_timeout": 600.0, "checkpoint": true })
 }
 
-/// Everything acknowledged is there again after the master's death: framework, task,
-/// reservation, and the task was never disturbed.
+/// After a master crash the framework and its task are recovered, and the task keeps running
+/// undisturbed.
 #[test]
 fn master_recovers_state_after_crash() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -50,7 +50,7 @@ fn master_recovers_state_after_crash() -> Result<()> {
         "{framework}"
     );
 
-    // The framework subscribes again with its id and goes on where it was.
+    // The framework resubscribes with its ID and continues.
     let mut info = durable_framework_info("survivor");
     info["id"] = json!({ "value": scheduler.framework_id });
     let mut resubscribed = TestScheduler::subscribe(master, info)?;
@@ -83,8 +83,8 @@ fn container_id_of(cluster: &Cluster, task: &str) -> Result<String> {
     Ok(id.as_str().context("a container")?.to_owned())
 }
 
-/// Tasks do not notice the death of their agent; one that ended meanwhile is reported
-/// with its own exit status.
+/// Tasks keep running through an agent crash. A task that exits in the meantime is reported with
+/// its real exit status.
 #[test]
 fn agent_recovers_process_tasks_after_crash() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -142,7 +142,7 @@ fn agent_recovers_process_tasks_after_crash() -> Result<()> {
     })
 }
 
-/// Container of each task that the master shows.
+/// Returns the container ID of each task that the master lists.
 fn container_ids(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     let tasks = http::get(cluster.master.address, "/tasks?limit=1000")?;
     let mut container_ids = BTreeMap::new();
@@ -154,10 +154,10 @@ fn container_ids(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     Ok(container_ids)
 }
 
-/// Whether a process has this text in its command line.
+/// Returns whether a `-c` shell process has `text` in its command line.
 fn is_shell_running_with(text: &str) -> Result<bool> {
     for process in procfs::process::all_processes()? {
-        // A process may end while it is looked at.
+        // A process may exit while it is being inspected.
         let argv = process.and_then(|it| it.cmdline()).unwrap_or_default();
         if argv.iter().any(|word| word.contains(text)) && argv.iter().any(|it| it == "-c") {
             return Ok(true);
@@ -166,7 +166,7 @@ fn is_shell_running_with(text: &str) -> Result<bool> {
     Ok(false)
 }
 
-/// A work folder that was wiped is a new agent; the tasks of the old one are lost.
+/// An agent whose work directory was wiped registers as a new agent, and its old tasks are lost.
 #[test]
 fn wiped_agent_registers_with_new_id() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -189,8 +189,8 @@ fn wiped_agent_registers_with_new_id() -> Result<()> {
     Ok(())
 }
 
-/// What an agent has to say when it comes back may be longer than any message: here 72 MB of tasks,
-/// one of which ended meanwhile, so that the master has to hear everything.
+/// An agent's re-registration may exceed the maximum message size. Here it has 72 MB of tasks, and
+/// one exits while the agent is down, so the master needs the full state.
 #[test]
 fn agent_reregisters_with_state_over_message_limit() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -199,7 +199,7 @@ fn agent_reregisters_with_state_over_message_limit() -> Result<()> {
         TestScheduler::subscribe(cluster.master.address, durable_framework_info("wordy"))?;
     let flag = cluster.dir().join("go");
     let wait_script = format!("while [ ! -e {} ]; do sleep 0.05; done", flag.display());
-    // In base64: 1.5 MB, and 72 with all of them.
+    // 2 MiB of base64 decodes to 1.5 MB per task, 72 MB in total.
     let data = "A".repeat(2 << 20);
     for round in 0..4 {
         let offer =

@@ -1,5 +1,5 @@
-//! What a framework author gets: the client crate against real processes, over both
-//! protocols, through the death of the master.
+//! Tests the scheduler client crate against real processes, over gRPC and HTTP, including a master
+//! crash.
 
 use anyhow::{Context, Result, bail, ensure};
 use std::time::Duration;
@@ -11,7 +11,7 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]",
 ];
 
-/// The next event for which `wanted` yields something.
+/// Waits for the next event for which `select` returns a value.
 async fn wait_for_event<T>(
     events: &mut Events,
     description: &str,
@@ -94,8 +94,8 @@ fn check_session_survives_master_restart(transport: Transport) -> Result<()> {
             again == id,
             "the framework ID changed: {again:?} instead of {id:?}"
         );
-        // The session reconciles by itself. The update may come once more, too, when its
-        // acknowledgement died with the master.
+        // The session reconciles automatically. The earlier update may also be redelivered if its
+        // acknowledgement was lost in the master crash.
         let status = wait_for_event(&mut events, "reconciliation", |event| match event {
             Event::Update(status) if status.reason() == v1::task_status::Reason::Reconciliation => {
                 Some(status)
@@ -107,7 +107,7 @@ fn check_session_survives_master_restart(transport: Transport) -> Result<()> {
         driver.kill(status.task_id.clone()).await?;
         wait_for_event(&mut events, "KILLED", state(v1::TaskState::TaskKilled)).await?;
         driver.teardown().await?;
-        // What was on its way before the teardown may still come; then the session ends.
+        // Events in flight before the teardown may still arrive; then the session ends.
         let drain = async {
             while let Some(event) = events.next().await {
                 event?;

@@ -99,7 +99,7 @@ fn newer_format_at_startup(fixture: &Fixture) -> Result<()> {
     fixture.set_marker("2")?;
     let before = fixture.state_call("list", &json!({}))?;
     let _scheduler = fixture.start_scheduler()?;
-    // The second refusal shows that the first attempt is over.
+    // The second rejection shows that the first attempt is over.
     fixture.wait_for_log(FORMAT_ERROR, 2)?;
     // Includes the revision of the state service, which any write or lease would raise.
     assert_eq!(fixture.state_call("list", &json!({}))?, before);

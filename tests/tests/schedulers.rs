@@ -1,4 +1,5 @@
-//! What surrounds every scheduler of ours, by the smallest of them: `count`, an example of `tepui-driver`.
+//! Tests the runtime shared by all built-in schedulers, using `count`, the minimal example of
+//! `tepui-driver`.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -30,7 +31,7 @@ struct CounterProcess {
 
 impl Drop for CounterProcess {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -56,7 +57,7 @@ impl CounterProcess {
         Ok(CounterProcess { child, address })
     }
 
-    /// The next number; nothing when it is not known whether there is one.
+    /// Increments the counter and returns the new value, or `None` if the outcome is unknown.
     fn increment(&self) -> Result<Option<u64>> {
         let response = http::send(self.address, "POST", "/", &[], b"")?;
         let text = String::from_utf8(response.body)?;
@@ -67,7 +68,7 @@ impl CounterProcess {
     }
 }
 
-/// The one that leads, as another one says.
+/// Returns the index of the leader, as reported by the first process.
 fn wait_for_leader(counters: &[CounterProcess]) -> Result<usize> {
     wait_for("a leader", TIMEOUT, || {
         let response = http::send(counters[0].address, "GET", "/", &[], b"")?;
@@ -77,7 +78,8 @@ fn wait_for_leader(counters: &[CounterProcess]) -> Result<usize> {
     })
 }
 
-/// Counts on until there is an answer, which is higher than every one before.
+/// Retries an increment until it succeeds, checks that the value exceeds `last`, and returns the
+/// elapsed time.
 fn increment_with_retry(counter: &CounterProcess, last: &mut u64) -> Result<Duration> {
     let started_at = Instant::now();
     let next = wait_for("the next number", TIMEOUT, || counter.increment())?;
@@ -97,7 +99,7 @@ fn scheduler_survives_leader_and_master_failures() -> Result<()> {
         increment_with_retry(counter, &mut last)?;
     }
 
-    // Whoever leads dies, three times; its next life takes part again.
+    // Kill the leader three times. Each restarted process rejoins.
     for _ in 0..3 {
         let dead = wait_for_leader(&counters)?;
         counters[dead].child.kill()?;
@@ -112,12 +114,13 @@ fn scheduler_survives_leader_and_master_failures() -> Result<()> {
         increment_with_retry(&counters[dead], &mut last)?;
     }
 
-    // The masters' leader dies, and with it the way to everything that is stored.
+    // Kill the leading master, which serves the scheduler's stored state.
     masters.kill(masters.wait_for_leader()?)?;
     for counter in &counters {
         increment_with_retry(counter, &mut last)?;
     }
-    // To the masters it was one framework all the time; when that is removed, another one goes on.
+    // The masters saw a single framework throughout. If it is torn down, the scheduler registers a
+    // new one.
     let frameworks = || -> Result<Vec<String>> {
         let frameworks = http::get(masters.address(masters.wait_for_leader()?), "/frameworks")?;
         let all = frameworks["frameworks"].as_array().context("frameworks")?;
@@ -133,7 +136,7 @@ fn scheduler_survives_leader_and_master_failures() -> Result<()> {
         Ok(single_framework()?.filter(|it| *it != [id.clone()]))
     })?;
 
-    // The leader makes way, and nothing is forgotten.
+    // The leader resigns, and no state is lost.
     let resigned = wait_for_leader(&counters)?;
     http::send(counters[resigned].address, "DELETE", "/", &[], b"")?;
     increment_with_retry(&counters[resigned], &mut last)?;
@@ -146,7 +149,8 @@ fn scheduler_survives_leader_and_master_failures() -> Result<()> {
     Ok(())
 }
 
-/// Says more at once than the way to the masters takes, and writes nothing.
+/// A scheduler that emits more calls in one step than the queue to the master holds, and stores
+/// nothing.
 struct BurstScheduler(StorageQuota);
 
 impl Scheduler for BurstScheduler {

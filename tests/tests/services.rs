@@ -1,4 +1,4 @@
-//! Services from `tepui service` to their tasks, through the real `tepui-marathon`.
+//! End-to-end tests of a real `tepui-marathon`, from the `tepui service` CLI to running tasks.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]",
 ];
 
-/// What a command that succeeds prints.
+/// Runs a command that must succeed and returns its stdout.
 fn stdout_of(services: &MarathonProcess, cluster: &Cluster, args: &[&str]) -> Result<String> {
     let output = Command::new(binary("tepui"))
         .args(args)
@@ -26,7 +26,7 @@ fn stdout_of(services: &MarathonProcess, cluster: &Cluster, args: &[&str]) -> Re
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The ids of all tasks that run.
+/// Returns the IDs of all running tasks.
 fn running_task_ids(services: &MarathonProcess) -> Result<BTreeSet<String>> {
     let tasks = http::get(services.address, "/v2/tasks?status=running")?;
     let tasks = tasks["tasks"].as_array().into_iter().flatten();
@@ -61,7 +61,7 @@ fn service_lifecycle_survives_scheduler_crash() -> Result<()> {
     let task_ids = running_task_ids(&services)?;
     ensure!(task_ids.len() == 2, "{task_ids:?}");
 
-    // Killed without a word; the next one finds everything as it was.
+    // Kill the scheduler; its successor recovers the same tasks.
     drop(services);
     let services = MarathonProcess::start(&cluster, port)?;
     ensure!(running_task_ids(&services)? == task_ids, "{task_ids:?}");
@@ -83,7 +83,8 @@ fn service_lifecycle_survives_scheduler_crash() -> Result<()> {
     Ok(())
 }
 
-/// What a browser that reaches services alone is told by masters and agents, and what it is not.
+/// A browser that can reach only the scheduler can read agent data about the scheduler's own tasks
+/// through it, but not about those of other frameworks.
 #[test]
 fn web_ui_proxy_exposes_only_own_tasks() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
@@ -117,7 +118,7 @@ fn web_ui_proxy_exposes_only_own_tasks() -> Result<()> {
     Ok(())
 }
 
-/// Marathon has it so: a program of the app's own runs its task, and says how that is.
+/// As in Marathon, an app may name a custom executor, which runs its task and reports its status.
 #[test]
 fn service_can_use_custom_executor() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;

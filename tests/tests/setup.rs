@@ -1,7 +1,8 @@
-//! `scripts/setup.sh` on machines that lack something: one sentence, with the command that helps;
-//! and what `scripts/build.sh` says last of a build that failed.
+//! Tests that `scripts/setup.sh` reports a missing prerequisite in one line, with the command that
+//! fixes it, and that `scripts/build.sh` ends a failed build with the cause.
 //!
-//! A machine is a folder with the programs that it has; what matters of them is played.
+//! A host is simulated by a `RUNS_PATH` directory that holds its programs, with stubs for those
+//! that matter.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -11,14 +12,14 @@ use std::{
     process::Command,
 };
 
-/// Programs that every machine has.
+/// Programs present on every simulated host.
 const COMMON_PROGRAMS: &[&str] = &[
     "awk", "cat", "cut", "dirname", "env", "grep", "head", "mktemp", "rm", "sed", "sh", "sleep",
     "sort", "tail", "tee", "tr",
 ];
-/// A program's name, and the script that plays it.
+/// A program name and the shell script that stubs it.
 type StubProgram<'a> = (&'a str, &'a str);
-/// What a machine lacks, its programs, and what is said.
+/// A description of the host, its programs, and the expected fragments of the error.
 type SetupCase<'a> = (&'a str, &'a [&'a [StubProgram<'a>]], &'a [&'a str]);
 const RUST: &[StubProgram] = &[
     ("cargo", ""),
@@ -27,17 +28,17 @@ const RUST: &[StubProgram] = &[
 const ROOT_USER: StubProgram = ("id", "echo 0");
 const NON_ROOT_USER: StubProgram = ("id", "echo 1000");
 const FREE_DISK: StubProgram = ("df", "echo; echo '/dev/x 1 1 90000 1% /'");
-/// A compiler that links everything, and one that finds no RocksDB.
+/// A compiler that links everything; the next one cannot find RocksDB.
 const CC: StubProgram = ("cc", "");
 const CC_WITHOUT_ROCKSDB: StubProgram = ("cc", "case \"$*\" in *-lrocksdb*) exit 1 ;; esac");
 const BUSYBOX: StubProgram = ("busybox", "");
 
-/// Sets up for `make run` on a machine that has these programs; the status and what was said.
+/// Runs the setup for `make run` with these programs. Returns whether it succeeded, and its stderr.
 fn run_setup(programs: &[&[StubProgram]]) -> Result<(bool, String)> {
     run_script(&["setup.sh", "run"], programs, &[])
 }
 
-/// Runs one of `scripts/` on a machine that has these programs and variables.
+/// Runs a script from `scripts/` with only these programs and environment variables.
 fn run_script(
     args: &[&str],
     programs: &[&[StubProgram]],

@@ -1,4 +1,5 @@
-//! Starts that fail, and `--check`, which says why beforehand: flags, environment and files.
+//! Tests startup errors, and `--check`, which validates flags, environment variables and files
+//! without starting.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -13,7 +14,7 @@ use tepui_tests::{
     masters::MultiMasterCluster,
 };
 
-/// Runs a binary with nothing else in its environment.
+/// Runs a binary with only the given environment variables.
 fn run(name: &str, arguments: &[&str], environment: &[(&str, &str)]) -> Result<Output> {
     let mut command = Command::new(binary(name));
     command.args(arguments).env_clear();
@@ -117,7 +118,8 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
     assert_output(&output, 1, &parts)
 }
 
-/// Without `--check`, too; and a variable stops the start as its flag does.
+/// All errors are also reported without `--check`. An environment variable fails the start just as
+/// its flag does.
 #[test]
 fn failed_start_reports_all_errors() -> Result<()> {
     let directory = tempfile::tempdir()?;
@@ -160,7 +162,7 @@ fn log_files_use_mesos_paths() -> Result<()> {
     Ok(())
 }
 
-/// One port on several addresses of a machine: several masters.
+/// Several masters on one host can use the same Raft port on different addresses.
 #[test]
 fn masters_on_several_loopback_addresses() -> Result<()> {
     let mut masters = MultiMasterCluster::configure(3, &[])?;

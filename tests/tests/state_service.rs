@@ -1,5 +1,5 @@
-//! Variables, leases and watches in the masters' log, through the death of masters and of
-//! clients.
+//! Tests the state service (variables, leases and watches in the masters' log) under master and
+//! client crashes.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -38,7 +38,7 @@ fn state_client(masters: &MultiMasterCluster) -> Result<State> {
     Ok(State::new(masters.addresses().split(','))?)
 }
 
-/// The next change that the watch shows.
+/// Waits for the next change on a watch.
 async fn next_change(watch: &mut Watch) -> Result<Change> {
     Ok(tokio::time::timeout(TIMEOUT, watch.next()).await??)
 }
@@ -59,7 +59,7 @@ struct Candidate {
 
 impl Drop for Candidate {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -93,7 +93,7 @@ impl Candidate {
         Ok(rustix::process::kill_process(pid, signal)?)
     }
 
-    /// The token of the leadership that it has now, as far as it has said.
+    /// Returns the candidate's fencing token if its output shows that it currently leads.
     fn token(&self) -> Option<u64> {
         let output = self.output();
         let is_leadership_change =
@@ -109,7 +109,7 @@ impl Candidate {
     }
 }
 
-/// The candidate that leads, other than those in `but`, and its token.
+/// Waits for a leader that is not in `excluded`, and returns its index and token.
 fn wait_for_leader(candidates: &[Candidate], excluded: &[usize]) -> Result<(usize, u64)> {
     wait_for("a candidate to lead", TIMEOUT, || {
         let with_token = |index: usize| Some((index, candidates[index].token()?));
@@ -127,7 +127,8 @@ fn wait_for_progress(candidate: &Candidate) -> Result<()> {
     })
 }
 
-/// No number was counted twice: there never were two who could act.
+/// Checks mutual exclusion: no number was counted twice, so two leaders never wrote at the same
+/// time.
 fn check_no_duplicate_counts(candidates: &[Candidate]) -> Result<()> {
     let mut seen = BTreeSet::new();
     for candidate in candidates {
@@ -149,7 +150,7 @@ fn election_survives_master_and_candidate_failures() -> Result<()> {
     let (first, token) = wait_for_leader(&candidates, &[])?;
     wait_for_progress(&candidates[first])?;
 
-    // The leading master dies: the elected one stays.
+    // The elected candidate keeps its leadership when the leading master dies.
     let master = masters.wait_for_leader()?;
     masters.kill(master)?;
     wait_for_progress(&candidates[first])?;
@@ -159,13 +160,13 @@ fn election_survives_master_and_candidate_failures() -> Result<()> {
     );
     masters.start_master(master)?;
 
-    // The elected one dies.
+    // Kill the elected candidate.
     candidates[first].child.kill()?;
     let (second, next) = wait_for_leader(&candidates, &[first])?;
     ensure!(next > token, "token {next} after {token}");
     wait_for_progress(&candidates[second])?;
 
-    // The next one is stopped for a while: it knows when it wakes up.
+    // Pause the next leader. On resuming, it notices that it has lost the leadership.
     candidates[second].signal(rustix::process::Signal::STOP)?;
     let (third, last) = wait_for_leader(&candidates, &[first, second])?;
     ensure!(last > next, "token {last} after {next}");
@@ -182,7 +183,7 @@ fn election_survives_master_and_candidate_failures() -> Result<()> {
     check_no_duplicate_counts(&candidates)
 }
 
-/// The same with one master, which is killed and comes back.
+/// The election stays consistent when the only master is killed and restarted.
 #[test]
 fn election_survives_single_master_restart() -> Result<()> {
     let mut masters = MultiMasterCluster::start(1, &[])?;
@@ -198,14 +199,14 @@ fn election_survives_single_master_restart() -> Result<()> {
     check_no_duplicate_counts(&candidates)
 }
 
-/// Clients count together while leaders are killed: what was acknowledged is there once,
-/// and so are writes whose answers were lost.
+/// Clients increment a shared counter while leaders are killed. Every write is applied exactly
+/// once, including those whose response was lost.
 #[test]
 fn no_write_is_lost_or_applied_twice() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
     run(async {
         let stop = Arc::new(AtomicBool::new(false));
-        // Writes of all clients that were answered.
+        // Number of acknowledged writes across all clients.
         let (acknowledged, mut writes) = watch::channel(0_u64);
         let acknowledged = Arc::new(acknowledged);
         let mut clients = Vec::new();
@@ -226,7 +227,7 @@ fn no_write_is_lost_or_applied_twice() -> Result<()> {
             }));
         }
         for _ in 0..3 {
-            // Each leader has done some, and is amid others.
+            // Kill each leader after it has committed some writes, with more in flight.
             let target = *writes.borrow() + 20;
             let written = writes.wait_for(|it| *it >= target);
             tokio::time::timeout(TIMEOUT, written).await??;
@@ -279,7 +280,7 @@ fn watch_survives_leader_failover() -> Result<()> {
         masters.kill(leader)?;
         let _ = state.expunge("a/2", Expect::Any).await?;
         let _ = state.set("a/3", "z", Expect::Absent).await?;
-        // In the snapshot of the new watch or behind it.
+        // The changes arrive in the re-established watch's snapshot or after it.
         let mut seen = BTreeSet::new();
         while seen.len() < 2 {
             seen.extend(describe_change(&next_change(&mut watch).await?));
@@ -292,7 +293,7 @@ fn watch_survives_leader_failover() -> Result<()> {
     })
 }
 
-/// A reader that stops for a while neither stops the master nor misses the end.
+/// A stalled watcher does not block the master and still sees the final value.
 #[test]
 fn slow_watcher_resyncs_from_snapshot() -> Result<()> {
     let masters = MultiMasterCluster::start(1, &[])?;
@@ -326,7 +327,7 @@ fn slow_watcher_resyncs_from_snapshot() -> Result<()> {
     })
 }
 
-/// All or nothing, also when the leader dies between the sending and the answer.
+/// A commit is all or nothing, even if the leader dies between the request and the response.
 #[test]
 fn commit_is_atomic() -> Result<()> {
     let mut masters = MultiMasterCluster::start(3, &[])?;
@@ -369,7 +370,7 @@ fn commit_is_atomic() -> Result<()> {
         ensure!(state.commit(step).await? == Committed::Done(3));
         let versions = state.list("i/").await?;
         ensure!(versions.iter().all(|it| it.version == 3 && it.value == "z"));
-        // Conditions alone: a read of several at one revision.
+        // A commit with only conditions checks several variables at one revision.
         let satisfied = Commit::new().expect("i/2", Expect::Version(3));
         ensure!(state.commit(satisfied.clone()).await? == Committed::Done(3));
         let unsatisfied = satisfied.expect("i/1", Expect::Version(1));
@@ -462,12 +463,12 @@ fn errors_name_the_field_and_principals_are_isolated() -> Result<()> {
             }
         }
 
-        // What hangs on a lease goes with it.
+        // Revoking a lease deletes the variables attached to it.
         let _ = two.set_leased("hung", "x", Expect::Absent, &lease).await?;
         let _ = two.expunge("large", Expect::Any).await?;
         lease.revoke().await?;
         ensure!(two.list("").await?.is_empty());
-        // Pages.
+        // Pagination.
         for number in 0..20 {
             let _ = two
                 .set(format!("p/{number:02}"), vec![1; 2000], Expect::Any)
@@ -478,7 +479,7 @@ fn errors_name_the_field_and_principals_are_isolated() -> Result<()> {
     })
 }
 
-/// `tepui state ...`: what it wrote, or what it said when it failed.
+/// Runs `tepui state ...` and returns its stdout, or an error with its stderr.
 fn state_command(masters: &MultiMasterCluster, arguments: &[&str]) -> Result<String> {
     let output = Command::new(binary("tepui"))
         .args(["--master", &masters.addresses(), "state"])
@@ -514,7 +515,7 @@ fn cli_reads_writes_and_watches_variables() -> Result<()> {
         "variable \"nothing\" not found",
     )?;
 
-    // Bytes from standard input, and back as they were.
+    // Binary data from stdin round-trips unchanged.
     let mut set = Command::new(binary("tepui"))
         .args(["--master", &masters.addresses(), "state", "set"])
         .args(["bytes/1", "-"])

@@ -1,4 +1,4 @@
-//! Clients that we did not write.
+//! Compatibility tests with unmodified third-party clients.
 
 use anyhow::{Context, Result, ensure};
 use std::{path::Path, process::Command};
@@ -7,8 +7,8 @@ use tepui_tests::{
     marathon::MarathonProcess,
 };
 
-/// pymesos as it is on PyPI: tasks with every kind of end, kill, reconciliation, failover
-/// of the scheduler, and all resources free at the end.
+/// Runs pymesos from PyPI: every kind of task outcome, kill, reconciliation and scheduler failover.
+/// All resources must be free at the end.
 #[test]
 fn pymesos_runs_unmodified() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -46,7 +46,7 @@ fn task_processing_runs_unmodified() -> Result<()> {
     ensure!(built.success(), "this test needs a Docker engine");
 
     let mut cluster = Cluster::start(&[])?;
-    // Docker publishes the port of the DOCKER task, so it has to be free.
+    // Docker publishes the port of the DOCKER task, so the port must be free.
     let port = free_port()?;
     cluster.add_agent(&[
         "--containerizers=docker,mesos",
@@ -65,10 +65,10 @@ fn task_processing_runs_unmodified() -> Result<()> {
     Ok(())
 }
 
-/// The client library for Marathon as Debian has it: it refuses answers with a key that it does not know.
+/// Runs Debian's Marathon client library, which rejects responses that contain unknown keys.
 #[test]
 fn marathon_python_client_runs_unmodified() -> Result<()> {
-    // Debian's own Python has Debian's libraries.
+    // Only the system Python sees Debian's packages.
     let python = "/usr/bin/python3";
     let import_check = Command::new(python)
         .args(["-c", "import marathon"])

@@ -1,4 +1,4 @@
-//! TLS between real processes: masters, agents, frameworks and the command line.
+//! Tests TLS between real processes: masters, agents, frameworks and the CLI.
 
 use anyhow::{Context as _, Result, ensure};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
@@ -16,7 +16,7 @@ use tepui_tests::{
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Who signs certificates.
+/// A self-signed CA that issues test certificates.
 struct CertificateAuthority {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
@@ -34,7 +34,8 @@ impl CertificateAuthority {
         })
     }
 
-    /// Writes a certificate of this machine for `name`, with its key, into a folder.
+    /// Writes a certificate for 127.0.0.1 with the common name `name`, and its key, into
+    /// `directory`.
     fn sign(&self, directory: &Path, name: &str, expiry_year: i32) -> Result<()> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
@@ -42,14 +43,14 @@ impl CertificateAuthority {
         params.not_before = date_time_ymd(2000, 1, 1);
         params.not_after = date_time_ymd(expiry_year, 1, 1);
         let params = params.signed_by(&key, &self.issuer)?;
-        // The key first: nobody takes one without the other.
+        // Write the key first: a key is never loaded without its matching certificate.
         std::fs::write(directory.join("key"), key.serialize_pem())?;
         std::fs::write(directory.join("cert"), params.pem())?;
         Ok(())
     }
 }
 
-/// Files of somebody: `ca`, `cert` and `key`.
+/// A temporary directory with the TLS files of one identity: `ca`, `cert` and `key`.
 struct TlsFiles(tempfile::TempDir);
 
 impl TlsFiles {
@@ -64,7 +65,7 @@ impl TlsFiles {
         self.0.path().join(name)
     }
 
-    /// Flags with these names: `ca`, `cert` and `key` stand for themselves.
+    /// Returns the `--{prefix}tls_{ca,cert,key}_file` flags for these files.
     fn flags(&self, prefix: &str) -> Vec<String> {
         let flag = |it| format!("--{prefix}tls_{it}_file={}", self.path(it).display());
         ["ca", "cert", "key"].map(flag).into()
@@ -88,21 +89,21 @@ fn tepui(masters: &str, tls: &[String], arguments: &[&str]) -> Result<Output> {
     command.context("tepui")
 }
 
-/// Runs a command that has to succeed.
+/// Runs a command that must succeed.
 fn run_expecting_success(masters: &str, tls: &[String], arguments: &[&str]) -> Result<()> {
     let output = tepui(masters, tls, arguments)?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
 
-/// What a command says on standard error that has to fail.
+/// Runs a command that must fail and returns its stderr.
 fn run_expecting_failure(masters: &str, tls: &[String], arguments: &[&str]) -> Result<String> {
     let output = tepui(masters, tls, arguments)?;
     ensure!(!output.status.success(), "{output:?}");
     Ok(String::from_utf8(output.stderr)?)
 }
 
-/// Runs a task, which is tried again while leaders change.
+/// Runs a task, retrying while the leader changes.
 fn run_task(masters: &str, tls: &[String]) -> Result<()> {
     wait_for("a task", TIMEOUT, || {
         let output = tepui(masters, tls, &["run", "--", "echo", "hello"])?;
@@ -120,7 +121,7 @@ fn tls_works_across_certificate_rotation() -> Result<()> {
     let files = TlsFiles::new(&first, "cluster", 2100)?;
     let mut flags = files.flags("");
     flags.extend(files.flags("peer_"));
-    // For the eyes of this test alone, which look in clear text.
+    // Needed only by the test harness, which queries the masters in plaintext.
     flags.push("--tls_support_downgrade".into());
     let mut masters = MultiMasterCluster::start(3, &as_strs(&flags))?;
     let mut agent = files.flags("");
@@ -129,7 +130,8 @@ fn tls_works_across_certificate_rotation() -> Result<()> {
         masters.add_agent(&as_strs(&agent))?;
     }
     run_task(&masters.addresses(), &files.flags(""))?;
-    // Nothing else would show it: they work either way, and take much more of their masters' memory.
+    // Only the log reveals a fallback to HTTP/2: agents work either way, but then use much more
+    // master memory.
     for agent_log in masters.agents.iter().map(|it| it.output()) {
         assert!(
             agent_log.contains("registered") && !agent_log.contains("over HTTP/2"),
@@ -140,7 +142,7 @@ fn tls_works_across_certificate_rotation() -> Result<()> {
         subscribe(&masters, &files, transport)?;
     }
 
-    // Everybody gets certificates of another authority, and knows both for a while.
+    // Rotate to certificates from another CA, trusting both CAs during the transition.
     let ca_bundle = format!("{}{}", first.certificate, second.certificate);
     std::fs::write(files.path("ca"), ca_bundle)?;
     second.sign(files.0.path(), "cluster", 2100)?;
@@ -151,7 +153,7 @@ fn tls_works_across_certificate_rotation() -> Result<()> {
     wait_for("the new certificate", TIMEOUT, || {
         run_expecting_success(&masters.addresses(), &newer.flags(""), &["agents"]).map(Some)
     })?;
-    // Masters and agents find each other again with it.
+    // Masters and agents reconnect with the new certificate.
     let leader = masters.wait_for_leader()?;
     masters.kill(leader)?;
     masters.wait_for_leader_other_than(leader)?;
@@ -190,7 +192,7 @@ fn tls_failures_report_their_cause() -> Result<()> {
     masters.wait_for_log(0, "listens on https://")?;
     let (address, tls) = (masters.addresses(), files.flags(""));
     let agents = || run_expecting_failure(&address, &[], &["agents"]);
-    // In clear text, over HTTP and over gRPC.
+    // Plaintext requests, over HTTP and gRPC.
     ensure!(
         agents()?.contains("this port requires TLS"),
         "{}",
@@ -198,7 +200,7 @@ fn tls_failures_report_their_cause() -> Result<()> {
     );
     let get = run_expecting_failure(&address, &[], &["state", "get", "x"])?;
     ensure!(get.contains("this port requires TLS"), "{get}");
-    // Without authorities nobody is believed.
+    // Without a CA file no server is trusted.
     let url = format!("https://{address}");
     let no_ca_error = run_expecting_failure(&url, &[], &["agents"])?;
     ensure!(

@@ -1,4 +1,5 @@
-//! A short torture run: every kind of fault once, by the binary that runs it for minutes.
+//! A short run of the `torture` fault-injection binary, which normally runs for minutes. Each kind
+//! of fault is injected once.
 
 use anyhow::{Result, ensure};
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Old clients find the leader in ZooKeeper: Debian's server, kazoo as it is on PyPI.
+//! Tests that legacy clients discover the leader through ZooKeeper, using Debian's server and the
+//! unmodified kazoo from PyPI.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -11,7 +12,7 @@ use tepui_tests::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Of a session; what has to happen at once happens in less.
+/// ZooKeeper session timeout. Changes that must not wait for session expiry have to take less time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn zk_flags(zookeeper: &ZooKeeperServer) -> [String; 2] {
@@ -26,8 +27,8 @@ fn start_masters(count: usize, zookeeper: &ZooKeeperServer) -> Result<MultiMaste
     MultiMasterCluster::start(count, &flags.each_ref().map(String::as_str))
 }
 
-/// Through the death, the pause and the orderly end of leaders: every master is published, and the
-/// leader is first, long before the session of the one before has ended.
+/// Leaders are killed, paused and stopped gracefully. Every master is published, and the new leader
+/// is listed first long before the old leader's session expires.
 #[test]
 fn all_masters_are_published_with_leader_first() -> Result<()> {
     let zookeeper = ZooKeeperServer::start()?;
@@ -53,7 +54,8 @@ fn all_masters_are_published_with_leader_first() -> Result<()> {
     ensure!(info["version"] == state["version"], "{info}");
     ensure!(info["capabilities"][0]["type"].is_string(), "{info}");
 
-    // Killed: the next leader is first, and the dead one goes with its session at the latest.
+    // Kill: the next leader is listed first, and the dead one's node disappears when its session
+    // expires at the latest.
     masters.kill(first)?;
     let second = masters.wait_for_leader()?;
     let (_, _, elapsed) = client.wait_for_leader(masters.address(second).port(), TIMEOUT)?;
@@ -61,7 +63,7 @@ fn all_masters_are_published_with_leader_first() -> Result<()> {
     masters.start_master(first)?;
     client.wait_for_masters(&ports(&masters, second), TIMEOUT)?;
 
-    // Paused: it comes back while its session lives, and stands behind the next one.
+    // Pause: the old leader resumes before its session expires and is listed after the new one.
     masters.pause(second)?;
     let third = masters.wait_for_leader_other_than(second)?;
     let (_, _, elapsed) = client.wait_for_leader(masters.address(third).port(), TIMEOUT)?;
@@ -69,7 +71,7 @@ fn all_masters_are_published_with_leader_first() -> Result<()> {
     masters.resume(second)?;
     client.wait_for_masters(&ports(&masters, third), TIMEOUT)?;
 
-    // Stopped in order: the nodes go with them.
+    // Graceful shutdown: the masters delete their nodes.
     for index in 0..3 {
         let process = masters.process(index)?;
         process.signal(rustix::process::Signal::TERM)?;
@@ -79,8 +81,9 @@ fn all_masters_are_published_with_leader_first() -> Result<()> {
     Ok(())
 }
 
-/// Three masters are started at the same moment as with Mesos, with nothing in common but the
-/// path: one founds a cluster, the others end and say what to write; written so, they join it.
+/// Three masters start simultaneously as they would with Mesos, sharing only the ZooKeeper path.
+/// One bootstraps a cluster; the others exit and name the flags to add. With those flags they join
+/// it.
 #[test]
 fn masters_without_peers_never_form_separate_clusters() -> Result<()> {
     let zookeeper = ZooKeeperServer::start()?;
@@ -116,7 +119,7 @@ fn masters_without_peers_never_form_separate_clusters() -> Result<()> {
             ensure!(output.contains(part), "{part}: {output}");
         }
     }
-    // Alone, and away for longer than its session: the path stays its own.
+    // The path stays assigned to that cluster even after its only master's session has expired.
     masters.kill(leader)?;
     client.wait_for_no_leader(TIMEOUT)?;
     masters.restart(exited[0])?;
@@ -133,7 +136,8 @@ fn masters_without_peers_never_form_separate_clusters() -> Result<()> {
     client.wait_for_masters(&ports, TIMEOUT)
 }
 
-/// Beside masters of Mesos a cluster leads and publishes nothing, until they are gone for good.
+/// While Mesos masters use the path, the cluster elects a leader but publishes nothing until they
+/// are permanently gone.
 #[test]
 fn nothing_is_published_while_mesos_masters_use_the_path() -> Result<()> {
     let zookeeper = ZooKeeperServer::start()?;
@@ -171,8 +175,8 @@ fn nothing_is_published_while_mesos_masters_use_the_path() -> Result<()> {
     Ok(())
 }
 
-/// ZooKeeper comes late, goes, comes back with and without its memory: the master serves all
-/// the while, and is published whenever it can be.
+/// ZooKeeper starts late, stops, and restarts with and without its data. The master serves
+/// throughout and is published whenever ZooKeeper is available.
 #[test]
 fn master_tolerates_zookeeper_outages() -> Result<()> {
     let mut zookeeper = ZooKeeperServer::configure()?;
@@ -185,7 +189,7 @@ fn master_tolerates_zookeeper_outages() -> Result<()> {
     zookeeper.kill()?;
     ensure!(http::get(address, "/state")?["id"] == info["id"]);
     zookeeper.start_process()?;
-    // The session goes on, and the node with it.
+    // The session and its node survive the restart.
     wait_for("the master to be connected again", TIMEOUT, || {
         let output = masters.process(0)?.output();
         Ok((output.matches("connected to ZooKeeper").count() == 2).then_some(()))
@@ -201,15 +205,16 @@ fn master_tolerates_zookeeper_outages() -> Result<()> {
         let output = masters.process(0)?.output();
         Ok(output.contains("session has expired").then_some(()))
     })?;
-    // A client of its own: one that has seen more than the server knows keeps away from it.
+    // Use a new client: one that has seen a later transaction than the server knows cannot connect
+    // to it.
     let client = zookeeper.spawn_watcher("/some/mesos")?;
     let (_, republished, _) = client.wait_for_leader(port, TIMEOUT)?;
     ensure!(republished["id"] == info["id"], "{republished}");
     Ok(())
 }
 
-/// With credentials nobody else may touch the node; an agent finds the leader by it and goes
-/// with the leaders.
+/// With credentials, the node's ACL lets other clients only read it. An agent discovers the leader
+/// through ZooKeeper and follows failovers.
 #[test]
 fn agent_discovers_leader_with_zookeeper_credentials() -> Result<()> {
     let zookeeper = ZooKeeperServer::start()?;
@@ -230,14 +235,15 @@ fn agent_discovers_leader_with_zookeeper_credentials() -> Result<()> {
     let agent_flags = ["--containerizers=process", "--resources=cpus:1;mem:64"];
     masters.add_agent_with_master(&url, &agent_flags)?;
 
-    // One that it has not heard of yet: all its links are to masters that are gone.
+    // The agent must discover the new leader, because it is linked only to the master that is
+    // killed.
     masters.kill(leader)?;
     let next = masters.wait_for_leader()?;
     client.wait_for_leader(masters.address(next).port(), TIMEOUT)?;
     masters.wait_for_agent(0)
 }
 
-/// pymesos follows the leader through ZooKeeper; its tasks do not notice.
+/// pymesos follows the leader through ZooKeeper, and its tasks are unaffected.
 #[test]
 fn pymesos_framework_follows_the_leader() -> Result<()> {
     let zookeeper = ZooKeeperServer::start()?;
@@ -247,7 +253,7 @@ fn pymesos_framework_follows_the_leader() -> Result<()> {
         "--resources=cpus:4;mem:1024;disk:1024;ports:[31000-31100]",
     ])?;
     let mut leader = masters.wait_for_leader()?;
-    // pymesos gives up looking, and says nothing, where the path does not exist yet.
+    // pymesos silently stops watching if the path does not exist yet.
     let port = masters.address(leader).port();
     zookeeper
         .spawn_watcher("/some/mesos")?
@@ -256,15 +262,15 @@ fn pymesos_framework_follows_the_leader() -> Result<()> {
     for round in 0..3 {
         let port = masters.address(leader).port();
         let finished_update = json!({ "task": format!("ends-{round}"), "state": "TASK_FINISHED" });
-        // pymesos sleeps between its tries at a master that is gone.
+        // pymesos backs off between attempts to reach a dead master.
         wait_for("a task at this leader", TIMEOUT * 3, || {
             let seen = framework.observations();
             let subscribed = seen.iter().any(|it| it["master"] == port);
             Ok((subscribed && seen.contains(&finished_update)).then_some(()))
         })
         .with_context(|| format!("round {round}, master {port}: {}", framework.output()))?;
-        // Once it dies, once it is stopped in order. (One that is only frozen holds pymesos as
-        // long as a call to it waits, with Mesos too.)
+        // Kill the first leader and stop the second gracefully. A paused leader would block pymesos
+        // for as long as a call to it is pending, as it does with Mesos.
         match round {
             0 => masters.kill(leader)?,
             1 => {
@@ -290,7 +296,7 @@ fn pymesos_framework_follows_the_leader() -> Result<()> {
     Ok(())
 }
 
-/// The command line finds the leader there, as the agents do.
+/// The CLI discovers the leader through ZooKeeper, as agents do.
 #[test]
 fn cli_discovers_leader_through_zookeeper() -> Result<()> {
     let zookeeper = ZooKeeperServer::start()?;

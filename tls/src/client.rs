@@ -1,13 +1,12 @@
-//! The end that connects.
+//! Client-side TLS configuration.
 
 use crate::{Result, authorities, certificates, key, key_pair_error, provider};
 use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 
-/// Whom a client believes, and what it shows of itself.
+/// The CAs that a client trusts, and its optional client certificate.
 ///
-/// The files are read for each connection, so a certificate that was renewed is shown from the next
-/// one on.
+/// The files are read for each connection, so a renewed certificate takes effect with the next one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
     ca_file: PathBuf,
@@ -15,8 +14,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// One that believes whoever has a certificate of these authorities (PEM) for the name or address
-    /// that it connects to.
+    /// Creates a client that accepts a server certificate if it is signed by a CA in the PEM file
+    /// `authorities` and matches the host name or IP address being connected to.
     pub fn new(authorities: impl Into<PathBuf>) -> Client {
         Client {
             ca_file: authorities.into(),
@@ -24,12 +23,12 @@ impl Client {
         }
     }
 
-    /// The file of authorities.
+    /// Returns the path of the CA file.
     pub fn authorities(&self) -> &Path {
         &self.ca_file
     }
 
-    /// Shows a certificate to servers that ask for one.
+    /// Sets the client certificate to present to servers that request one.
     #[must_use]
     pub fn with_client_cert(
         mut self,
@@ -40,10 +39,10 @@ impl Client {
         self
     }
 
-    /// The settings for connections that speak one of `protocols`, by their names in ALPN.
+    /// Builds a rustls config that offers the ALPN `protocols`.
     ///
     /// # Errors
-    /// A file cannot be used.
+    /// Fails if a file is unreadable or invalid.
     pub fn settings(&self, protocols: &[&str]) -> Result<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?

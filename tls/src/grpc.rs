@@ -1,14 +1,15 @@
-//! Channels of gRPC in clear text or over TLS.
+//! gRPC channels over plaintext or TLS.
 
 use crate::{Client, stream};
 use hyper_util::rt::TokioIo;
 use std::io;
 use tonic::transport::{Channel, Endpoint};
 
-/// Connects to `endpoint`, whose address is a URL of `http:` in any case.
+/// Connects to `endpoint`, whose URL must use the `http:` scheme even with TLS.
 ///
 /// # Errors
-/// It cannot be reached, or one end does not accept the other; a cause says why.
+/// Fails if the endpoint is unreachable or the TLS handshake fails. The error's source gives the
+/// cause.
 pub async fn connect(
     endpoint: Endpoint,
     tls: Option<&Client>,

@@ -1,11 +1,12 @@
-//! How our connections get TLS: files in, settings of rustls out, for a [`Server`] and a [`Client`].
-//! Sockets are their owners' business, but for those of clients, which are all alike (`stream`, `grpc`).
+//! TLS configuration: builds rustls configs for a [`Server`] and a [`Client`] from PEM files.
+//! Callers manage their own sockets, but all clients connect in the same way, so `stream` and
+//! `grpc` do that for them.
 //!
 //! # Invariants
 //!
-//! - An error names the file that cannot be used; which flag named that file is for the caller to say.
-//! - A secret key is in no error and no log.
-//! - Who does not know the other end's authority speaks to nobody: there is no switch for that.
+//! - An error in reading a file names that file. The caller adds the flag that specified it.
+//! - Private keys never appear in errors or logs.
+//! - A peer's certificate is always verified against a CA. There is no option to skip verification.
 
 mod client;
 #[cfg(feature = "grpc")]
@@ -29,43 +30,44 @@ use std::{
     sync::Arc,
 };
 
-/// Why a file, or what it says, cannot be used.
+/// An error in the TLS configuration or its files.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// It cannot be read, or is no PEM file.
+    /// The file cannot be read or is not in PEM format.
     #[error("{}: {cause}", .path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What is wrong; said already, so no source.
+        /// The underlying error. It is part of the message, so it is not also the source.
         cause: pem::Error,
     },
-    /// A PEM file without what is looked for.
+    /// The PEM file contains no certificate.
     #[error("{} contains no certificate", .0.display())]
     NoCertificate(PathBuf),
-    /// An authority that nothing can be checked against.
+    /// A CA certificate cannot be used as a trust anchor.
     #[error("invalid CA certificate")]
     Authority(#[source] rustls::Error),
-    /// A key that belongs to another certificate.
+    /// The private key belongs to a different certificate.
     #[error("the private key does not match the certificate")]
     Key(#[source] rustls::Error),
-    /// A key of a kind that is not known, or one that is not whole, as Java's keytool writes them.
+    /// The private key has an unsupported type, or lacks its public part, as those written by
+    /// Java's keytool do.
     #[error(
         "unsupported private key: expected RSA, Ed25519, or P-256 or P-384 including the public \
          key; add a missing public key with `openssl ec -in KEY -out NEW`"
     )]
     UnusableKey(#[source] rustls::Error),
-    /// Certificates of clients are asked for, and there is nothing to check them against.
+    /// Client authentication is enabled, but no CA file is configured.
     #[error("cannot verify client certificates without a CA file")]
     NoAuthorities,
-    /// The server speaks something else.
+    /// The server responded in plaintext.
     #[error("the server does not speak TLS")]
     ClearText,
-    /// Nobody could be checked against these authorities.
+    /// No client certificate verifier can be built from the CA certificates.
     #[error(transparent)]
     Verifier(#[from] VerifierBuilderError),
-    /// The settings do not go together.
+    /// Rustls rejected the configuration.
     #[error(transparent)]
     Settings(#[from] rustls::Error),
 }
@@ -73,7 +75,7 @@ pub enum Error {
 /// Result with this crate's [`enum@Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a certificate and a key cannot be shown.
+/// Classifies an error from loading a certificate and its private key.
 fn key_pair_error(error: rustls::Error) -> Error {
     match error {
         rustls::Error::InconsistentKeys(_) => Error::Key(error),
@@ -86,19 +88,19 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Makes the cryptography known that clients of HTTP use. The first one of a process stays: calling
-/// this again changes nothing.
+/// Installs `ring` as the process-wide crypto provider for HTTP clients. Idempotent: the first
+/// provider that a process installs stays in effect.
 pub fn install_crypto() {
     let _ = ring::default_provider().install_default();
 }
 
-/// Whether a connection did not come about because the server answered in another language than TLS.
+/// Returns whether a connection failed because the server responded with something other than TLS.
 pub fn is_clear_text(error: &(dyn std::error::Error + 'static)) -> bool {
     use rustls::{Error::InvalidMessage, InvalidMessage::InvalidContentType};
     if let Some(InvalidMessage(InvalidContentType)) = error.downcast_ref() {
         return true;
     }
-    // What an error of I/O holds is not among its sources.
+    // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
     let inner = error.downcast_ref::<std::io::Error>();
     match inner.and_then(std::io::Error::get_ref) {
         Some(inner) => is_clear_text(inner),
@@ -113,10 +115,10 @@ fn read_error(path: &Path) -> impl Fn(pem::Error) -> Error {
     }
 }
 
-/// The certificates in a PEM file, at least one.
+/// Reads the certificates in a PEM file.
 ///
 /// # Errors
-/// There is none, or the file cannot be read.
+/// Fails if the file cannot be read or contains no certificate.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let certificates = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
@@ -127,18 +129,18 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     }
 }
 
-/// The secret key in a PEM file.
+/// Reads the private key in a PEM file.
 ///
 /// # Errors
-/// There is none, or the file cannot be read.
+/// Fails if the file cannot be read or contains no key.
 pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>> {
     PrivateKeyDer::from_pem_file(path).map_err(read_error(path))
 }
 
-/// The authorities in a PEM file, which sign the certificates of others.
+/// Reads the CA certificates in a PEM file into a root store.
 ///
 /// # Errors
-/// One cannot be used, or the file cannot be read.
+/// Fails if the file cannot be read or a certificate is invalid.
 pub fn authorities(path: &Path) -> Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for root in certificates(path)? {
@@ -147,12 +149,12 @@ pub fn authorities(path: &Path) -> Result<RootCertStore> {
     Ok(roots)
 }
 
-/// Settings of both ends, for peers that show each other certificates of the same authorities and
-/// then speak HTTP/2.
+/// Builds the server and client configs for mutual TLS over HTTP/2, between peers that trust the
+/// same CAs.
 ///
 /// # Errors
-/// [`Error::Key`] when key and certificate do not belong together, [`Error::UnusableKey`] when nothing can
-/// be signed with that key.
+/// [`Error::Key`] if the key does not match the certificate, and [`Error::UnusableKey`] if it
+/// cannot be used for signing.
 pub fn mutual(
     certificates: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -181,7 +183,7 @@ mod tests {
     use super::*;
     use rcgen::{CertificateParams, DnType, KeyPair};
 
-    /// Of P-256, without its public part.
+    /// A P-256 private key without its public part.
     const KEY_WITHOUT_PUBLIC_PART: &str = "-----BEGIN PRIVATE KEY-----
 MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCDi/w9Vmv6QDqFs564X
 SKCVpayTonTFjm0PIXNrGPS4nQ==

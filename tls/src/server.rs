@@ -1,36 +1,36 @@
-//! The end that is connected to.
+//! Server-side TLS configuration.
 
 use crate::{Error, Result, authorities, certificates, key, key_pair_error, provider};
 use rustls::{ServerConfig, pki_types::CertificateDer, server::WebPkiClientVerifier};
 use std::{path::PathBuf, sync::Arc};
 
-/// Whether clients have to show a certificate.
+/// Whether a server requests client certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No certificate is requested.
     #[default]
     No,
-    /// They may; one that is shown has to be right.
+    /// A certificate is optional, but must be valid if presented.
     Optional,
-    /// Nobody gets in without.
+    /// A valid certificate is required.
     Required,
 }
 
-/// What a server shows, and what it asks for: PEM files.
+/// A server's PEM files and client authentication mode.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// Its certificate, and those between it and the authority.
+    /// The certificate chain: the server's certificate and any intermediates.
     pub certificate: PathBuf,
-    /// The certificate's key.
+    /// The private key of the certificate.
     pub key: PathBuf,
-    /// Whether clients are asked for theirs.
+    /// Whether client certificates are requested.
     pub asked: ClientAuth,
-    /// Who signs those of clients.
+    /// The CAs that sign client certificates.
     pub authorities: Option<PathBuf>,
 }
 
 impl Server {
-    /// The files that it is made of.
+    /// Returns the paths of all configured files.
     pub fn files(&self) -> Vec<PathBuf> {
         let identity = [&self.certificate, &self.key];
         identity
@@ -40,10 +40,11 @@ impl Server {
             .collect()
     }
 
-    /// The settings for connections that speak HTTP/2 or HTTP/1.1.
+    /// Builds a rustls config that offers HTTP/2 and HTTP/1.1.
     ///
     /// # Errors
-    /// A file cannot be used, or clients are asked for certificates that nobody can judge.
+    /// Fails if a file is unreadable or invalid, or if client certificates are requested without a
+    /// CA file.
     pub fn settings(&self) -> Result<ServerConfig> {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
@@ -67,7 +68,7 @@ impl Server {
     }
 }
 
-/// The common name (CN) of whom a certificate is for.
+/// Returns the common name (CN) of a certificate's subject.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let name = certificate.subject().iter_common_name().next()?;

@@ -1,4 +1,4 @@
-//! Connections whose owner writes the bytes, in clear text or over TLS.
+//! Raw client byte streams over plaintext or TLS.
 
 use crate::{Client, Error, is_clear_text};
 use rustls::pki_types::ServerName;
@@ -9,15 +9,15 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// Bytes both ways.
+/// A bidirectional byte stream.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// Connects to a host, which may be an IPv6 address in brackets, to speak one of `protocols`, by their names in
-/// ALPN.
+/// Connects to a host, which may be an IPv6 address in brackets. With TLS, offers the ALPN
+/// `protocols`.
 ///
 /// # Errors
-/// It cannot be reached, or one end does not accept the other.
+/// Fails if the host is unreachable or the TLS handshake fails.
 pub async fn connect(
     (host, port): (&str, u16),
     tls: Option<&Client>,

@@ -1,11 +1,11 @@
-//! The gate between the machine and the world: nothing leaves before the disk has what it rests
-//! on.
+//! Checkpoint barrier (output commit): holds the state machine's outputs until the records they
+//! depend on are durable.
 //!
-//! Whoever runs an agent hands every input to the gate, lets out what an [`Output`] holds, and
-//! does with the disk what its [`Order`] says, one after the other; what became of an order is the
-//! next input. On a full disk a reserve is given up for the refusals of tasks and the updates of
-//! those that run. When that is used up, too, everything is held and tried again, but for answers
-//! to pings, which promise nothing.
+//! The I/O shell passes every input to the barrier, sends what each [`BarrierOutput`] releases, and
+//! executes its [`DiskRequest`]s one at a time, passing each result back as the next input. When
+//! the disk is full, reserved space is released so that task rejections and the status updates of
+//! running tasks can still be written. Once that is used up too, all outputs are held and the write
+//! is retried. Only pongs are still sent, because they promise nothing.
 
 use crate::{
     input::{self, LinkId},
@@ -20,59 +20,62 @@ use tepui_model::{
     time::{Instant, WallTime},
 };
 
-/// How long records that nobody waits for are held for others, to share their sync.
+/// Group commit: how long non-urgent records are held so that they can share an fsync with later
+/// ones.
 const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(20);
 
-/// Between two tries of what the disk has refused.
+/// Delay before a failed disk request is retried.
 const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the gate is told.
+/// An input to the [`CheckpointBarrier`].
 #[derive(Clone, Debug)]
 pub enum BarrierInput {
-    /// Something for the machine. What it answers is held.
+    /// An input for the state machine. The resulting output is held.
     Machine(input::AgentInput),
-    /// Nothing else waits: what is held is written, and what is due is tried again.
+    /// The input queue is empty: write the held records and retry whatever is due.
     Flush,
-    /// As that, and no more will come: nothing is held for the sake of a shared sync.
+    /// Like `Flush`, but before shutdown, so nothing is delayed for group commit.
     FinalFlush,
-    /// The disk has obeyed the last order.
+    /// The last disk request succeeded.
     DiskDone {
-        /// The log has grown so much that it should be written anew.
+        /// Whether the log has grown enough to be compacted.
         needs_compaction: bool,
     },
-    /// The disk has refused the last order: nothing of it counts.
+    /// The last disk request failed and had no effect.
     DiskFailed,
 }
 
-/// What is to be done now, in the order of the fields.
+/// Actions for the I/O shell, to be performed in field order.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct BarrierOutput {
-    /// What it rests on is durable: it may leave.
+    /// Outputs that may be sent, because the records they depend on are durable.
     pub outgoing: Outgoing,
-    /// For the disk. The next one comes when this one is done or refused.
+    /// The next disk request. No other is issued until this one succeeds or fails.
     pub disk_request: Option<DiskRequest>,
 }
 
-/// An order for the disk.
+/// A disk operation for the I/O shell to perform.
 #[derive(Clone, Debug)]
 pub enum DiskRequest {
-    /// Obey the commands about volumes, then append the records, all of them or none.
+    /// Executes the volume commands, then appends the records atomically.
     Write {
-        /// In order. They are never refused, and not repeated with the records.
+        /// Executed in order. They never fail the request, and are not repeated when the records
+        /// are retried.
         volumes: Vec<VolumeCommand>,
-        /// In order; durable when this is done.
+        /// Appended in order; durable once the request succeeds.
         records: Arc<Vec<link::Record>>,
     },
-    /// Give the reserve up, so that the last words have room.
+    /// Frees the reserved disk space, so that essential records can be written to a full disk.
     ReleaseReserve,
-    /// Keep a reserve again.
+    /// Allocates the reserved disk space.
     AllocateReserve,
-    /// Write the log anew with these records alone; refused, the old one stands.
+    /// Replaces the log with these records. On failure, the old log remains valid.
     Compact(Vec<link::Record>),
 }
 
-/// What the disk is busy with.
+/// The disk request in flight. A write keeps its records for a retry, and the outputs that wait for
+/// it.
 #[derive(Debug)]
 enum PendingDiskRequest {
     Write(Arc<Vec<link::Record>>, Outgoing),
@@ -81,35 +84,36 @@ enum PendingDiskRequest {
     Compact,
 }
 
-/// A machine with its gate; see the module's documentation.
+/// Wraps the state machine and holds its outputs until they are checkpointed; see the module
+/// documentation.
 #[derive(Debug)]
 pub struct CheckpointBarrier {
     machine: Machine,
-    /// What the disk was not asked to take yet, or has refused.
+    /// Output whose records have not been submitted to the disk yet, or whose write failed.
     held: output::AgentOutput,
-    /// Until when what is held can wait for more, while nobody waits for any of it.
+    /// How long the flush may be delayed for group commit. `None` if any held output is urgent.
     flush_deadline: Option<Instant>,
-    /// Records that may be held before inputs have to wait.
+    /// Number of held records at which backpressure is applied to inputs.
     max_held_records: usize,
     in_flight: Option<PendingDiskRequest>,
-    /// When the disk refused records, though the reserve was given up.
+    /// When the last write failed. Cleared by a successful write or by releasing the reserve.
     write_failed_at: Option<Instant>,
     reserve: DiskReserve,
     needs_compaction: bool,
 }
 
-/// Room for the last words on a full disk.
+/// State of the disk space reserved for essential records on a full disk.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum DiskReserve {
     Allocated,
-    /// There is none, and it was asked for last at this time.
+    /// No space is reserved. Holds the time of the last release or failed allocation.
     Missing(Option<Instant>),
 }
 
 impl CheckpointBarrier {
-    /// The gate of a machine that was just born and has said this. If there are records, the log
-    /// has to be written anew with them alone before anything else happens: what was forgotten at
-    /// birth must not come back with the records before.
+    /// Creates the barrier for a newly recovered state machine and its initial output. If the
+    /// returned records are not empty, the caller must replace the log with them before doing
+    /// anything else, so that state discarded during recovery is not restored from older records.
     #[must_use = "the returned records must be written first"]
     pub fn new(
         machine: Machine,
@@ -137,17 +141,19 @@ impl CheckpointBarrier {
         (barrier, compacted)
     }
 
-    /// The machine, to be looked at.
+    /// Returns the state machine for read-only access.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// Too much is held already: inputs for the machine have to wait, but for ticks.
+    /// Returns whether too many records are held. If so, all state machine inputs except ticks must
+    /// wait.
     pub fn is_full(&self) -> bool {
         self.held.records.len() >= self.max_held_records
     }
 
-    /// When to step with [`input::Input::Tick`] and [`Input::Flush`] at the latest.
+    /// Returns the latest time to step with [`input::AgentInput::Tick`] and
+    /// [`BarrierInput::Flush`].
     pub fn next_deadline(&self) -> Option<Instant> {
         let machine = self.machine.next_deadline().filter(|_| !self.is_full());
         let last_attempt = match (self.write_failed_at, self.reserve) {
@@ -164,13 +170,13 @@ impl CheckpointBarrier {
             .min()
     }
 
-    /// Takes one input.
+    /// Processes one input.
     pub fn step(&mut self, now: Instant, wall: WallTime, input: BarrierInput) -> BarrierOutput {
         let mut outgoing = Outgoing::default();
         match input {
             BarrierInput::Machine(input) => {
                 outgoing.master_messages = self.step_machine(now, wall, input);
-                // Others may wait, and one sync is enough for all.
+                // More inputs may be queued, and one fsync can cover them all.
                 return BarrierOutput {
                     outgoing,
                     disk_request: None,
@@ -190,8 +196,8 @@ impl CheckpointBarrier {
         }
     }
 
-    /// Steps the machine and holds what it says. Returns what need not wait for a disk that
-    /// refuses.
+    /// Steps the state machine and holds its output. While writes are failing, returns the pongs,
+    /// which need not wait.
     fn step_machine(
         &mut self,
         now: Instant,
@@ -202,7 +208,8 @@ impl CheckpointBarrier {
         let mut pongs = Vec::new();
         if self.write_failed_at.is_some() {
             let mut messages = std::mem::take(&mut output.outgoing.master_messages);
-            // They may be lost, and nobody knows how long this takes.
+            // Executor and framework messages are best-effort, so drop them rather than buffer them
+            // indefinitely.
             messages.retain(|(_, it)| !matches!(it.kind, Some(Kind::ExecutorMessage(_))));
             let is_message = |it: &SubscriptionCommand| matches!(it, SubscriptionCommand::Event(it) if it.message.is_some());
             output.outgoing.executors.retain(|(_, it)| !is_message(it));
@@ -224,12 +231,12 @@ impl CheckpointBarrier {
         self.held.append(output);
     }
 
-    /// Whether what is held can wait for more.
+    /// Group commit: returns whether the held records may wait for more.
     fn can_delay_flush(&self, now: Instant) -> bool {
         self.in_flight.is_none() && self.flush_deadline.is_some_and(|it| now < it)
     }
 
-    /// The disk has obeyed. Returns what has waited for that.
+    /// Handles a successful disk request, and returns the outputs that were waiting for it.
     fn handle_disk_done(
         &mut self,
         now: Instant,
@@ -238,7 +245,8 @@ impl CheckpointBarrier {
     ) -> Outgoing {
         match self.in_flight.take() {
             Some(PendingDiskRequest::Write(_, outgoing)) => {
-                // One that was just written anew gets no shorter.
+                // Only a write can trigger compaction: a freshly compacted log cannot shrink
+                // further.
                 self.needs_compaction |= needs_compaction;
                 self.write_failed_at = None;
                 return outgoing;
@@ -263,25 +271,27 @@ impl CheckpointBarrier {
                 self.flush_deadline = None;
                 self.write_failed_at = Some(now);
             }
-            // Whatever is left of it, it is none.
+            // Treat the reserve as released even if part of it remains.
             Some(PendingDiskRequest::ReleaseReserve) => self.handle_reserve_released(now, wall),
             Some(PendingDiskRequest::AllocateReserve) => {
                 self.reserve = DiskReserve::Missing(Some(now));
                 self.set_writable(now, wall, false);
             }
-            // It is asked for again when the log has grown on.
+            // Compaction is requested again once the log has grown further.
             Some(PendingDiskRequest::Compact) | None => {}
         }
     }
 
-    /// There is room for the last words: they are tried at once.
+    /// Clears the write failure after the reserve is released, so that the held records are retried
+    /// immediately.
     fn handle_reserve_released(&mut self, now: Instant, wall: WallTime) {
         self.write_failed_at = None;
         self.reserve = DiskReserve::Missing(Some(now));
         self.set_writable(now, wall, false);
     }
 
-    /// The machine takes no tasks while there is no reserve.
+    /// Notifies the state machine when the reserve is lost or restored. It rejects new tasks while
+    /// there is none.
     fn set_writable(&mut self, now: Instant, wall: WallTime, writable: bool) {
         if self.machine.writable != writable {
             let input = input::AgentInput::Disk { writable };
@@ -289,7 +299,8 @@ impl CheckpointBarrier {
         }
     }
 
-    /// What the disk is asked for next. What needs nothing of it leaves.
+    /// Returns the next disk request, if any. Held outputs that need no write are moved to
+    /// `outgoing`.
     fn next_disk_request(&mut self, now: Instant, outgoing: &mut Outgoing) -> Option<DiskRequest> {
         let due = |last_attempt: Option<Instant>| {
             last_attempt.is_none_or(|it| it + DISK_RETRY_INTERVAL <= now)
@@ -318,7 +329,7 @@ impl CheckpointBarrier {
                         PendingDiskRequest::AllocateReserve,
                         DiskRequest::AllocateReserve,
                     ),
-                    // Nothing is held: what the machine knows is what the log says.
+                    // Nothing is held, so the state machine's snapshot matches the log.
                     _ if std::mem::take(&mut self.needs_compaction) => (
                         PendingDiskRequest::Compact,
                         DiskRequest::Compact(self.machine.snapshot()),
@@ -331,8 +342,8 @@ impl CheckpointBarrier {
     }
 }
 
-/// Whether nobody waits for what a step has said: that an update was acknowledged is of use to the next agent alone,
-/// and what is left of a container has time.
+/// Returns whether a step's output may be delayed. Records of acknowledged updates matter only
+/// after a restart, and removing a terminated container is not urgent.
 fn is_deferrable(output: &output::AgentOutput) -> bool {
     let is_cleanup = |it: &link::Record| {
         use link::record::Kind::{ForgetFramework, ForgetTask, PopUpdate};

@@ -1,5 +1,5 @@
-//! What the health check, the check and the probes of a task have found: remembered, so that every
-//! status can say all of it, and told when it is news.
+//! Results of a task's health check, check and probes. The latest results are checkpointed so that
+//! every status can include all of them, and a new result triggers a status update.
 
 use crate::{
     machine::Machine,
@@ -13,7 +13,8 @@ use tepui_model::{
     wire::{self, TaskState, task_status::Reason},
 };
 
-/// Adds to a status what was found last. As with Mesos, health and check are said of running tasks.
+/// Adds the latest check results to a status. As in Mesos, `healthy` and `check_status` are set
+/// only on TASK_RUNNING.
 pub(crate) fn add_check_results(status: &mut wire::TaskStatus, task: &TrackedTask) {
     let progress = &task.progress;
     if status.state == TaskState::TaskRunning as i32 {
@@ -25,8 +26,8 @@ pub(crate) fn add_check_results(status: &mut wire::TaskStatus, task: &TrackedTas
     status.probe_statuses.clone_from(&progress.probe_statuses);
 }
 
-/// What the health check and all probes that count for health say together; `None` while one that
-/// might still say no has said nothing.
+/// Returns the combined result of the health check and all probes that affect health: `false` if
+/// any failed, and `None` if there are none or one has not reported yet.
 fn aggregate_health(progress: &link::TaskProgress, summary: &TaskSummary) -> Option<bool> {
     let has_health_check = summary.has_health_check || progress.healthy.is_some();
     let health_check_result = has_health_check.then_some(progress.healthy).into_iter();
@@ -44,7 +45,7 @@ fn aggregate_health(progress: &link::TaskProgress, summary: &TaskSummary) -> Opt
     (!results.is_empty() && !results.contains(&None)).then_some(true)
 }
 
-/// The result of a check that has not looked yet.
+/// Returns the status of a check that has not run yet.
 fn empty_check_status(kind: wire::check_info::Type) -> Option<wire::CheckStatusInfo> {
     let mut status = wire::CheckStatusInfo {
         r#type: Some(kind as i32),
@@ -60,7 +61,8 @@ fn empty_check_status(kind: wire::check_info::Type) -> Option<wire::CheckStatusI
 }
 
 impl Machine {
-    /// The first statuses of a task with a check carry an empty result of its type.
+    /// Records an empty result of the check's type, which the task's statuses carry until the check
+    /// has run.
     pub(crate) fn init_check_status(&mut self, key: &TaskKey) {
         let kind = self
             .state
@@ -75,7 +77,7 @@ impl Machine {
         }
     }
 
-    /// A result of the health check; a success that was told already is no news.
+    /// Handles a health check result. Repeated successes are not reported.
     pub(crate) fn handle_health_check_result(
         &mut self,
         key: &TaskKey,
@@ -95,7 +97,7 @@ impl Machine {
         self.report_check_result(key, reason, (!message.is_empty()).then_some(message), kill);
     }
 
-    /// A result of the check.
+    /// Handles a check result, and reports it if it changed.
     pub(crate) fn handle_check_result(&mut self, key: &TaskKey, status: &wire::CheckStatusInfo) {
         let Some(mut progress) = self.reportable_progress(key) else {
             return;
@@ -109,7 +111,7 @@ impl Machine {
         self.report_check_result(key, Reason::TaskCheckStatusUpdated, None, false);
     }
 
-    /// What a probe says now.
+    /// Handles a probe result, and reports it if it changed.
     pub(crate) fn handle_probe_result(&mut self, key: &TaskKey, status: ProbeStatus, kill: bool) {
         let Some(mut progress) = self.reportable_progress(key) else {
             return;
@@ -124,7 +126,7 @@ impl Machine {
         let message = status.message.clone().filter(|_| !status.success);
         let statuses = &mut progress.probe_statuses;
         match statuses.iter_mut().find(|it| it.name == status.name) {
-            // By an agent before this one.
+            // Already reported before the agent restarted.
             Some(existing) if *existing == status => return,
             Some(existing) => *existing = status,
             None => statuses.push(status),
@@ -133,7 +135,8 @@ impl Machine {
         self.report_check_result(key, reason, message, kill);
     }
 
-    /// Tells what was found while too many updates waited; `last` is the one that was acknowledged now.
+    /// Once the update stream has drained, reports check results that were skipped while it was
+    /// backlogged. `acknowledged` is the update that was just acknowledged.
     pub(crate) fn send_skipped_check_results(
         &mut self,
         key: &TaskKey,
@@ -161,7 +164,8 @@ impl Machine {
         }
     }
 
-    /// The progress of a task of which more is to be told: not once it has to end, as with Mesos.
+    /// Returns the task's progress if its check results should still be reported. As in Mesos,
+    /// reporting stops once the task is terminal or being killed.
     fn reportable_progress(&self, key: &TaskKey) -> Option<link::TaskProgress> {
         let task = self.state.tasks.get(key)?;
         (!task.is_terminal() && !task.progress.kill_ordered).then(|| task.progress.clone())
@@ -174,7 +178,8 @@ impl Machine {
         message: Option<String>,
         kill: bool,
     ) {
-        // An executor says itself when its task runs, and what was found with it.
+        // A custom executor sends the first TASK_RUNNING itself; results until then are attached to
+        // it.
         let task = self.state.tasks.get(key);
         let is_running = |it: &TrackedTask| it.progress.state == TaskState::TaskRunning as i32;
         if task.is_some_and(|it| !it.launched.under_executor || is_running(it)) {

@@ -1,4 +1,4 @@
-//! Commands of the leader: launch, kill, shut down, apply, drain.
+//! Commands from the leading master: launch, kill, shut down, apply an operation and drain.
 
 use crate::{
     input::LinkId,
@@ -24,7 +24,7 @@ use tepui_model::{
 };
 
 impl Machine {
-    /// Obeys a command once and confirms it every time.
+    /// Executes a command unless it is a duplicate, and confirms it either way.
     pub(crate) fn handle_command(&mut self, from: LinkId, command: log::Command) {
         if command.sequence > self.state.commands_done {
             self.execute_command(command.sequence, command.kind);
@@ -79,9 +79,10 @@ impl Machine {
                 let is_command_task = task.is_some_and(|it| !it.launched.under_executor);
                 match self.state.custom_executor(&key) {
                     Some(_) => self.shut_down_executor(&key),
-                    // A command task is an executor of its own, named like the task.
+                    // A command task is its own executor, whose ID is the task ID.
                     None if is_command_task => self.kill_task(&key, None),
-                    // The executor has exited already. Its id names no task to report on.
+                    // The executor has already exited, and there is no task with its ID to report
+                    // on.
                     None => {}
                 }
             }
@@ -90,12 +91,13 @@ impl Machine {
                 self.record(Kind::Totals(link::Totals { total: it.total }));
             }
             Some(command::Kind::Drain(it)) => self.drain(it),
-            // A command of a newer master: confirmed, because it would block all others.
+            // Unknown command from a newer master. It is still confirmed, or it would block all
+            // later ones.
             None => {}
         }
     }
 
-    /// Takes a task over: its framework and the task are on the disk from now on.
+    /// Checkpoints a task and its framework, and returns the task's key.
     fn checkpoint_task(&mut self, run: &log::RunTask) -> TaskKey {
         self.checkpoint_framework(run);
         let launched = self.new_launched_task(run);
@@ -114,13 +116,13 @@ impl Machine {
         }
     }
 
-    /// A task without an executor of its framework's.
+    /// Builds the checkpoint record of a command task (one without a custom executor).
     pub(crate) fn new_launched_task(&self, run: &log::RunTask) -> link::LaunchedTask {
         link::LaunchedTask {
             framework_id: run.framework_id.clone(),
             task_id: run.task_id.clone(),
             container_id: run.container_id.clone(),
-            // Command tasks have an executor of the task's name.
+            // The executor ID of a command task is its task ID.
             executor_id: run.task_id.clone(),
             task_info_payload: run.task_info_payload.clone(),
             resources: run.resources.clone(),
@@ -130,11 +132,11 @@ impl Machine {
         }
     }
 
-    /// Why no task of a framework is taken now.
+    /// Returns the reason, if any, why the agent currently rejects all tasks of a framework.
     pub(crate) fn launch_rejection(&self, framework_id: &str) -> Option<(Reason, &'static str)> {
         let framework = self.state.framework_payloads.get(framework_id);
         if framework.is_none_or(bytes::Bytes::is_empty) {
-            // Without it nobody knows whose user it is to run as.
+            // Without the `FrameworkInfo`, the user to run the task as is unknown.
             let message = "the master no longer has the FrameworkInfo of the task's framework";
             Some((Reason::FrameworkRemoved, message))
         } else if self.state.draining.is_some() {
@@ -147,7 +149,8 @@ impl Machine {
         }
     }
 
-    /// Refuses tasks whose descriptions are too much beside those of others, and takes them away.
+    /// Rejects tasks that would exceed the limit on total `TaskInfo` size, and clears their
+    /// payloads so that these are not checkpointed.
     pub(crate) fn reject_oversized_tasks(
         &self,
         runs: &mut [log::RunTask],
@@ -167,7 +170,7 @@ impl Machine {
     fn run_task(&mut self, mut run: log::RunTask) {
         let task_key = (run.framework_id.clone(), run.task_id.clone());
         if self.state.tasks.contains_key(&task_key) {
-            // Sent again after a failover.
+            // Duplicate launch, resent after a failover.
             return;
         }
         let id_conflicts = self.state.custom_executor(&task_key).is_some();
@@ -183,7 +186,7 @@ impl Machine {
         }
     }
 
-    /// Orders the container of a task.
+    /// Asks the containerizer to launch the container of a command task.
     pub(crate) fn launch_task_container(&mut self, key: &TaskKey) {
         let Some(task) = self.state.tasks.get(key) else {
             return;
@@ -213,9 +216,10 @@ impl Machine {
         }
     }
 
-    /// Whether nothing has to be had from elsewhere before a task's command runs, as far as is known without asking
-    /// anybody. Then TASK_STARTING is acknowledged while it comes up. With Mesos, too, an executor says so when it has its
-    /// task, and before that its files and image, and nobody starts one for a user whom the machine does not have.
+    /// Returns whether, judging by local state alone, the task can start without fetching anything.
+    /// If so, TASK_STARTING is sent with the launch and acknowledged while the container starts.
+    /// Other tasks wait, to match Mesos: its executor sends TASK_STARTING only after the URIs and
+    /// image are fetched, and is never started for an unknown user.
     fn can_send_starting_early(
         &self,
         key: &TaskKey,
@@ -231,7 +235,7 @@ impl Machine {
                 .is_some_and(|it| self.known_users.contains(it))
     }
 
-    /// Sends TASK_STARTING, unless it was sent already.
+    /// Sends TASK_STARTING unless it has already been sent.
     pub(crate) fn send_task_starting(&mut self, key: &TaskKey) {
         let task = self.state.tasks.get(key);
         let is_starting = |it: &TrackedTask| it.progress.state == TaskState::TaskStarting as i32;
@@ -241,7 +245,7 @@ impl Machine {
         }
     }
 
-    /// Tasks of this one's user can run here.
+    /// Remembers that a task has started as this user, so the user exists on this host.
     pub(crate) fn remember_user(&mut self, key: &TaskKey) {
         let user = self
             .host_user_of(key)
@@ -251,7 +255,8 @@ impl Machine {
         }
     }
 
-    /// Which user of the machine a task runs as, as far as its framework says; `None` within a container.
+    /// Returns the host user that the task or its framework specifies, or `None` if the task has a
+    /// `ContainerInfo`.
     fn host_user_of(&self, key: &TaskKey) -> Option<&str> {
         let summary = self.state.tasks.get(key)?.summary();
         let framework = self.state.frameworks.get(&key.0);
@@ -269,7 +274,7 @@ impl Machine {
         FrameworkInfo::from_payload(payload.unwrap_or_default()).is(capability)
     }
 
-    /// A task that this agent cannot run.
+    /// Sends TASK_FAILED for a task that this agent cannot run.
     fn fail_task(&mut self, key: &TaskKey, message: &str) {
         self.enqueue_status_update(
             key,
@@ -284,13 +289,14 @@ impl Machine {
         );
     }
 
-    /// The executor of a task, as statuses name it.
+    /// Returns the executor ID to put in the task's statuses.
     pub(crate) fn executor_id(&self, key: &TaskKey) -> Option<wire::ExecutorId> {
         let value = self.state.tasks.get(key)?.launched.executor_id.clone();
         Some(wire::ExecutorId { value })
     }
 
-    /// A task that never ran and may run elsewhere.
+    /// Sends TASK_DROPPED (TASK_LOST if the framework is not partition-aware) for a task that never
+    /// ran and may be launched elsewhere.
     pub(crate) fn drop_task(&mut self, key: &TaskKey, reason: Reason, message: &str) {
         let partition_aware = self.framework_has_capability(&key.0, Capability::PartitionAware);
         let state = match partition_aware {
@@ -310,7 +316,7 @@ impl Machine {
         );
     }
 
-    /// Kills a task; of one that this agent does not have, it says so.
+    /// Kills a task. An unknown task is reported as dropped.
     pub(crate) fn kill_task(&mut self, key: &TaskKey, grace_ns: Option<u64>) {
         let Some(task) = self.state.tasks.get(key) else {
             self.handle_unknown_task_kill(key);
@@ -343,7 +349,8 @@ impl Machine {
         }
     }
 
-    /// Ends a task of which nobody wants to hear. It has its grace all the same: its data matter.
+    /// Kills a task without sending status updates. The task still gets its grace period, to
+    /// protect its data.
     pub(crate) fn kill_task_silently(&mut self, key: &TaskKey) {
         let Some(task) = self.state.tasks.get(key) else {
             return;
@@ -409,7 +416,8 @@ impl Machine {
         });
     }
 
-    /// What an operation means for the folders of persistent volumes.
+    /// Queues the creation or deletion of the persistent volume directories that an operation
+    /// requires.
     fn queue_volume_commands(&mut self, apply: &log::ApplyOperation) {
         let operation =
             wire::offer::Operation::decode(apply.info_payload.clone()).unwrap_or_default();
@@ -423,7 +431,8 @@ impl Machine {
         }
     }
 
-    /// Kills every task, with at most the grace period of the order.
+    /// Starts or cancels draining. Draining kills every task, with its grace period capped at the
+    /// command's maximum.
     fn drain(&mut self, drain: log::Drain) {
         let max_grace = drain.max_grace_period_ns;
         self.record(Kind::Draining(link::Draining {

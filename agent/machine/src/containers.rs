@@ -1,4 +1,4 @@
-//! What becomes of containers, told as status updates.
+//! Translates container events into status updates, and recovers containers after an agent restart.
 
 use crate::{
     checks::add_check_results,
@@ -17,12 +17,13 @@ use tepui_model::{
     },
 };
 
-/// Bytes that a status may say of a container. What an engine tells of one is some 10 KB, and as
-/// long as the task's environment.
+/// Maximum size of the container description in a status's `data`. Docker's inspect output is about
+/// 10 KB, and grows with the task's environment.
 const MAX_CONTAINER_DATA_BYTES: usize = 1 << 20;
 
 impl Machine {
-    /// A status as an executor would send it, with the container's data and what checks have found.
+    /// Builds a status as an executor would send it, including the container status and check
+    /// results.
     pub(crate) fn executor_status(&self, key: &TaskKey, state: TaskState) -> wire::TaskStatus {
         let draining = self.state.draining.is_some();
         let killed = matches!(state, TaskState::TaskKilling | TaskState::TaskKilled);
@@ -44,7 +45,7 @@ impl Machine {
         let container = self.state.container_of(key)?;
         let mut addresses = container.ip_addresses.clone();
         if addresses.is_empty() {
-            // On the host's network: the agent's own address.
+            // Host networking: use the agent's address.
             let (ip, _) = self.options.address.rsplit_once(':')?;
             addresses.push(ip.to_owned());
         }
@@ -94,7 +95,7 @@ impl Machine {
                 cause,
                 message,
             } => self.handle_launch_failure(&key, killed, cause, message),
-            // A task keeps what it has.
+            // The container of a command task is never resized.
             ContainerEvent::Resized => {}
             ContainerEvent::Exited(exit) => self.handle_container_exit(&key, exit),
             ContainerEvent::Health {
@@ -152,7 +153,7 @@ impl Machine {
             return;
         }
         if cause == LaunchFailureCause::UnknownUser {
-            // As Mesos: the executor of such a task cannot be started.
+            // As in Mesos, where the executor of such a task fails to start.
             self.drop_task(key, Reason::ExecutorTerminated, &message);
             return;
         }
@@ -204,7 +205,8 @@ impl Machine {
         self.enqueue_status_update(key, status);
     }
 
-    /// What a killed task is called; a drain that marks the agent gone says so.
+    /// Returns the terminal state of a killed task: TASK_GONE_BY_OPERATOR for a partition-aware
+    /// framework during a drain that marks the agent gone, otherwise TASK_KILLED.
     pub(crate) fn killed_state(&self, key: &TaskKey) -> TaskState {
         let mark_gone = self.state.draining.as_ref().is_some_and(|it| it.mark_gone);
         let partition_aware =
@@ -239,7 +241,7 @@ impl Machine {
         }
     }
 
-    /// A task of which nobody wants to hear is forgotten at its end.
+    /// Forgets a terminated task if its status updates are suppressed, and returns whether it did.
     pub(crate) fn forget_if_silent(&mut self, key: &TaskKey) -> bool {
         let silent = self
             .state
@@ -254,7 +256,8 @@ impl Machine {
 
     // ------------------------------------------------------------ recovery
 
-    /// What the containerizer found of an earlier life.
+    /// Reconciles the checkpointed tasks and executors with the containers that the containerizer
+    /// recovered, then registers.
     pub(crate) fn handle_recovered_containers(
         &mut self,
         containers: Vec<(String, RecoveredState)>,
@@ -302,7 +305,7 @@ impl Machine {
         self.register_with_newest_leader();
     }
 
-    /// A kill that was ordered before the agent died is ordered again.
+    /// Repeats a kill that was requested before the agent restarted.
     fn reissue_pending_kill(&mut self, key: &TaskKey) {
         let Some(task) = self.state.tasks.get(key) else {
             return;
@@ -313,7 +316,8 @@ impl Machine {
         }
     }
 
-    /// No container: one that never started is launched now; one that did is lost.
+    /// Handles a task whose container was not recovered. If it never started, it is launched now
+    /// (or reported killed, if a kill is pending); otherwise it is lost.
     fn handle_missing_container(&mut self, key: &TaskKey) {
         if self.forget_if_silent(key) {
             return;
@@ -354,7 +358,8 @@ impl Machine {
         );
     }
 
-    /// The machine was booted: no container of before is left.
+    /// Reports all running tasks and executors as lost, because no container survives a host
+    /// reboot.
     pub(crate) fn handle_host_reboot(&mut self) {
         for key in self.state.custom_executor_keys() {
             self.handle_lost_executor(&key);

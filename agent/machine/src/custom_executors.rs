@@ -1,8 +1,9 @@
-//! Executors of frameworks: programs of theirs that run their tasks, any number in one container.
+//! Custom executors: framework-provided programs that run any number of tasks in one container.
 //!
-//! An executor subscribes at the agent, is told of its tasks, which waited for that, and says what becomes of them. What
-//! the agent has written down is acknowledged to it, whatever masters and frameworks do. It outlives the agent, and
-//! subscribes at the next one. When it ends, so do all tasks that it had.
+//! An executor subscribes to the agent, receives the tasks that were queued for it, and sends their
+//! status updates. The agent acknowledges an update to the executor as soon as it is checkpointed,
+//! independently of the master and the framework. An executor survives an agent restart and
+//! resubscribes. When it terminates, so do all of its tasks.
 
 use crate::{
     executors::ExecutorKey,
@@ -25,49 +26,53 @@ use tepui_model::{
     },
 };
 
-/// Changes of a task's state that an executor may tell: masters keep each.
+/// Maximum number of non-terminal state changes accepted from an executor per task, because masters
+/// store each one.
 const MAX_STATE_CHANGES: usize = 20;
-/// Bytes of what else it may say of a task, beside `message` and `data`.
+/// Maximum encoded size of an executor's status, excluding `message` and `data`.
 const MAX_STATUS_DETAIL_BYTES: usize = 16 << 10;
 
-/// How far a container is as large as what it is for. Tasks are named by the sequences of their commands.
+/// Progress of resizing an executor's container to fit its tasks. Tasks are identified by the
+/// sequence numbers of their launch commands.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ResizeState {
-    /// It has room for all up to this one that live.
+    /// The container has the resources of all active tasks up to this sequence number.
     completed_sequence: u64,
-    /// It is being given room for these.
+    /// The highest sequence number that the resize in progress covers.
     pending_sequence: Option<u64>,
-    /// More has come, or ended, meanwhile.
+    /// Whether tasks were added or terminated during the resize in progress.
     needs_another_resize: bool,
 }
 
-/// What an executor did not do in time.
+/// The action that an executor must complete before its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExecutorTimeout {
-    /// It runs, and has not subscribed.
+    /// Subscribe after its container has started.
     Registration,
-    /// It has not come back to an agent that was started again.
+    /// Resubscribe after an agent restart.
     Reregistration,
-    /// It was told to end.
+    /// Exit after a SHUTDOWN event.
     Shutdown,
 }
 
-/// What is known of a living executor, for who speaks for it.
+/// The status of a live custom executor, used to validate calls made in its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExecutorStatus {
-    /// Its container, whose id nobody else is told in time.
+    /// The executor's container ID. Other parties do not learn it in time to impersonate the
+    /// executor.
     pub container_id: String,
-    /// It listens.
+    /// Whether the executor is currently subscribed.
     pub is_subscribed: bool,
 }
 
 impl Machine {
-    /// Whether the containers of an earlier life have been looked for: until then nobody knows which executors live.
+    /// Returns whether container recovery has finished. Until then, it is unknown which executors
+    /// are alive.
     pub fn has_recovered(&self) -> bool {
         self.recovered
     }
 
-    /// An executor of a framework; `None` when there is none of that name.
+    /// Returns the status of a custom executor, or `None` if there is none with this ID.
     pub fn find_executor(&self, framework_id: &str, executor_id: &str) -> Option<ExecutorStatus> {
         let key = (framework_id.to_owned(), executor_id.to_owned());
         let executor = self.state.custom_executor(&key)?;
@@ -79,14 +84,15 @@ impl Machine {
 
     // ------------------------------------------------------------ tasks
 
-    /// Takes tasks for an executor of their framework: one, or a group that it is told of together.
+    /// Accepts a task, or a task group to be delivered in one event, for a custom executor.
+    /// Launches the executor if it is new.
     pub(crate) fn run_with_custom_executor(
         &mut self,
         runs: &mut [log::RunTask],
         sequence: u64,
         group: bool,
     ) {
-        // Sent again after a failover.
+        // Duplicate launch, resent after a failover.
         let is_known = |it: &log::RunTask| {
             let key = (it.framework_id.clone(), it.task_id.clone());
             self.state.tasks.contains_key(&key)
@@ -134,7 +140,7 @@ impl Machine {
             }
         }
         match (rejection, is_new) {
-            // The master has it running.
+            // The master already counts the executor as running, so report that it exited.
             (Some(_), true) => self.report_executor_exit(&key, first.container_id.clone(), 0),
             (Some(_), false) => {}
             (None, true) => self.launch_executor(&key),
@@ -142,7 +148,7 @@ impl Machine {
         }
     }
 
-    /// Why tasks are not taken for an executor.
+    /// Returns the reason, if any, why these tasks cannot be launched on the executor.
     fn executor_launch_rejection(
         &self,
         key: &ExecutorKey,
@@ -169,14 +175,15 @@ impl Machine {
         }
     }
 
-    /// Orders the container of an executor.
+    /// Asks the containerizer to launch an executor's container.
     fn launch_executor(&mut self, key: &ExecutorKey) {
         let Some(executor) = self.state.custom_executor(key).cloned() else {
             return;
         };
         let info = executor_info(&executor);
         let name = info.name.clone().unwrap_or_default();
-        // Probes look at a container. Of several tasks in it nobody could say whose fault they find.
+        // Probes apply to the whole container, so they run only if it has a single task. With
+        // several, a failure could not be attributed to one of them.
         let tasks = self.state.active_tasks_of(key);
         let only_task = tasks.first().filter(|_| tasks.len() == 1);
         let only_task = only_task.and_then(|it| self.state.tasks.get(it));
@@ -213,7 +220,7 @@ impl Machine {
         self.push_container_command(ContainerCommand::Launch(Box::new(launch)));
     }
 
-    /// What an executor has together with its tasks.
+    /// Returns the resources of an executor plus those of its active tasks.
     fn executor_total_resources(&self, key: &ExecutorKey) -> Vec<wire::Resource> {
         let executor_resources = self.state.custom_executor(key).map(|it| &it.resources);
         let mut resources: Vec<wire::Resource> =
@@ -225,8 +232,8 @@ impl Machine {
         resources
     }
 
-    /// Gives an executor what it has now. It is told of new tasks when there is room for them; one that does not run yet
-    /// gets all of it then.
+    /// Resizes an executor's container to its current total resources. New tasks are delivered once
+    /// the resize completes. A container that is not running yet is resized when it starts.
     fn resize_executor(&mut self, key: &ExecutorKey) {
         let executor = self.state.custom_executor(key).map(|it| &it.container_id);
         let container = executor.and_then(|it| self.state.containers.get(it));
@@ -236,7 +243,7 @@ impl Machine {
         let container_id = container.container_id.clone();
         let resize = self.resizes.entry(key.clone()).or_default();
         if resize.pending_sequence.is_some() {
-            // One at a time: the next one has all that has come meanwhile.
+            // Only one resize runs at a time; the next one covers all changes made meanwhile.
             resize.needs_another_resize = true;
             return;
         }
@@ -270,7 +277,7 @@ impl Machine {
         self.deliver_queued_tasks(key);
     }
 
-    // ------------------------------------------------------------ what is said to it
+    // ------------------------------------------------------------ events to the executor
 
     fn send_executor_event(&mut self, key: &ExecutorKey, event: Event) {
         if let Some(to) = self.subscriptions.get(key) {
@@ -278,7 +285,7 @@ impl Machine {
         }
     }
 
-    /// Tells an executor that listens of the tasks that wait for it, when it has room for them.
+    /// Sends a subscribed executor the queued tasks that its container has been resized for.
     fn deliver_queued_tasks(&mut self, key: &ExecutorKey) {
         let Some(executor) = self.state.custom_executor(key).cloned() else {
             return;
@@ -341,7 +348,8 @@ impl Machine {
         }
     }
 
-    /// Something of its framework for an executor: lost when nobody listens, as with Mesos.
+    /// Forwards a framework message to an executor. As in Mesos, it is dropped if the executor is
+    /// not subscribed.
     pub(crate) fn forward_framework_message(&mut self, key: &ExecutorKey, data: bytes::Bytes) {
         self.send_executor_event(
             key,
@@ -352,7 +360,7 @@ impl Machine {
         );
     }
 
-    /// Kills a task that an executor has, or is to get.
+    /// Kills a task that was delivered to, or is queued for, a custom executor.
     pub(crate) fn kill_executor_task(&mut self, task: &TaskKey, grace_ns: Option<u64>) {
         let Some(tracked) = self.state.tasks.get(task) else {
             return;
@@ -384,7 +392,7 @@ impl Machine {
     }
 
     fn send_kill_event(&mut self, key: &ExecutorKey, task: &TaskKey) {
-        // One that is to end takes its tasks along.
+        // An executor that is shutting down terminates its tasks anyway.
         if self.state.custom_executor(key).is_none_or(|it| it.ending) {
             return;
         }
@@ -410,7 +418,7 @@ impl Machine {
         );
     }
 
-    // ------------------------------------------------------------ what it says
+    // ------------------------------------------------------------ calls from the executor
 
     pub(crate) fn handle_executor_call(&mut self, key: ExecutorKey, call: ExecutorCall) {
         match call {
@@ -446,7 +454,7 @@ impl Machine {
         updates: Vec<wire::TaskStatus>,
     ) {
         let Some(executor) = self.state.custom_executor(key).cloned() else {
-            // It has ended meanwhile.
+            // The executor has terminated in the meantime.
             self.send_to_executor(subscription, SubscriptionCommand::Close);
             return;
         };
@@ -489,7 +497,8 @@ impl Machine {
                 continue;
             }
             if is_staging && !tasks.contains(&task.1) {
-                // Nobody can say whether it has run.
+                // The task was delivered, but the executor does not list it. Whether it ran is
+                // unknown.
                 if !self.forget_if_silent(&task) {
                     let message = "the task was sent to the executor, which did not report it when it \
                          resubscribed";
@@ -507,7 +516,8 @@ impl Machine {
         }
     }
 
-    /// Ends a subscription: the executor comes back, and says again what was not acknowledged.
+    /// Closes an executor's subscription, so that it resubscribes and resends its unacknowledged
+    /// updates.
     pub(crate) fn force_resubscribe(&mut self, key: &ExecutorKey) {
         if let Some(subscription) = self.subscriptions.remove(key) {
             self.send_to_executor(subscription, SubscriptionCommand::Close);
@@ -521,12 +531,13 @@ impl Machine {
         let tracked = self.state.tasks.get(&task);
         let tracked =
             tracked.filter(|it| it.launched.under_executor && it.launched.executor_id == key.1);
-        // Of any other task it may say what it likes, once.
+        // Duplicates, and updates for tasks of other executors, are acknowledged but ignored.
         if let Some(tracked) = tracked.filter(|it| !it.recent_update_uuids.contains(&uuid)) {
             let state = TaskState::try_from(status.state);
             let is_terminal = state.is_ok_and(tepui_model::task::is_terminal);
             if !is_terminal && tracked.is_backlogged() && tracked.progress.state == status.state {
-                // Not acknowledged, it is said again with the next subscription.
+                // Backpressure: left unacknowledged, the update is resent with the next
+                // subscription.
                 self.throttled_tasks.insert(task);
                 return;
             }
@@ -536,7 +547,7 @@ impl Machine {
                     .probe_statuses
                     .clone_from(&tracked.progress.probe_statuses);
             }
-            // One that changes its mind for ever is heard again at its end.
+            // Beyond `MAX_STATE_CHANGES`, only the terminal update is forwarded.
             let should_forward = is_terminal || tracked.statuses.len() < MAX_STATE_CHANGES;
             if should_forward && (!is_terminal || !self.forget_if_silent(&task)) {
                 status.container_status = status
@@ -558,7 +569,7 @@ impl Machine {
         );
     }
 
-    // ------------------------------------------------------------ its container
+    // ------------------------------------------------------------ container events
 
     pub(crate) fn handle_executor_container_event(
         &mut self,
@@ -608,7 +619,7 @@ impl Machine {
                 task.into_iter()
                     .for_each(|task| self.handle_probe_result(&task, (*status).clone(), kill));
             }
-            // It is its own business how its tasks are.
+            // A custom executor runs the checks and health checks of its tasks itself.
             ContainerEvent::Health { .. } | ContainerEvent::Check(_) => {}
         }
     }
@@ -637,7 +648,8 @@ impl Machine {
         self.enqueue_status_update(task, wire::TaskStatus { message, ..status });
     }
 
-    /// An executor that an earlier agent has left, whose container was found, or not.
+    /// Recovers a checkpointed executor after an agent restart. `found` is whether its container
+    /// still exists.
     pub(crate) fn recover_executor(&mut self, key: &ExecutorKey, found: bool) {
         let Some(executor) = self.state.custom_executor(key) else {
             return;
@@ -646,11 +658,11 @@ impl Machine {
         if found {
             let timeout = self.options.timeouts.executor_reregistration;
             match executor.ending {
-                // Nobody knows how much of its time is left.
+                // The remaining shutdown grace period is unknown.
                 true => self.kill_executor(key, None),
                 false => {
                     self.start_executor_timeout(key, timeout, ExecutorTimeout::Reregistration);
-                    // What an earlier agent was about to give it.
+                    // Repeat any resize that the restart interrupted.
                     self.resize_executor(key);
                 }
             }
@@ -664,7 +676,8 @@ impl Machine {
         self.handle_lost_executor(key);
     }
 
-    /// An executor is gone, and nobody knows how it has ended.
+    /// Handles an executor that disappeared with an unknown exit status: reports its tasks lost and
+    /// forgets it.
     pub(crate) fn handle_lost_executor(&mut self, key: &ExecutorKey) {
         for task in self.state.active_tasks_of(key) {
             if !self.forget_if_silent(&task) {
@@ -693,7 +706,9 @@ impl Machine {
         self.forget_framework_if_idle(&key.0);
     }
 
-    /// The master has to know. One that does not get it finds out when the agent registers again, unless that is under way.
+    /// Reports an executor's exit to the master. If the message is lost, the master finds out at
+    /// the next registration. While the agent is not registered the report is queued, because a
+    /// registration in progress may still list the executor.
     fn report_executor_exit(&mut self, key: &ExecutorKey, container_id: String, status: i32) {
         let exited = link::ExecutorExited {
             framework_id: key.0.clone(),
@@ -707,7 +722,7 @@ impl Machine {
         }
     }
 
-    /// Says what has ended while the agent registered.
+    /// Reports the executors that exited while the agent was not registered.
     pub(crate) fn send_pending_executor_exits(&mut self) {
         let Some(link) = self.registered_link else {
             return;
@@ -717,10 +732,10 @@ impl Machine {
         }
     }
 
-    // ------------------------------------------------------------ its end
+    // ------------------------------------------------------------ shutdown
 
-    /// An executor that was given nothing, and gets nothing any more, has no reason to live; nor has one without tasks on
-    /// an agent that drains.
+    /// Shuts down an executor without active tasks if it never received a task, or if the agent is
+    /// draining.
     fn shut_down_executor_if_idle(&mut self, key: &ExecutorKey) {
         let Some(executor) = self.state.custom_executor(key) else {
             return;
@@ -731,14 +746,14 @@ impl Machine {
         }
     }
 
-    /// The agent drains.
+    /// Shuts down all idle executors. Called when draining starts.
     pub(crate) fn shut_down_idle_executors(&mut self) {
         for key in self.state.custom_executor_keys() {
             self.shut_down_executor_if_idle(&key);
         }
     }
 
-    /// Tells an executor to end, and ends it when it takes too long.
+    /// Asks an executor to shut down, and kills it if it exceeds its grace period.
     pub(crate) fn shut_down_executor(&mut self, key: &ExecutorKey) {
         let Some(executor) = self.state.custom_executor(key).filter(|it| !it.ending) else {
             return;
@@ -764,14 +779,14 @@ impl Machine {
         }
     }
 
-    /// Everything ends: nobody is asked.
+    /// Kills all custom executors without sending SHUTDOWN first.
     pub(crate) fn kill_all_executors(&mut self) {
         for key in self.state.custom_executor_keys() {
             self.kill_executor(&key, None);
         }
     }
 
-    /// Ends an executor's container, with all that runs in it.
+    /// Kills an executor's container and everything that runs in it.
     fn kill_executor(&mut self, key: &ExecutorKey, grace: Option<Duration>) {
         let Some(executor) = self.state.custom_executor(key).cloned() else {
             return;
@@ -834,7 +849,7 @@ impl Machine {
     }
 }
 
-/// The description of an executor, with its resources as they were allocated.
+/// Returns the `ExecutorInfo`, with its resources as allocated.
 fn executor_info(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
     let payload = executor.info_payload.clone();
     wire::ExecutorInfo {
@@ -843,7 +858,7 @@ fn executor_info(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
     }
 }
 
-/// The description of a task, as its executor is told.
+/// Returns the `TaskInfo` to send to the task's executor.
 fn task_info(task: &link::LaunchedTask, executor: &wire::ExecutorInfo) -> wire::TaskInfo {
     let payload = task.task_info_payload.clone();
     wire::TaskInfo {
@@ -860,7 +875,8 @@ fn new_event(kind: Type) -> Event {
     }
 }
 
-/// Leaves out what nobody could keep of many tasks.
+/// Strips the optional fields of a status that exceeds [`MAX_STATUS_DETAIL_BYTES`], which would be
+/// too much to store for many tasks.
 fn strip_oversized_details(status: &mut wire::TaskStatus) {
     let details = wire::TaskStatus {
         message: None,

@@ -1,15 +1,16 @@
-//! Executors and their containers: what runs on the agent, whoever asked for it.
+//! Executors and the container tree, for both command tasks and custom executors.
 //!
-//! An executor runs tasks of one framework in a container of its own; the containers within that one
-//! form a tree. A command task has an executor to itself, which has its name and ends with it.
+//! An executor runs tasks of one framework in its own container; nested containers form a tree
+//! below it. A command task has a dedicated executor, which shares the task's ID and terminates
+//! with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::{link, wire};
 
-/// Names an executor: framework and executor id.
+/// Identifies an executor: framework ID and executor ID.
 pub type ExecutorKey = (String, String);
 
-/// What a command task runs in, and as.
+/// Returns the implicit executor and container records of a command task.
 pub(crate) fn command_executor_records(
     launched: &link::LaunchedTask,
 ) -> (link::KnownExecutor, link::KnownContainer) {
@@ -28,16 +29,16 @@ pub(crate) fn command_executor_records(
     (executor, container)
 }
 
-/// Whether an executor is that of a command task.
+/// Returns whether an executor is the implicit executor of a command task.
 pub(crate) fn is_command_executor(executor: &link::KnownExecutor) -> bool {
     executor.info_payload.is_empty()
 }
 
-/// All containers, each within its parent.
+/// All containers on the agent, with their nesting.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ContainerTree {
     by_id: BTreeMap<String, link::KnownContainer>,
-    /// Parent and child; the parent of an executor's own container is empty.
+    /// `(parent, child)` ID pairs. An executor's top-level container has an empty parent ID.
     edges: BTreeSet<(String, String)>,
 }
 
@@ -50,8 +51,8 @@ impl ContainerTree {
         self.by_id.get_mut(id)
     }
 
-    /// Adds a container, or says more of one. It never moves, and one within an unknown container is
-    /// not there: so there is no way round in a circle.
+    /// Inserts or updates a container. It is ignored if its parent is unknown or has changed, which
+    /// rules out cycles.
     pub(crate) fn upsert(&mut self, container: link::KnownContainer) {
         let id = &container.container_id;
         let parent = &container.parent_container_id;
@@ -65,7 +66,7 @@ impl ContainerTree {
         }
     }
 
-    /// A container and all within it, each before its children.
+    /// Returns a container and all its descendants, parents before children.
     pub(crate) fn subtree(&self, id: &str) -> Vec<&link::KnownContainer> {
         let mut subtree: Vec<_> = self.by_id.get(id).into_iter().collect();
         let mut visited = 0;
@@ -77,7 +78,7 @@ impl ContainerTree {
         subtree
     }
 
-    /// All, each before its children.
+    /// Iterates over all containers, parents before children.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &link::KnownContainer> {
         let roots = self.children("");
         roots.flat_map(|it| self.subtree(&it.container_id))
@@ -92,7 +93,7 @@ impl ContainerTree {
             .filter_map(|(_, child)| self.by_id.get(child))
     }
 
-    /// Forgets a container with all within it.
+    /// Removes a container and all its descendants.
     pub(crate) fn remove_subtree(&mut self, id: &str) {
         let removed = self.subtree(id).into_iter();
         let removed: Vec<_> = removed
@@ -104,7 +105,7 @@ impl ContainerTree {
         }
     }
 
-    /// The id as frameworks see it: with those of all containers around it.
+    /// Returns the `ContainerID` as frameworks see it, including the chain of parents.
     pub(crate) fn full_id(&self, id: &str) -> wire::ContainerId {
         let parent = self.by_id.get(id).map(|it| it.parent_container_id.as_str());
         let parent = parent.filter(|it| !it.is_empty());
@@ -143,7 +144,7 @@ mod tests {
         let parent_id = full.parent.expect("y has a parent");
         assert_eq!((full.value.as_str(), parent_id.value.as_str()), ("y", "a"));
         assert_eq!(parent_id.parent.expect("another").value, "z");
-        // Neither into nothing, nor into itself.
+        // Unknown parents, cycles and empty IDs are ignored.
         for (id, parent) in [("d", "nothing"), ("e", "e"), ("z", "y"), ("", "")] {
             containers.upsert(container(id, parent));
         }

@@ -1,14 +1,14 @@
-//! When the sandboxes of ended containers are deleted.
+//! Sandbox garbage collection: decides when the sandboxes of terminated containers are deleted.
 //!
-//! A sandbox is kept for `--gc_delay` from its last change on. A disk that fills up shortens
-//! that: the age allowed is `gc_delay * max(0, 1 - gc_disk_headroom - usage)`, so that with the
-//! default headroom of 0.1 a disk that is 90 % full keeps nothing.
+//! A sandbox is kept for `--gc_delay` after its last modification. Disk usage shortens this: the
+//! maximum age is `gc_delay * max(0, 1 - gc_disk_headroom - usage)`, so with the default headroom
+//! of 0.1, nothing is kept on a disk that is 90% full.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
 use tepui_model::time::WallTime;
 
-/// What is to be deleted, by path, with the time of its last change.
+/// The paths scheduled for deletion, with their modification times.
 #[derive(Clone, Debug)]
 pub struct SandboxGcSchedule {
     delay: Duration,
@@ -17,7 +17,7 @@ pub struct SandboxGcSchedule {
 }
 
 impl SandboxGcSchedule {
-    /// Nothing yet. `headroom` is a fraction of the disk, 0 to 1.
+    /// Creates an empty schedule. `headroom` is a fraction of the disk, from 0 to 1.
     pub fn new(delay: Duration, headroom: f64) -> SandboxGcSchedule {
         SandboxGcSchedule {
             delay,
@@ -26,34 +26,34 @@ impl SandboxGcSchedule {
         }
     }
 
-    /// Takes a path up; the newest time of its last change counts.
+    /// Schedules a path for deletion, replacing any modification time recorded for it.
     pub fn add(&mut self, path: impl Into<String>, modified: WallTime) {
         self.paths.insert(path.into(), modified);
     }
 
-    /// Keeps a path after all: it is in use again.
+    /// Unschedules a path that is in use again.
     pub fn cancel(&mut self, path: &str) {
         self.paths.remove(path);
     }
 
-    /// How many paths wait.
+    /// Returns the number of scheduled paths.
     pub fn len(&self) -> usize {
         self.paths.len()
     }
 
-    /// True when no path waits.
+    /// Returns whether no path is scheduled.
     pub fn is_empty(&self) -> bool {
         self.paths.is_empty()
     }
 
-    /// How old a sandbox may get on a disk of which the fraction `usage` is in use.
+    /// Returns the maximum age of a sandbox when the fraction `usage` of the disk is in use.
     pub fn max_age(&self, usage: f64) -> Duration {
         let fraction = (1.0 - self.headroom - usage).clamp(0.0, 1.0);
         self.delay.mul_f64(fraction)
     }
 
-    /// Takes out what is to be deleted now. Without `usage` only what has reached the full
-    /// age goes.
+    /// Removes and returns the paths that are due for deletion. Without `usage`, the full
+    /// `--gc_delay` applies.
     pub fn take_due(&mut self, now: WallTime, usage: Option<f64>) -> Vec<String> {
         let max_age = usage.map_or(self.delay, |it| self.max_age(it));
         let is_expired =
@@ -99,10 +99,10 @@ mod tests {
 
     #[test]
     fn disk_usage_shortens_gc_delay() {
-        // 40 % in use: half of the week is allowed.
+        // At 40% usage, the maximum age is half a week.
         let mut schedule = schedule();
         assert_eq!(schedule.take_due(WallTime(6.0 * DAY), Some(0.4)), ["old"]);
-        // 90 %: nothing is kept.
+        // At 90% usage, nothing is kept.
         assert_eq!(schedule.take_due(WallTime(6.0 * DAY), Some(0.9)), ["new"]);
         assert_eq!(schedule.max_age(2.0), Duration::ZERO);
     }

@@ -1,213 +1,212 @@
-//! What the agent's machine is told: a closed list.
+//! Inputs of the agent's state machine.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
 use tepui_model::{Resources, link, probes::ProbeStatus, wire};
 
-/// One link to a master, unique within the life of the process.
+/// Identifies a link to a master. Unique within the agent process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u64);
 
-/// One subscription of an executor, unique within the life of the process.
+/// Identifies an executor's subscription. Unique within the agent process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SubscriptionId(pub u64);
 
-/// What an executor of a framework says.
+/// A call from a custom executor.
 #[derive(Clone, Debug)]
 pub enum ExecutorCall {
-    /// It listens from now on; an earlier subscription of it is void.
+    /// The executor subscribes, replacing any earlier subscription.
     Subscribe {
-        /// Where it listens.
+        /// The new subscription.
         subscription: SubscriptionId,
-        /// Tasks that it was given, and of which no update was acknowledged to it.
+        /// Tasks that the executor has received and for which no update has been acknowledged.
         tasks: BTreeSet<String>,
-        /// Updates that were not acknowledged to it, oldest first.
+        /// The executor's unacknowledged updates, oldest first.
         updates: Vec<wire::TaskStatus>,
     },
-    /// It listens there no more.
+    /// The subscription's connection was closed.
     Unsubscribed(SubscriptionId),
-    /// What became of a task of its own. It has an uuid.
+    /// A status update for one of the executor's tasks. It has a UUID.
     Update(Box<wire::TaskStatus>),
-    /// Something for its framework.
+    /// A message for the executor's framework.
     Message(bytes::Bytes),
 }
 
-/// Everything that can happen to an agent.
+/// An input to the agent's state machine.
 #[derive(Clone, Debug)]
 pub enum AgentInput {
-    /// Time went on: step with this when [`crate::Machine::next_deadline`] is due.
+    /// Time has passed. Send this when [`crate::Machine::next_deadline`] is reached.
     Tick,
-    /// A link to a master that leads is open: the machine registers on it. Links to
-    /// followers are the shell's alone.
+    /// A link to a leading master has opened, and the state machine registers on it. Links to
+    /// followers are handled entirely by the I/O shell.
     LinkUp {
-        /// The link.
+        /// The new link.
         link: LinkId,
-        /// The term that the master leads; 0 when it did not say. Two links to the same
-        /// leader are told apart from one to a new leader by it.
+        /// The leader's term, or 0 if it sent none. Distinguishes a second link to the same leader
+        /// from a link to a new leader.
         term: u64,
     },
-    /// A link is closed.
+    /// A link has closed.
     LinkDown {
-        /// The link.
+        /// The closed link.
         link: LinkId,
     },
-    /// A frame of a master.
+    /// A message from a master.
     Master {
-        /// The link it came on.
+        /// The link it arrived on.
         link: LinkId,
-        /// The frame.
+        /// The message.
         message: Box<link::MasterMessage>,
     },
-    /// What became of a container.
+    /// An event from the containerizer.
     Container {
-        /// Which.
+        /// The affected container.
         container_id: String,
-        /// What.
+        /// The event.
         event: ContainerEvent,
     },
-    /// An executor of a framework says something.
+    /// A call from a custom executor.
     Executor {
-        /// Whose it is.
+        /// The executor's framework.
         framework_id: String,
-        /// Which.
+        /// The calling executor.
         executor_id: String,
-        /// What.
+        /// The call.
         call: ExecutorCall,
     },
-    /// The containerizer has looked for the containers of an earlier life: each expected
-    /// one that it found, as it is. Told once, before the first link.
+    /// The containerizer has finished recovery. Sent once, before the first link opens.
     Recovered {
-        /// Container id and state; those missing are gone.
+        /// The ID and state of each expected container that was found. The others are gone.
         containers: Vec<(String, RecoveredState)>,
     },
-    /// The checkpoints cannot be written (the disk is full), or can again.
+    /// Checkpoints have become unwritable (the disk is full) or writable again.
     Disk {
-        /// Whether they can.
+        /// Whether checkpoints can be written.
         writable: bool,
     },
-    /// What may be given away once more, all of it revocable, in the place of what was said
-    /// before: the estimator's word.
+    /// The resource estimator's latest estimate of oversubscribed resources, all revocable.
+    /// Replaces the previous estimate.
     Estimate(Resources),
-    /// SIGUSR1: leave the cluster and end everything.
+    /// SIGUSR1: unregister from the cluster, kill all tasks and exit.
     Unregister,
 }
 
-/// What became of a container.
+/// A lifecycle event or check result of a container.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ContainerEvent {
-    /// It runs.
+    /// The container is running.
     Started {
-        /// Of the task's main process.
+        /// PID of the task's main process.
         pid: u32,
-        /// Its addresses; empty on the host's network.
+        /// The container's addresses; empty with host networking.
         ip_addresses: Vec<String>,
-        /// `data` of the RUNNING update: what Docker's inspect says.
+        /// The `data` of the TASK_RUNNING update: Docker's inspect output.
         data: Option<String>,
     },
-    /// It never ran.
+    /// The container never started.
     LaunchFailed {
-        /// It was killed before it started.
+        /// Whether it was killed before it started.
         killed: bool,
-        /// What kind of cause it is.
+        /// The category of the failure.
         cause: LaunchFailureCause,
-        /// The cause.
+        /// The error message.
         message: String,
     },
-    /// It has what it was to have, or cannot get it.
+    /// A resize has finished, successfully or not.
     Resized,
-    /// It ended.
+    /// The container has terminated.
     Exited(ContainerExit),
-    /// A result of the health check that the framework must hear of.
+    /// A health check result to report to the framework.
     Health {
-        /// The result.
+        /// Whether the health check passed.
         healthy: bool,
-        /// Enough failures in a row: the task is to be killed.
+        /// Whether consecutive failures reached the threshold for killing the task.
         kill: bool,
-        /// What failed.
+        /// The failure message.
         message: String,
     },
-    /// The result of the task's check changed.
+    /// The result of the task's check has changed.
     Check(wire::CheckStatusInfo),
-    /// A probe of the task says this now, or said it to an agent before.
+    /// A probe result. After an agent restart, it may repeat one that was already reported.
     Probe {
-        /// What it says.
+        /// The result.
         status: Box<ProbeStatus>,
-        /// Enough failures in a row: the task is to be killed.
+        /// Whether consecutive failures reached the threshold for killing the task.
         kill: bool,
     },
 }
 
-/// Why a container never ran.
+/// The reason why a container never started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LaunchFailureCause {
-    /// Something went wrong.
+    /// Any other launch error.
     Failed,
-    /// The task asks for a user that this machine does not have.
+    /// The task's user does not exist on this host.
     UnknownUser,
-    /// Its framework may not run tasks as that user here.
+    /// The framework is not authorized to run tasks as that user on this agent.
     Unauthorized,
 }
 
-/// How a container ended.
+/// Details of a container's termination.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ContainerExit {
-    /// Exit status zero.
+    /// Whether the exit status was zero.
     pub success: bool,
-    /// The wait status of its main process; 0 when nobody knows.
+    /// The wait status of the main process, or 0 if unknown.
     pub status: i32,
-    /// A kill was ordered before.
+    /// Whether a kill had been requested.
     pub killed: bool,
-    /// The limit that ended it.
+    /// The limit that caused the termination, if any.
     pub limit: Option<ExceededLimit>,
-    /// In Mesos' words: `Command exited with status 3`.
+    /// The status message in Mesos' wording, such as `Command exited with status 3`.
     pub message: String,
-    /// What it wrote last, if the task wants that to be told.
+    /// The tail of the task's output, if the task asked for it to be reported.
     pub last_output: Vec<u8>,
 }
 
-/// A limit that ended a task.
+/// A limit that a task was terminated for exceeding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExceededLimit {
-    /// Memory, with the limit in megabytes when it is known.
+    /// The memory limit, in megabytes if known.
     Memory(Option<u64>),
-    /// Disk.
+    /// The disk limit.
     Disk,
-    /// `max_completion_time`.
+    /// The task's `max_completion_time`.
     CompletionTime,
 }
 
-/// How a container of an earlier life was found.
+/// The state of a container found during recovery.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecoveredState {
-    /// It is still being launched.
+    /// The launch is still in progress.
     Launching,
-    /// It runs, as [`ContainerEvent::Started`] says.
+    /// The container is running. Holds its [`ContainerEvent::Started`].
     Running(ContainerEvent),
-    /// It never ran, or ended meanwhile.
+    /// The container failed to launch or exited while the agent was down.
     Terminated(ContainerEvent),
 }
 
-/// The clocks of an agent, for tests and flags.
+/// The agent's timeouts and backoff intervals, set by flags and tests.
 #[derive(Clone, Copy, Debug)]
 pub struct AgentTimeouts {
-    /// First retry of an unacknowledged status update; doubles up to `retry_max`.
+    /// Delay before the first retry of an unacknowledged status update. Doubles up to `retry_max`.
     pub retry_min: Duration,
-    /// Longest time between two tries.
+    /// Maximum delay between status update retries.
     pub retry_max: Duration,
     /// `--registration_backoff_factor`.
     pub registration_backoff: Duration,
-    /// Longest wait between two registrations.
+    /// Maximum delay between registration attempts.
     pub registration_backoff_max: Duration,
-    /// How long an executor may take to subscribe when it runs.
+    /// Time allowed for an executor to subscribe after its container starts.
     pub executor_registration: Duration,
-    /// How long one may take to come back to an agent that was started again.
+    /// Time allowed for an executor to resubscribe after an agent restart.
     pub executor_reregistration: Duration,
-    /// How long one may take to end that names no time itself.
+    /// Shutdown grace period for executors that do not specify their own.
     pub executor_shutdown: Duration,
 }
 
 impl Default for AgentTimeouts {
-    /// Mesos' values.
+    /// Returns the values that Mesos uses.
     fn default() -> Self {
         Self {
             retry_min: Duration::from_secs(10),
@@ -215,7 +214,7 @@ impl Default for AgentTimeouts {
             registration_backoff: Duration::from_secs(1),
             registration_backoff_max: Duration::from_secs(60),
             executor_registration: Duration::from_secs(60),
-            // The most that Mesos allows: executors wait for up to 2 s between two tries.
+            // The maximum that Mesos allows, because executors wait up to 2 s between attempts.
             executor_reregistration: Duration::from_secs(15),
             executor_shutdown: Duration::from_secs(5),
         }

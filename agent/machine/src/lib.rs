@@ -1,18 +1,22 @@
-//! The agent's machine: pure, synchronous, deterministic.
+//! The agent's state machine: pure, synchronous and deterministic.
 //!
-//! [`Machine::step`] takes one [`Input`](input::Input) and answers with records for the
-//! checkpoint log, frames for masters and orders for the containerizer. Everything that must
-//! survive the process is in [`Knowledge`](knowledge::Knowledge), the fold of the records; the
-//! machine changes it through records alone, so that a restart is a replay.
+//! [`Machine::step`] takes one [`AgentInput`](input::AgentInput) and returns records for the
+//! checkpoint log, messages for masters and commands for the containerizer. Everything that must
+//! survive a restart is in [`AgentState`](state::AgentState). The state machine changes it only by
+//! applying records, so recovery is a replay of the log.
+//!
+//! The status update manager, which delivers status updates reliably, is in
+//! `status_update_manager.rs`.
 //!
 //! # Invariants
-//! - Nothing leaves before the records of its step are durable: a command is on the disk before
-//!   it is confirmed, an update before it is sent.
-//! - One stream per task: first in, first out, only the head is in flight, sent again until
-//!   acknowledged. A terminal update that is acknowledged ends the stream and the task.
-//! - Commands are obeyed once, in order of their sequence; a repeated one is confirmed again.
-//! - A command of a lower fence (cluster, incarnation, term) than one obeyed is refused.
-//! - First terminal state wins.
+//! - No output is released before the records of its step are durable: a command is checkpointed
+//!   before it is confirmed, and a status update before it is sent.
+//! - Each task has one FIFO stream of status updates. Only the head is in flight, and it is retried
+//!   until acknowledged. Acknowledging a terminal update closes the stream and completes the task.
+//! - Commands are executed once, in sequence order. A duplicate is only confirmed again.
+//! - A command is rejected if its fence (cluster, incarnation, term) is lower than one already
+//!   accepted.
+//! - The first terminal state of a task wins.
 
 pub use tepui_model as model;
 

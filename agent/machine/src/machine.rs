@@ -1,4 +1,4 @@
-//! The machine: birth from the records, one step per input.
+//! The agent's [`Machine`]: recovery from checkpoint records, and one step per input.
 
 use crate::{
     custom_executors::ExecutorTimeout,
@@ -19,64 +19,65 @@ use tepui_model::{
     wire,
 };
 
-/// What an agent is started with.
+/// The agent's startup configuration.
 #[derive(Clone, Debug)]
 pub struct AgentOptions {
-    /// Host name, port, resources, attributes, domain.
+    /// Hostname, port, resources, attributes and fault domain.
     pub info: wire::AgentInfo,
     /// `ip:port` of the agent's HTTP endpoint.
     pub address: String,
-    /// As `/version` has it.
+    /// The version that `/version` reports.
     pub version: String,
     /// Names of `mesos.v1.AgentInfo.Capability.Type`.
     pub capabilities: Vec<String>,
-    /// Changes with every boot of the machine.
+    /// The host's boot ID, which changes on every reboot.
     pub boot_id: String,
-    /// Of the agent: it is the executor of a task whose container does not run yet.
+    /// The agent's PID, reported as the executor PID of a task whose container has not started yet.
     pub pid: u32,
-    /// Clocks.
+    /// Timeouts and backoff intervals.
     pub timeouts: AgentTimeouts,
-    /// Names of resources whose amounts were measured, and differ a little from start to start.
+    /// Names of the auto-detected resources, whose amounts can vary slightly between starts.
     pub detected_resources: Vec<String>,
     /// `--reconfiguration_policy=additive`: resources and attributes may be added.
     pub reconfiguration_additive: bool,
 }
 
-/// Part of an amount by which it may differ and be the same.
+/// Relative difference up to which an auto-detected amount counts as unchanged.
 const DETECTED_RESOURCE_TOLERANCE: f64 = 0.05;
 
-/// The machine; see the crate's documentation.
+/// The agent's state machine; see the crate documentation.
 #[derive(Debug)]
 pub struct Machine {
     pub(crate) options: AgentOptions,
     pub(crate) state: AgentState,
     pub(crate) seed: u64,
     pub(crate) random_counter: u64,
-    /// Open links and how far each has come.
+    /// Open links to masters.
     pub(crate) links: BTreeMap<LinkId, crate::registration::MasterLinkState>,
     /// The link on which the agent is registered.
     pub(crate) registered_link: Option<LinkId>,
     pub(crate) registration: crate::registration::RegistrationBackoff,
     pub(crate) rejections: crate::registration::RegistrationRejections,
     pub(crate) ping_timer: crate::registration::PingTimer,
-    /// Heads of streams and operations in flight: when to send again, and the wait after that.
+    /// In-flight status updates of tasks and of operations, with their retry timers.
     pub(crate) task_update_manager: StatusUpdateManager<TaskKey>,
     pub(crate) operation_update_manager: StatusUpdateManager<String>,
-    /// Where executors of frameworks listen.
+    /// The current subscription of each custom executor.
     pub(crate) subscriptions: BTreeMap<ExecutorKey, SubscriptionId>,
-    /// Executors that have ended while the agent was not registered.
+    /// Executor exits to report once the agent is registered.
     pub(crate) pending_executor_exits: Vec<tepui_model::link::ExecutorExited>,
-    /// Tasks of which an executor has said something that there was no room for.
+    /// Tasks for which an executor's update was left unacknowledged because the stream was
+    /// backlogged.
     pub(crate) throttled_tasks: BTreeSet<TaskKey>,
-    /// For which of their tasks their containers are large enough.
+    /// Resize progress of each custom executor's container.
     pub(crate) resizes: BTreeMap<ExecutorKey, crate::custom_executors::ResizeState>,
-    /// What becomes of those that do not do what they have to, and when.
+    /// The deadline by which each executor must subscribe, resubscribe or exit.
     pub(crate) executor_deadlines: BTreeMap<ExecutorKey, (Instant, ExecutorTimeout)>,
-    /// What may be given away once more, as the estimator said last.
+    /// The estimator's latest estimate of oversubscribed resources.
     pub(crate) oversubscribed: Resources,
-    /// Tasks have run as these users since the agent began.
+    /// Host users that tasks have run as since the agent started.
     pub(crate) known_users: BTreeSet<String>,
-    /// The containers of an earlier life have been looked for.
+    /// Whether container recovery has finished.
     pub(crate) recovered: bool,
     pub(crate) writable: bool,
     pub(crate) now: Instant,
@@ -85,11 +86,11 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// An agent from what it has on its disk; nothing for a new one.
+    /// Recovers the state machine from its checkpoint records, which are empty for a new agent.
     ///
     /// # Errors
-    /// The agent is started with other resources, attributes, host name or port than it is
-    /// registered with, and the policy does not allow that; the text says what to do.
+    /// Fails if the resources, attributes, hostname or port differ from those the agent registered
+    /// with, and the reconfiguration policy forbids the change. The message includes the remedy.
     pub fn recover(
         records: Vec<link::Record>,
         mut options: AgentOptions,
@@ -106,7 +107,8 @@ impl Machine {
         if !state.identity.agent_id.is_empty()
             && let Err(error) = validate_reconfiguration(&state, &options)
         {
-            // After a reboot nothing runs any more: the machine may become a new agent, unless somebody's data would be lost.
+            // Nothing is running after a reboot, so the host may start as a new agent, unless that
+            // would lose persistent volumes.
             let resources = state.total.iter().flatten();
             let has_volumes = |it: &wire::Resource| {
                 let disk = it.disk.as_ref();
@@ -143,7 +145,8 @@ impl Machine {
             out: AgentOutput::default(),
         };
         if machine.state.identity.agent_id.is_empty() {
-            // A fold of nothing: what an incompatible earlier agent left is void.
+            // Start from an empty state, discarding anything that an incompatible earlier agent
+            // left.
             machine.record(Kind::Identity(link::Identity::default()));
         }
         if rebooted {
@@ -157,12 +160,13 @@ impl Machine {
         Ok((machine, out))
     }
 
-    /// The masters of the cluster as its leader named them last, `host:port` each.
+    /// Returns the `host:port` of each master, as last reported by the leader.
     pub fn masters(&self) -> &[String] {
         &self.state.masters
     }
 
-    /// Containers that an earlier life may have left: those of tasks that have not ended, and of executors.
+    /// Returns the IDs of the containers to recover: those of non-terminal tasks and of custom
+    /// executors.
     pub fn expected_containers(&self) -> Vec<String> {
         let live = self.state.tasks.values().filter(|it| !it.is_terminal());
         let command_containers = live.filter(|it| !it.launched.under_executor);
@@ -178,7 +182,7 @@ impl Machine {
             .collect()
     }
 
-    /// Takes one input. Total: whatever a master sends, the answer is an output.
+    /// Processes one input. Never fails, whatever a master sends.
     pub fn step(&mut self, now: Instant, wall: WallTime, input: AgentInput) -> AgentOutput {
         self.now = self.now.max(now);
         self.wall = wall;
@@ -212,7 +216,7 @@ impl Machine {
         self.expire_executor_timeouts();
     }
 
-    /// When to step with [`Input::Tick`] at the latest.
+    /// Returns the latest time to step with [`AgentInput::Tick`].
     pub fn next_deadline(&self) -> Option<Instant> {
         self.registration_deadline()
             .into_iter()
@@ -222,17 +226,17 @@ impl Machine {
             .min()
     }
 
-    /// What endpoints show.
+    /// Returns a copy of the state for the HTTP endpoints.
     pub fn view(&self) -> AgentView {
         crate::view::build_view(self)
     }
 
-    /// Records with the same fold, for the compaction of the log.
+    /// Returns records that rebuild the current state, for log compaction.
     pub fn snapshot(&self) -> Vec<link::Record> {
         self.state.snapshot()
     }
 
-    /// Panics when what the machine holds contradicts itself.
+    /// Panics if an internal invariant is violated.
     pub fn check_invariants(&self) {
         for (key, task) in &self.state.tasks {
             assert_eq!(key.0, task.launched.framework_id);
@@ -287,9 +291,9 @@ impl Machine {
         }
     }
 
-    // ------------------------------------------------------------ tools
+    // ------------------------------------------------------------ helpers
 
-    /// Applies a record and queues it for the disk.
+    /// Applies a record and queues it for the checkpoint log.
     pub(crate) fn record(&mut self, kind: Kind) {
         let record = link::Record { kind: Some(kind) };
         self.state.apply(&record);
@@ -313,7 +317,7 @@ impl Machine {
         self.out.outgoing.process.push(command);
     }
 
-    /// A number that looks random, from the seed and how many were drawn.
+    /// Returns a deterministic pseudorandom number, derived from the seed and a counter.
     pub(crate) fn next_random(&mut self) -> u64 {
         self.random_counter += 1;
         hash::bytes(self.seed, &self.random_counter.to_le_bytes())
@@ -325,7 +329,8 @@ impl Machine {
     }
 }
 
-/// Kernels and file systems take a little more or less for themselves each time. What is nearly what was registered is that.
+/// Replaces each auto-detected amount with the registered one if they are within the tolerance.
+/// Kernel and file system overhead varies slightly between starts.
 fn keep_registered_amounts(state: &AgentState, options: &mut AgentOptions) {
     let registered = wire::AgentInfo::decode(state.identity.info_payload.clone());
     let registered = registered.unwrap_or_default().resources;
@@ -342,7 +347,7 @@ fn keep_registered_amounts(state: &AgentState, options: &mut AgentOptions) {
     }
 }
 
-/// Compares what the agent is started with to what it is registered with.
+/// Checks the configured `AgentInfo` against the registered one, under the reconfiguration policy.
 fn validate_reconfiguration(state: &AgentState, options: &AgentOptions) -> Result<(), String> {
     let old = AgentInfo::from_payload(state.identity.info_payload.clone());
     let new = AgentInfo::from_payload(options.info.encode_to_vec().into());

@@ -1,4 +1,4 @@
-//! What becomes of each frame that a master sends, and the fence that it has to pass.
+//! Dispatches messages from masters, and fences off stale leaders.
 
 use crate::{input::LinkId, machine::Machine, output::ProcessCommand};
 use tepui_model::{
@@ -7,13 +7,13 @@ use tepui_model::{
 };
 
 impl Machine {
-    /// A frame of a master.
+    /// Handles a message from a master. Messages on unknown links are ignored.
     pub(crate) fn handle_master_message(&mut self, from: LinkId, message: link::MasterMessage) {
         if !self.links.contains_key(&from) {
             return;
         }
         let Some(kind) = message.kind else { return };
-        // What only informs needs no fence.
+        // Informational messages bypass the fence check.
         match kind {
             From::Leader(leader) => {
                 self.handle_leader_info(message.fence, leader);
@@ -54,7 +54,7 @@ impl Machine {
                         framework_id: it.framework_id,
                         info_payload: it.framework_info_payload,
                     }));
-                    // It subscribed again: what it has not acknowledged comes at once.
+                    // The framework resubscribed: resend its unacknowledged updates immediately.
                     self.resend_framework_updates(&framework_id);
                 }
             }
@@ -62,15 +62,16 @@ impl Machine {
             From::SchedulerMessage(it) => {
                 self.forward_framework_message(&(it.framework_id, it.executor_id), it.data);
             }
-            // Answered by the shell: it changes nothing.
+            // Read-only, so the I/O shell handles it.
             From::Fetch(_) => {}
             From::Shutdown(it) => self.shut_down(it.message),
             From::Leader(_) | From::Refused(_) | From::RegisterAgain(_) => {}
         }
     }
 
-    /// A follower names the leader, or a leader the masters, which are kept for the next
-    /// start. A leader of the past may name masters that are none any more.
+    /// Follows a follower's redirect to the leader, or checkpoints the leader's list of masters for
+    /// the next start. A stale leader's list is ignored, because it may name masters that have been
+    /// removed.
     fn handle_leader_info(&mut self, fence: Option<link::Fence>, leader: link::Leader) {
         if !leader.here {
             self.push_process_command(ProcessCommand::FollowLeader(leader.address));
@@ -88,8 +89,9 @@ impl Machine {
         }
     }
 
-    /// Remembers the highest fence and refuses lower ones of the same cluster. A frame
-    /// without fence comes from a master that does not know its cluster yet.
+    /// Returns whether a message passes the fence check. Checkpoints the highest fence seen, and
+    /// rejects lower ones from the same cluster. A message without a fence passes: it comes from a
+    /// master that does not know its cluster ID yet.
     fn check_fence(&mut self, from: LinkId, fence: Option<link::Fence>) -> bool {
         let Some(fence) = fence else { return true };
         let highest = &self.state.fence;

@@ -1,40 +1,41 @@
-//! What the agent's machine answers.
+//! Outputs of the agent's state machine.
 
 use crate::input::{LinkId, SubscriptionId};
 use core::time::Duration;
 use tepui_model::{link, log, wire};
 
-/// The result of one step: what must be durable, and what may leave once it is. The records are
-/// already applied to the machine's own state.
+/// The result of one step: records to make durable, and outputs to release afterwards. The records
+/// are already applied to the state machine's own state.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct AgentOutput {
-    /// Persistent volumes to make or to destroy, in order, before the records are written: a
-    /// confirmed operation is on the disk, and one that was done but not confirmed comes again,
-    /// which is harmless.
+    /// Persistent volumes to create or destroy, in order, before the records are written. A
+    /// confirmed operation has therefore reached the disk. One that was executed but not confirmed
+    /// is resent, and is idempotent.
     pub volumes: Vec<VolumeCommand>,
-    /// For the checkpoint log, in order.
+    /// Records to append to the checkpoint log, in order.
     pub records: Vec<link::Record>,
-    /// What rests on all of that.
+    /// Outputs to release once the volume commands and records are durable.
     pub outgoing: Outgoing,
 }
 
-/// What the world hears of the machine, in the order of the fields.
+/// The externally visible outputs of the state machine, to be executed in field order.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Outgoing {
-    /// Frames for masters, in order per link.
+    /// Messages for masters, ordered per link.
     pub master_messages: Vec<(LinkId, link::AgentMessage)>,
-    /// Orders for the containerizer, in order.
+    /// Commands for the containerizer, in order.
     pub containers: Vec<ContainerCommand>,
-    /// Events for executors of frameworks, in order. They have room for a task before they hear of it.
+    /// Events for custom executors, in order. A task is delivered only after the container has been
+    /// resized for it.
     pub executors: Vec<(SubscriptionId, SubscriptionCommand)>,
-    /// What concerns the process.
+    /// Commands for the agent process itself.
     pub process: Vec<ProcessCommand>,
 }
 
 impl AgentOutput {
-    /// Whether nothing was said.
+    /// Returns whether there are no records, commands or messages.
     pub(crate) fn is_empty(&self) -> bool {
         let outgoing = &self.outgoing;
         self.volumes.is_empty()
@@ -45,7 +46,7 @@ impl AgentOutput {
             && outgoing.process.is_empty()
     }
 
-    /// Puts what was said later behind it.
+    /// Appends the output of a later step.
     pub(crate) fn append(&mut self, later: AgentOutput) {
         self.volumes.extend(later.volumes);
         self.records.extend(later.records);
@@ -62,131 +63,133 @@ impl Outgoing {
     }
 }
 
-/// What is said to an executor of a framework.
+/// An action on a custom executor's subscription.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SubscriptionCommand {
-    /// An event of Mesos' executor API.
+    /// Sends an event of the Mesos executor API.
     Event(Box<wire::executor::Event>),
-    /// Nothing any more: it has subscribed elsewhere, or is over.
+    /// Closes the subscription: the executor has subscribed again, has terminated, or must
+    /// resubscribe.
     Close,
 }
 
-/// An order about the folder of a persistent volume.
+/// A command for the directory of a persistent volume.
 #[derive(Clone, Debug, PartialEq)]
 pub enum VolumeCommand {
-    /// Make the folder; one that is there stays as it is.
+    /// Creates the directory. An existing one is left unchanged.
     Create(Box<wire::Resource>),
-    /// Destroy the folder with everything in it: the only thing that ever does.
+    /// Deletes the directory and its contents. Nothing else ever deletes a volume.
     Destroy(Box<wire::Resource>),
 }
 
-/// An order for the containerizer.
+/// A command for the containerizer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ContainerCommand {
-    /// Launch the container of a task, or of an executor. Twice is harmless.
+    /// Launches the container of a task or executor. Idempotent.
     Launch(Box<LaunchRequest>),
-    /// It may use this from now on.
+    /// Updates the container's resource limits.
     Resize {
-        /// Which.
+        /// The container to resize.
         container_id: String,
-        /// All of it.
+        /// Its new total resources.
         resources: Vec<wire::Resource>,
     },
-    /// TERM, and KILL after the grace (the task's own when `None`).
+    /// Sends SIGTERM, then SIGKILL after the grace period.
     Kill {
-        /// Which.
+        /// The container to kill.
         container_id: String,
-        /// Grace of the order.
+        /// The grace period, or `None` to use the task's own.
         grace: Option<Duration>,
     },
-    /// Forget it; its sandbox stays until it is collected.
+    /// Removes a terminated container. Its sandbox remains until it is garbage collected.
     Remove {
-        /// Which.
+        /// The container to remove.
         container_id: String,
     },
 }
 
-/// What a launch needs.
+/// The parameters of a container launch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LaunchRequest {
-    /// Of this agent, for paths and environment.
+    /// This agent's ID, used in paths and the environment.
     pub agent_id: String,
-    /// The framework.
+    /// The framework's ID.
     pub framework_id: String,
-    /// Who the framework is (user, checkpoint).
+    /// The framework's info, for its user and checkpoint setting.
     pub framework: wire::FrameworkInfo,
-    /// Equals the task's id for command tasks.
+    /// The executor's ID, which equals the task ID for command tasks.
     pub executor_id: String,
-    /// Chosen by the master.
+    /// The container's ID, assigned by the master.
     pub container_id: String,
-    /// The task as the framework sent it, with the inferred type of its health check; for an executor of the
-    /// framework what it has in common with one, under the executor's id.
+    /// The task as the framework sent it, with its health check type inferred. For a custom
+    /// executor, this holds the fields that `ExecutorInfo` shares with `TaskInfo`, and the executor
+    /// ID as the task ID.
     pub task: wire::TaskInfo,
-    /// Whether it is such an executor, which has tasks of its own.
+    /// Whether the container runs a custom executor rather than a command task.
     pub is_executor: bool,
-    /// Normalised, with allocation roles.
+    /// Normalized resources, with allocation roles.
     pub resources: Vec<wire::Resource>,
 }
 
-/// What concerns the process.
+/// A command for the agent process itself.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProcessCommand {
-    /// Close a link and open it again after a while.
+    /// Closes a link and reopens it after a delay.
     Reconnect {
-        /// Which.
+        /// The link to close.
         link: LinkId,
-        /// How long to wait.
+        /// The delay before reconnecting.
         after: Duration,
     },
-    /// A master that does not lead named who does (`host:port`).
+    /// Connects to the leader (`host:port`) that a follower redirected to.
     FollowLeader(String),
-    /// End, with a reason for the operator. Containers that still run were told to end.
+    /// Exits with this message for the operator. Any running containers have been sent a kill.
     Exit(String),
 }
 
-/// A task as endpoints show it.
+/// A task as the HTTP endpoints show it.
 #[derive(Clone, Debug)]
 pub struct TaskView {
-    /// As launched.
+    /// The launch parameters.
     pub task: link::LaunchedTask,
-    /// Newest state, number of `mesos.v1.TaskState`.
+    /// The latest state, as a `mesos.v1.TaskState` number.
     pub state: i32,
-    /// History, oldest first, consecutive equal states collapsed.
+    /// Status history, oldest first, with consecutive equal states collapsed.
     pub statuses: Vec<wire::TaskStatus>,
-    /// Everything was acknowledged.
+    /// Whether the task is terminal and all its updates are acknowledged.
     pub completed: bool,
 }
 
-/// A framework with its tasks as endpoints show it.
+/// A framework and its tasks as the HTTP endpoints show them.
 #[derive(Clone, Debug)]
 pub struct FrameworkView {
-    /// Its id.
+    /// The framework's ID.
     pub framework_id: String,
-    /// As the master passed it on.
+    /// The framework's info, as received from the master.
     pub info: wire::FrameworkInfo,
-    /// Live and ended tasks, oldest first.
+    /// Completed tasks, oldest first, followed by the others.
     pub tasks: Vec<TaskView>,
-    /// All of its tasks are over and acknowledged.
+    /// Whether all its tasks are completed and it has no custom executor left.
     pub completed: bool,
 }
 
-/// Everything that endpoints show.
+/// A copy of the agent's state for the HTTP endpoints.
 #[derive(Clone, Debug, Default)]
 pub struct AgentView {
-    /// Empty until registered.
+    /// The agent's ID; empty until the first registration.
     pub agent_id: String,
-    /// Registered with a leader now.
+    /// Whether the agent is currently registered with a leader.
     pub registered: bool,
-    /// Totals after reservations and volumes.
+    /// Total resources, with reservations and volumes applied.
     pub total: Vec<wire::Resource>,
-    /// What may be given away once more, beyond the totals.
+    /// Oversubscribed resources, in addition to `total`.
     pub oversubscribed: Vec<wire::Resource>,
-    /// Live and completed ones.
+    /// Active and completed frameworks.
     pub frameworks: Vec<FrameworkView>,
-    /// Executors of frameworks that have not ended.
+    /// Custom executors that have not terminated.
     pub executors: Vec<link::KnownExecutor>,
-    /// While the agent drains.
+    /// The drain configuration, if the agent is draining.
     pub drain: Option<log::Drain>,
-    /// Operations with feedback that was not acknowledged yet.
+    /// Operations whose status update has not been acknowledged yet.
     pub operations: Vec<link::PendingOperation>,
 }

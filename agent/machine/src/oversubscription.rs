@@ -1,12 +1,12 @@
-//! What the agent oversubscribes: told when it changes, and again to each master that it
-//! registers with, which knows of nothing. Kept on no disk: an estimate of an earlier life is
-//! worth nothing.
+//! Reports oversubscribed resources to the master when the estimate changes, and again after each
+//! registration, since the master starts without one. Estimates are not checkpointed, because they
+//! are stale after a restart.
 
 use crate::machine::Machine;
 use tepui_model::{Resources, link, link::agent_message};
 
 impl Machine {
-    /// The estimator's word, in the place of the one before.
+    /// Replaces the estimate, and reports it if it changed.
     pub(crate) fn handle_estimate(&mut self, estimate: Resources) {
         if !self.oversubscribed.is_equivalent(&estimate) {
             self.oversubscribed = estimate;
@@ -14,7 +14,7 @@ impl Machine {
         }
     }
 
-    /// Registered with a master: it is told, unless there is nothing to tell.
+    /// Sends the current estimate after a registration, unless it is empty.
     pub(crate) fn resend_oversubscribed(&mut self) {
         if !self.oversubscribed.is_empty() {
             self.send_oversubscribed();

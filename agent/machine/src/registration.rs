@@ -1,4 +1,4 @@
-//! Links to masters, and the registration on one of them: how it begins, lives by pings and ends.
+//! Agent registration: master links, registration with backoff, ping timeouts and shutdown.
 
 use crate::{input::LinkId, machine::Machine, output::ProcessCommand};
 use core::time::Duration;
@@ -11,33 +11,34 @@ use tepui_model::{
     wire,
 };
 
-/// How far a link has come.
+/// The state of an open link to a master.
 #[derive(Debug, Default)]
 pub(crate) struct MasterLinkState {
-    /// That its master leads; 0 when it did not say.
+    /// The master's leader term, or 0 if it sent none.
     term: u64,
 }
 
-/// When to register again.
+/// Exponential backoff between registration attempts.
 #[derive(Debug, Default)]
 pub(crate) struct RegistrationBackoff {
-    /// Bound of the next wait; doubles with each try that is not answered.
+    /// Upper limit of the next delay. Doubles with each unanswered attempt.
     max_delay: Duration,
     next_attempt_at: Option<Instant>,
 }
 
-/// Refusals one after the other.
+/// Consecutive registration rejections, counted for backoff.
 #[derive(Debug, Default)]
 pub(crate) struct RegistrationRejections {
-    /// Of the master that refuses: another leader may know better.
+    /// The rejecting leader's term. The count resets for a new leader, which may decide
+    /// differently.
     term: u64,
     count: u32,
 }
 
-/// How long a registered link lives without a word of the master.
+/// Detects a master that has gone silent on the registered link.
 #[derive(Debug, Default)]
 pub(crate) struct PingTimer {
-    /// As the master said; zero when it did not.
+    /// The total ping timeout set by the master; zero if it set none.
     timeout: Duration,
     deadline: Option<Instant>,
 }
@@ -46,9 +47,9 @@ impl Machine {
     pub(crate) fn handle_link_up(&mut self, link: LinkId, term: u64) {
         self.links.insert(link, MasterLinkState { term });
         if let Some(current) = self.registered_link.filter(|_| term != 0) {
-            // One leader may be reached by several links: by several of its names, or while
-            // the end of an older link is not known yet. An older leader may think that it
-            // still is one.
+            // Several links can lead to the same leader: through different addresses, or while an
+            // old link is not yet known to be closed. A deposed leader may also still believe that
+            // it leads.
             if term <= self.term_of(current) {
                 return;
             }
@@ -56,7 +57,7 @@ impl Machine {
         }
         if self.recovered {
             if term != 0 {
-                // Invited by somebody who has not refused to answer yet.
+                // This leader has not ignored an attempt yet, so reset the backoff.
                 self.registration = RegistrationBackoff::default();
             }
             self.register(link);
@@ -77,7 +78,7 @@ impl Machine {
         self.links.get(&link).map_or(0, |it| it.term)
     }
 
-    /// A link to the newest leader.
+    /// Returns a link to the leader with the highest term.
     fn newest_leader_link(&self) -> Option<LinkId> {
         let newest = self.links.iter().max_by_key(|(_, it)| it.term);
         newest.map(|(link, _)| *link)
@@ -90,7 +91,8 @@ impl Machine {
         self.operation_update_manager.clear();
     }
 
-    /// The containers of an earlier life are known: now the agent can say what it has.
+    /// Registers on every link to the leader with the highest term. Requires container recovery to
+    /// have finished, so that the reported tasks are accurate.
     pub(crate) fn register_with_newest_leader(&mut self) {
         let newest = self.newest_leader_link().map(|it| self.term_of(it));
         let leaders = self.links.iter().filter(|(_, it)| Some(it.term) == newest);
@@ -108,7 +110,7 @@ impl Machine {
             Duration::ZERO => factor * 2,
             max_delay => (max_delay * 2).min(backoff_limit),
         };
-        // Full jitter spreads the agents of a cluster.
+        // Full jitter spreads out the registrations of a cluster's agents.
         let wait = self
             .registration
             .max_delay
@@ -117,7 +119,8 @@ impl Machine {
         let term = self.term_of(to);
         let was_registered =
             !self.state.identity.agent_id.is_empty() && !self.state.fence.cluster_id.is_empty();
-        // Once: a master that does not answer to a digest is told everything.
+        // Only the first attempt sends a digest. If the master does not respond, send the full
+        // state.
         if is_first_attempt && was_registered && term != 0 {
             let attach = self.attach_message(term);
             self.send_to_master(to, agent_message::Kind::Attach(attach));
@@ -228,7 +231,8 @@ impl Machine {
         }
     }
 
-    /// Totals after reservations and volumes; those it was started with at first.
+    /// Returns the total resources with reservations and volumes applied, or the configured
+    /// resources if no totals are checkpointed yet.
     pub(crate) fn total_resources(&self) -> Vec<wire::Resource> {
         let checkpointed = self.state.total.clone();
         checkpointed.unwrap_or_else(|| self.options.info.resources.clone())
@@ -254,7 +258,7 @@ impl Machine {
         self.ping_timer.deadline
     }
 
-    /// A master that has fallen silent is looked for anew.
+    /// Drops the registration and reconnects if the ping timeout has expired.
     pub(crate) fn reconnect_on_ping_timeout(&mut self) {
         let Some(link) = self.registered_link else {
             return;
@@ -267,7 +271,7 @@ impl Machine {
         }
     }
 
-    /// Any word of the leader counts: it is there.
+    /// Restarts the ping timeout. Any message from the leader proves that it is alive.
     pub(crate) fn reset_ping_timer(&mut self, from: LinkId) {
         if self.registered_link == Some(from) && !self.ping_timer.timeout.is_zero() {
             self.ping_timer.deadline = Some(self.now + self.ping_timer.timeout);
@@ -283,7 +287,7 @@ impl Machine {
         if self.rejections.term != term {
             self.rejections = RegistrationRejections { term, count: 0 };
         }
-        // What a master refuses it refuses again, until somebody changes something.
+        // Back off: the master will keep rejecting the agent until an operator changes something.
         let timeouts = &self.options.timeouts;
         let multiplier = 2_u32.saturating_pow(self.rejections.count);
         let after = timeouts.registration_backoff.saturating_mul(multiplier);
@@ -295,7 +299,8 @@ impl Machine {
     pub(crate) fn handle_registered(&mut self, from: LinkId, registered: link::Registered) {
         let current_id = &self.state.identity.agent_id;
         if !current_id.is_empty() && *current_id != registered.agent_id {
-            // A new id: the master has forgotten the old one, its tasks are lost there.
+            // A new ID means that the master has forgotten the old agent and considers its tasks
+            // lost.
             let tasks: Vec<_> = self.state.tasks.keys().cloned().collect();
             self.kill_all_executors();
             for key in tasks {
@@ -333,13 +338,13 @@ impl Machine {
             }),
         );
         if is_registered_link && !connected {
-            // The master has given this link up.
+            // The master considers this link disconnected.
             self.lose_registration();
             self.register(from);
         }
     }
 
-    /// SIGUSR1: everything ends, and the master forgets the agent.
+    /// Handles SIGUSR1: asks the master to remove the agent, then shuts down.
     pub(crate) fn unregister(&mut self) {
         if let Some(link) = self.registered_link {
             self.send_to_master(link, agent_message::Kind::Unregister(link::Unregister {}));
@@ -347,7 +352,7 @@ impl Machine {
         self.shut_down("the agent was asked to unregister (SIGUSR1)".to_owned());
     }
 
-    /// Kills everything and ends the process. The id is not used again.
+    /// Kills all tasks and executors, and exits. The agent ID is not reused.
     pub(crate) fn shut_down(&mut self, reason: String) {
         self.kill_all_executors();
         let tasks: Vec<_> = self.state.tasks.keys().cloned().collect();
@@ -358,8 +363,8 @@ impl Machine {
         self.push_process_command(ProcessCommand::Exit(reason));
     }
 
-    /// Takes another identity. With another id come other commands: they are counted anew, and that
-    /// the agent of before was to be emptied is over.
+    /// Checkpoints a new identity. If the agent ID changes, the command sequence restarts at zero
+    /// and any drain of the old agent is canceled.
     fn set_identity(&mut self, identity: link::Identity) {
         if self.state.identity.agent_id != identity.agent_id {
             self.record(Kind::CommandsDone(link::CommandsDone { up_to: 0 }));

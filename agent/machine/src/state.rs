@@ -1,4 +1,4 @@
-//! What an agent knows: the fold of its checkpoint records.
+//! The agent's checkpointed state, built by replaying its checkpoint records.
 
 use crate::{
     executors::{ContainerTree, ExecutorKey, command_executor_records, is_command_executor},
@@ -10,23 +10,25 @@ use std::{
 };
 use tepui_model::{link, link::record::Kind, log, wire};
 
-/// A task with its stream of updates.
+/// A task on this agent, with its status update stream.
 #[derive(Clone, Debug)]
 pub struct TrackedTask {
-    /// As launched.
+    /// The launch parameters.
     pub launched: link::LaunchedTask,
-    /// Where it stands.
+    /// The current state, kill flags and check results.
     pub progress: link::TaskProgress,
-    /// Updates that are not acknowledged yet, encoded, oldest first.
+    /// The status update stream: unacknowledged updates, encoded, oldest first.
     pub pending_updates: VecDeque<bytes::Bytes>,
-    /// Every status, consecutive equal states collapsed; for endpoints.
+    /// Status history for the HTTP endpoints. Of consecutive statuses with the same state, only the
+    /// last is kept.
     pub statuses: Vec<wire::TaskStatus>,
-    /// Uuids of the last ones that its executor has sent: it repeats what was not acknowledged to it.
+    /// UUIDs of the latest updates, for deduplication: a custom executor resends unacknowledged
+    /// updates.
     pub(crate) recent_update_uuids: VecDeque<bytes::Bytes>,
     summary: OnceLock<TaskSummary>,
 }
 
-/// Uuids remembered for each task under an executor.
+/// Number of update UUIDs remembered per task of a custom executor.
 const MAX_RECENT_UPDATE_UUIDS: usize = 64;
 
 impl TrackedTask {
@@ -36,10 +38,10 @@ impl TrackedTask {
     }
 }
 
-/// Names a task: framework and task id.
+/// Identifies a task: framework ID and task ID.
 pub type TaskKey = (String, String);
 
-/// Everything that survives the process.
+/// The state that survives an agent restart.
 #[derive(Clone, Debug, Default)]
 pub struct AgentState {
     pub(crate) identity: link::Identity,
@@ -49,43 +51,44 @@ pub struct AgentState {
     pub(crate) total: Option<Vec<wire::Resource>>,
     pub(crate) frameworks: BTreeMap<String, wire::FrameworkInfo>,
     pub(crate) framework_payloads: BTreeMap<String, bytes::Bytes>,
-    /// Also those that are forgotten but for their completed tasks; for endpoints.
+    /// Framework infos for the HTTP endpoints, including frameworks that have only completed tasks
+    /// left.
     pub(crate) seen_frameworks: BTreeMap<String, wire::FrameworkInfo>,
     pub(crate) executors: BTreeMap<ExecutorKey, link::KnownExecutor>,
     pub(crate) containers: ContainerTree,
     pub(crate) tasks: BTreeMap<TaskKey, TrackedTask>,
-    /// Ids of tasks under executors of frameworks.
+    /// Task IDs of each custom executor.
     tasks_by_executor: BTreeMap<ExecutorKey, BTreeSet<String>>,
-    /// Bytes of the descriptions of each framework's tasks and executors.
+    /// Total size of each framework's `TaskInfo` and `ExecutorInfo` payloads.
     info_bytes_by_framework: BTreeMap<String, usize>,
-    /// Ended and acknowledged, oldest first; bounded.
+    /// A bounded history of terminated, fully acknowledged tasks, oldest first.
     pub(crate) completed: VecDeque<TrackedTask>,
-    /// Bytes of their descriptions.
+    /// Approximate size of `completed`.
     completed_bytes: usize,
     pub(crate) operations: BTreeMap<String, link::PendingOperation>,
     pub(crate) draining: Option<link::Draining>,
-    /// `host:port` of every master.
+    /// The `host:port` of every master.
     pub(crate) masters: Vec<String>,
 }
 
-/// Completed tasks remembered, over all frameworks (Mesos: 200 per executor).
+/// Maximum number of completed tasks kept across all frameworks (Mesos keeps 200 per executor).
 const MAX_COMPLETED_TASKS: usize = 1000;
-/// Bytes of their descriptions.
+/// Maximum total size of the completed tasks kept.
 const MAX_COMPLETED_BYTES: usize = 64 << 20;
 
-/// Bytes of the descriptions of tasks that are not forgotten, all together and of one framework: a master takes 1 GB
-/// of an agent that registers.
+/// Limits on the total `TaskInfo` and `ExecutorInfo` size, for the whole agent and per framework.
+/// Completed tasks do not count. A master accepts at most 1 GB in a registration.
 const MAX_INFO_BYTES: usize = 768 << 20;
 const MAX_INFO_BYTES_PER_FRAMEWORK: usize = 256 << 20;
 
-/// What a task takes that is over, about.
+/// Returns the approximate memory usage of a completed task.
 fn completed_task_bytes(task: &TrackedTask) -> usize {
     let statuses = task.statuses.iter().map(prost::Message::encoded_len);
     task.launched.task_info_payload.len() + statuses.sum::<usize>()
 }
 
 impl AgentState {
-    /// Applies one record. Total: a record about something unknown changes nothing.
+    /// Applies one record. Never fails: a record that refers to something unknown is ignored.
     pub fn apply(&mut self, record: &link::Record) {
         use prost::Message;
         let Some(kind) = &record.kind else { return };
@@ -177,7 +180,8 @@ impl AgentState {
                 let Some(task) = self.tasks.get_mut(&key) else {
                     return;
                 };
-                // Copied: what is remembered of it must not keep the whole.
+                // Decode from a slice, which copies, so that the retained fields do not keep the
+                // whole payload alive.
                 let status = wire::TaskStatus::decode(&it.status_payload[..]).unwrap_or_default();
                 if task
                     .statuses
@@ -252,7 +256,8 @@ impl AgentState {
         }
     }
 
-    /// Whether these tasks of a framework can be told of together with all others, when the agent registers.
+    /// Returns whether these tasks fit within the size limits that keep the registration message
+    /// small enough.
     pub(crate) fn fits_info_size_limits(&self, framework_id: &str, runs: &[log::RunTask]) -> bool {
         let bytes = |it: &log::RunTask| it.task_info_payload.len() + it.executor_info_payload.len();
         let new_bytes = runs.iter().map(bytes).sum::<usize>();
@@ -266,7 +271,7 @@ impl AgentState {
             && new_bytes + total_bytes <= MAX_INFO_BYTES
     }
 
-    /// Remembers a task that is over, in the place of the oldest ones.
+    /// Adds a task to the completed history, evicting the oldest ones beyond the limits.
     fn add_completed_task(&mut self, task: TrackedTask) {
         self.completed_bytes += completed_task_bytes(&task);
         self.completed.push_back(task);
@@ -279,7 +284,7 @@ impl AgentState {
         }
     }
 
-    /// The executor of a command task ends with it.
+    /// Removes a command task's implicit executor and container.
     fn remove_command_executor(&mut self, launched: &link::LaunchedTask) {
         let key = (launched.framework_id.clone(), launched.executor_id.clone());
         if !launched.under_executor && self.executors.get(&key).is_some_and(is_command_executor) {
@@ -288,7 +293,7 @@ impl AgentState {
         }
     }
 
-    /// Drops a framework of which nothing is shown any more.
+    /// Drops a framework from `seen_frameworks` once it has neither active nor completed tasks.
     fn prune_seen_framework(&mut self, framework_id: &str) {
         let mut completed = self.completed.iter();
         if !self.has_tasks_of(framework_id)
@@ -298,8 +303,8 @@ impl AgentState {
         }
     }
 
-    /// The shortest list of records with the same fold, but for completed tasks, which are
-    /// remembered for people only.
+    /// Returns a minimal list of records that rebuilds this state. Completed tasks are omitted,
+    /// since they are only informational.
     pub fn snapshot(&self) -> Vec<link::Record> {
         let mut records = vec![
             Kind::Identity(self.identity.clone()),
@@ -344,7 +349,7 @@ impl AgentState {
         records.into_iter().map(record).collect()
     }
 
-    /// Tasks of a framework.
+    /// Returns the keys of a framework's tasks.
     pub(crate) fn tasks_of(&self, framework_id: &str) -> Vec<TaskKey> {
         let keys = self.tasks.keys();
         keys.filter(|(owner, _)| owner == framework_id)
@@ -352,7 +357,7 @@ impl AgentState {
             .collect()
     }
 
-    /// Whether a framework has tasks.
+    /// Returns whether a framework has any tasks.
     pub(crate) fn has_tasks_of(&self, framework_id: &str) -> bool {
         let first = (framework_id.to_owned(), String::new());
         let mut range = self.tasks.range(first..);
@@ -361,7 +366,7 @@ impl AgentState {
             .is_some_and(|((owner, _), _)| owner == framework_id)
     }
 
-    /// The executor whose own container this is.
+    /// Returns the executor whose top-level container has this ID.
     fn executor_by_container(
         &self,
         container_id: &str,
@@ -375,26 +380,26 @@ impl AgentState {
         (executor.container_id == container_id).then_some((key, executor))
     }
 
-    /// The command task that runs in this container: its executor has its name.
+    /// Returns the command task that runs in this container. Its task ID equals its executor ID.
     pub(crate) fn command_task_by_container(&self, container_id: &str) -> Option<TaskKey> {
         let (key, executor) = self.executor_by_container(container_id)?;
         (is_command_executor(executor) && self.tasks.contains_key(&key)).then_some(key)
     }
 
-    /// The executor of a framework that runs in this container.
+    /// Returns the custom executor that runs in this container.
     pub(crate) fn custom_executor_by_container(&self, container_id: &str) -> Option<ExecutorKey> {
         let (key, executor) = self.executor_by_container(container_id)?;
         (!is_command_executor(executor)).then_some(key)
     }
 
-    /// An executor of a framework.
+    /// Returns the executor with this key, unless it belongs to a command task.
     pub(crate) fn custom_executor(&self, key: &ExecutorKey) -> Option<&link::KnownExecutor> {
         self.executors
             .get(key)
             .filter(|it| !is_command_executor(it))
     }
 
-    /// All executors of frameworks.
+    /// Iterates over all custom executors.
     pub(crate) fn custom_executors(
         &self,
     ) -> impl Iterator<Item = (&ExecutorKey, &link::KnownExecutor)> {
@@ -403,14 +408,14 @@ impl AgentState {
             .filter(|(_, it)| !is_command_executor(it))
     }
 
-    /// Their names, for those who change them one by one.
+    /// Returns the keys of all custom executors, for callers that modify the state while iterating.
     pub(crate) fn custom_executor_keys(&self) -> Vec<ExecutorKey> {
         self.custom_executors()
             .map(|(key, _)| key.clone())
             .collect()
     }
 
-    /// Tasks under an executor of a framework that have not ended.
+    /// Returns the non-terminal tasks of a custom executor.
     pub(crate) fn active_tasks_of(&self, executor: &ExecutorKey) -> Vec<TaskKey> {
         let ids = self.tasks_by_executor.get(executor).into_iter().flatten();
         let keys = ids.map(|id| (executor.0.clone(), id.clone()));
@@ -418,7 +423,7 @@ impl AgentState {
             .collect()
     }
 
-    /// The container that a task runs in.
+    /// Returns the container that a task runs in.
     pub(crate) fn container_of(&self, key: &TaskKey) -> Option<&link::KnownContainer> {
         self.containers
             .get(&self.tasks.get(key)?.launched.container_id)

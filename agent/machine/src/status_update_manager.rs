@@ -1,4 +1,10 @@
-//! Streams of status updates: one per task, reliable and in order.
+//! The status update manager: delivers task and operation status updates to the master, reliably
+//! and in order (Mesos: `TaskStatusUpdateManager`).
+//!
+//! Each task has a checkpointed stream of updates. The oldest is retried with exponential backoff
+//! until it is acknowledged;
+//! [`StatusUpdateManager`](crate::status_update_retries::StatusUpdateManager) tracks the updates in
+//! flight.
 
 use crate::{
     machine::Machine,
@@ -9,15 +15,16 @@ use crate::{
 use prost::Message;
 use tepui_model::{link, link::agent_message, link::record::Kind, time::Instant, truncate, wire};
 
-/// Updates of a task that wait for acknowledgements, and their bytes. Beyond that only its states are kept for its
-/// framework; what its checks have found since then it hears when it has acknowledged the others.
+/// Limits on the number and total size of a task's unacknowledged updates. Beyond them, only state
+/// changes are queued. The latest check results follow once the framework has acknowledged the
+/// backlog.
 const MAX_PENDING_UPDATES: usize = 100;
 const MAX_PENDING_UPDATE_BYTES: usize = 4 << 20;
 
-/// Data of an update that stays when there is little room.
+/// Maximum size of an update's `data` while the stream is backlogged or the disk is full.
 const MAX_DATA_BYTES_UNDER_PRESSURE: usize = 4096;
 
-/// Leaves out the data of a status that has more than `most` bytes of it, and says so.
+/// Removes a status's `data` if it exceeds `max_bytes`, and notes that in the status message.
 pub fn drop_oversized_data(status: &mut wire::TaskStatus, max_bytes: usize) {
     if let Some(data) = status.data.take_if(|it| it.len() > max_bytes) {
         let original = status.message.take().unwrap_or_default();
@@ -29,13 +36,13 @@ pub fn drop_oversized_data(status: &mut wire::TaskStatus, max_bytes: usize) {
 }
 
 impl TrackedTask {
-    /// Whether its newest state is a terminal one.
+    /// Returns whether the task's latest state is terminal.
     pub fn is_terminal(&self) -> bool {
         let state = wire::TaskState::try_from(self.progress.state);
         state.is_ok_and(tepui_model::task::is_terminal)
     }
 
-    /// Whether nobody reads what is said of it.
+    /// Returns whether the task's unacknowledged updates have reached the count or size limit.
     pub(crate) fn is_backlogged(&self) -> bool {
         let bytes = self
             .pending_updates
@@ -47,8 +54,8 @@ impl TrackedTask {
 }
 
 impl Machine {
-    /// Appends a status to the task's stream; sends it when it is the only one. Statuses
-    /// after a terminal one do not count.
+    /// Appends a status to the task's stream and sends it if the agent is registered. Statuses
+    /// after a terminal one are ignored.
     pub(crate) fn enqueue_status_update(&mut self, key: &TaskKey, mut status: wire::TaskStatus) {
         let Some(task) = self.state.tasks.get(key) else {
             return;
@@ -74,10 +81,10 @@ impl Machine {
         status.agent_id = Some(wire::AgentId {
             value: self.state.identity.agent_id.clone(),
         });
-        // An executor of a framework says itself when, and under which uuid.
+        // Keep the timestamp and UUID if a custom executor has set them.
         let now = self.wall.as_secs();
         status.timestamp = status.timestamp.or(Some(now));
-        // It may quote what a framework or a server said.
+        // The message may quote arbitrarily long text from a framework or server.
         status.message = status
             .message
             .map(|it| truncate::truncate_str(&it, truncate::MAX_MESSAGE).into_owned());
@@ -96,8 +103,8 @@ impl Machine {
         }
     }
 
-    /// Sends the newest update of a task while others wait for their acknowledgements: the master keeps it until
-    /// its turn has come, or forgets it, and then it is sent again.
+    /// Sends a task's newest update while earlier ones are still unacknowledged. The master buffers
+    /// it until its turn. If the master drops it, it is resent once it is the oldest.
     fn send_update_ahead(&mut self, key: &TaskKey) {
         let (Some(link), Some(task)) = (self.registered_link, self.state.tasks.get(key)) else {
             return;
@@ -113,7 +120,7 @@ impl Machine {
         self.send_to_master(link, agent_message::Kind::NextUpdate(next));
     }
 
-    /// Sends the oldest update of a task and begins to wait for its acknowledgement.
+    /// Sends a task's oldest update and starts its retry timer.
     fn send_oldest_update(&mut self, key: &TaskKey) {
         let interval = self.options.timeouts.retry_min;
         let Some(link) = self.registered_link else {
@@ -149,14 +156,14 @@ impl Machine {
         }
     }
 
-    /// Whether no update of a task waits for its acknowledgement.
+    /// Returns whether all of a task's updates have been acknowledged.
     fn is_stream_empty(&self, key: &TaskKey) -> bool {
         let task = self.state.tasks.get(key);
         task.is_some_and(|it| it.pending_updates.is_empty())
     }
 
-    /// An acknowledgement; one of anything but the head is ignored. `next` is the update of which the framework
-    /// is told already.
+    /// Handles an acknowledgement, ignoring it unless it is for the oldest update. `next` is the
+    /// UUID of the following update, if the master has already forwarded that to the framework.
     pub(crate) fn handle_update_acknowledgement(
         &mut self,
         key: &TaskKey,
@@ -181,7 +188,7 @@ impl Machine {
         if state.is_ok_and(tepui_model::task::is_terminal) {
             self.forget_task(key);
         } else if self.is_stream_empty(key) && self.throttled_tasks.remove(key) {
-            // What was left out comes with the executor's next subscription.
+            // The executor resends the throttled updates when it resubscribes.
             let executor = self.state.tasks.get(key);
             let executor = executor.map(|it| (key.0.clone(), it.launched.executor_id.clone()));
             executor
@@ -198,7 +205,7 @@ impl Machine {
         }
     }
 
-    /// Whether the oldest update of a task is the one with this uuid.
+    /// Returns whether the task's oldest update is `next`, which the master has already forwarded.
     fn is_oldest_update_forwarded(&self, key: &TaskKey, next: &[u8]) -> bool {
         let head = self
             .state
@@ -210,7 +217,8 @@ impl Machine {
             && head.is_some_and(|it| status_uuid(it) == next)
     }
 
-    /// The task is over for everybody: its container's remains can go.
+    /// Completes a task that needs no further updates, and removes its container if it is a command
+    /// task.
     pub(crate) fn forget_task(&mut self, key: &TaskKey) {
         let Some(task) = self.state.tasks.get(key) else {
             return;
@@ -230,7 +238,8 @@ impl Machine {
         self.forget_framework_if_idle(&key.0);
     }
 
-    /// Who has neither tasks nor executors here is told of again with the next task.
+    /// Forgets a framework that has no tasks or executors on this agent. Its info is sent again
+    /// with its next task.
     pub(crate) fn forget_framework_if_idle(&mut self, framework_id: &str) {
         let is_known = self.state.framework_payloads.contains_key(framework_id);
         let has_executors = self
@@ -281,7 +290,7 @@ impl Machine {
 
     // ------------------------------------------------------------ retries
 
-    /// The agent is registered (again): every head goes out at once.
+    /// Resends the oldest update of every task, and all operation updates, after a registration.
     pub(crate) fn resend_all_updates(&mut self) {
         let tasks: Vec<TaskKey> = self.state.tasks.keys().cloned().collect();
         for key in tasks {
@@ -293,7 +302,7 @@ impl Machine {
         }
     }
 
-    /// One framework is there (again): the heads of its tasks go out at once.
+    /// Resends the oldest update of each of a framework's tasks after the framework resubscribes.
     pub(crate) fn resend_framework_updates(&mut self, framework_id: &str) {
         for key in self.state.tasks_of(framework_id) {
             self.send_oldest_update(&key);
@@ -325,7 +334,7 @@ impl Machine {
     }
 }
 
-/// The uuid of an update; empty when it has none.
+/// Returns the UUID of an encoded status, or an empty value if it has none.
 fn status_uuid(status: &bytes::Bytes) -> bytes::Bytes {
     let status = wire::TaskStatus::decode(status.clone());
     status.ok().and_then(|it| it.uuid).unwrap_or_default()

@@ -1,11 +1,14 @@
-//! What is in flight: found by its name, and by when it is sent again. Every step looks whether
-//! something is due, and thousands may be in flight.
+//! The [`StatusUpdateManager`]: in-flight status updates and their retry timers.
+//!
+//! Timers are indexed by deadline as well as by key, because every step checks for due retries and
+//! thousands of updates may be in flight. Sending and acknowledgement handling are in
+//! `status_update_manager.rs`.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::time::Instant;
 
-/// Something in flight: when to send it again, and how long it waited last.
+/// The retry timer of an in-flight update: its deadline and current backoff interval.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RetryTimer {
     pub(crate) deadline: Instant,
@@ -13,7 +16,7 @@ pub(crate) struct RetryTimer {
 }
 
 impl RetryTimer {
-    /// Just sent.
+    /// Starts the timer for an update that was just sent.
     pub(crate) fn start(now: Instant, interval: Duration) -> RetryTimer {
         RetryTimer {
             deadline: now + interval,
@@ -22,16 +25,17 @@ impl RetryTimer {
     }
 }
 
-/// All that is in flight of one kind.
+/// Tracks which status updates await acknowledgement and when each is retried. The agent has one
+/// for tasks and one for operations; the updates themselves are in the checkpointed state.
 #[derive(Debug, Default)]
 pub(crate) struct StatusUpdateManager<K> {
     by_key: BTreeMap<K, RetryTimer>,
-    /// The same, in order of time.
+    /// The keys of `by_key`, ordered by deadline.
     by_deadline: BTreeSet<(Instant, K)>,
 }
 
 impl<K: Clone + Ord> StatusUpdateManager<K> {
-    /// Puts it in the place of what was known of it.
+    /// Sets the retry timer for a key, replacing any existing one.
     pub(crate) fn schedule_retry(&mut self, key: &K, retry: RetryTimer) {
         self.remove(key);
         self.by_key.insert(key.clone(), retry);
@@ -57,12 +61,12 @@ impl<K: Clone + Ord> StatusUpdateManager<K> {
         self.by_key.keys()
     }
 
-    /// When the next one is due.
+    /// Returns the earliest retry deadline.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
-    /// All that are due, in order of their names.
+    /// Returns all retries that are due, ordered by key.
     pub(crate) fn due_retries(&self, now: Instant) -> Vec<(K, RetryTimer)> {
         let due = self
             .by_deadline

@@ -1,29 +1,30 @@
-//! What statuses say of a task's description. A description may be long, and checks may find something new ten times a
-//! second each: so it is read once.
+//! The `TaskInfo` fields that status updates need. They are decoded once and cached, because a
+//! `TaskInfo` can be large and each check can produce ten new results per second.
 
 use prost::Message;
 use tepui_model::wire::{self, check_info::Type};
 
-/// Bytes that a status says of a network. With a container's addresses and id that is less than masters keep.
+/// Maximum encoded size of the `NetworkInfo` in a status. Together with the container's addresses
+/// and ID, this stays below the size that masters store.
 const MAX_NETWORK_INFO_BYTES: usize = 60 << 10;
 
-/// The part of a description that statuses need.
+/// The fields of a `TaskInfo` that status updates need.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TaskSummary {
     pub has_health_check: bool,
-    /// Whom its command names.
+    /// The user set in the task's `CommandInfo`.
     pub user: Option<String>,
-    /// It has a container of its own making, in which others may be known than on the machine.
+    /// Whether the task has a `ContainerInfo`, in which case its users may differ from the host's.
     pub has_container: bool,
     pub check_type: Option<Type>,
-    /// Names of the probes, and whether they count for health.
+    /// The name of each probe, and whether it affects the task's health.
     pub probes: Vec<(String, bool)>,
-    /// The first network that the task names, as the framework wrote it.
+    /// The task's first `NetworkInfo`, as the framework sent it; `None` if absent or oversized.
     pub network: Option<Box<wire::NetworkInfo>>,
 }
 
 impl TaskSummary {
-    /// Of an encoded `TaskInfo`.
+    /// Builds the summary from an encoded `TaskInfo`.
     pub fn decode(payload: &bytes::Bytes) -> TaskSummary {
         let info = wire::TaskInfo::decode(payload.clone()).unwrap_or_default();
         let has_container = info.container.is_some();

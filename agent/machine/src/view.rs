@@ -1,4 +1,4 @@
-//! What endpoints show of an agent.
+//! Builds the read-only view of the agent that the HTTP endpoints serve.
 
 use crate::{
     machine::Machine,
@@ -8,7 +8,7 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::{log, wire};
 
-/// A copy for readers.
+/// Copies the state machine's state into an [`AgentView`].
 pub(crate) fn build_view(machine: &Machine) -> AgentView {
     let state = &machine.state;
     let task_view = |task: &TrackedTask, completed: bool| TaskView {
@@ -54,7 +54,7 @@ pub(crate) fn build_view(machine: &Machine) -> AgentView {
 }
 
 impl Machine {
-    /// A framework's info, also of one that is forgotten but for its completed tasks.
+    /// Returns a framework's info, even if only its completed tasks remain.
     fn seen_framework_info(&self, id: &str) -> wire::FrameworkInfo {
         let last = self.state.seen_frameworks.get(id);
         last.cloned().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What leaves the gate, and when, on a disk that the test plays.
+//! Tests of when the checkpoint barrier releases outputs, using a simulated disk.
 
 use prost::Message as _;
 use std::time::Duration;
@@ -28,7 +28,7 @@ struct TestAgent {
 }
 
 impl TestAgent {
-    /// An agent that is registered and has nothing to say.
+    /// Creates a registered agent with no pending output.
     fn new(max_held_records: usize) -> TestAgent {
         let options = AgentOptions {
             info: wire::AgentInfo::default(),
@@ -76,7 +76,7 @@ impl TestAgent {
         self.barrier.step(self.now, WallTime(0.0), input)
     }
 
-    /// What leaves with an input, in words.
+    /// Passes an input to the state machine, and describes the outputs released.
     fn step_machine(&mut self, input: input::AgentInput) -> String {
         describe_outgoing(&self.step(BarrierInput::Machine(input)))
     }
@@ -97,7 +97,7 @@ impl TestAgent {
         })
     }
 
-    /// A command to run a task.
+    /// Sends a `RunTask` command.
     fn run_task(&mut self, sequence: u64) -> String {
         let run = log::RunTask {
             framework_id: "f".into(),
@@ -116,7 +116,7 @@ impl TestAgent {
         self.send_from_master(master_message::Kind::Ping(link::Ping { connected: true }))
     }
 
-    /// The disk is full, and a task was ordered.
+    /// Launches a task and fails its write, both before and after the reserve is released.
     fn fill_disk(&mut self) {
         assert_eq!(self.run_task(1), "");
         assert_eq!(written_task_count(&self.step(BarrierInput::Flush)), 1);
@@ -131,7 +131,7 @@ impl TestAgent {
     }
 }
 
-/// What leaves, in order.
+/// Describes the released outputs, in order.
 fn describe_outgoing(output: &BarrierOutput) -> String {
     let messages = output
         .outgoing
@@ -151,7 +151,7 @@ fn describe_outgoing(output: &BarrierOutput) -> String {
     messages.chain(containers).collect::<Vec<_>>().join(", ")
 }
 
-/// Tasks whose records are to be written.
+/// Returns the number of task records in the write request.
 fn written_task_count(output: &BarrierOutput) -> usize {
     let Some(DiskRequest::Write { records, .. }) = &output.disk_request else {
         panic!("{output:?}");
@@ -173,7 +173,7 @@ fn outputs_are_held_until_records_are_durable() {
         ),
         ("", 1)
     );
-    // What comes while the disk is busy waits for a sync of its own.
+    // Input that arrives during a write waits for its own fsync.
     assert_eq!(agent.run_task(2), "");
     assert!(agent.step(BarrierInput::Flush).disk_request.is_none());
     let output = agent.step(DONE);
@@ -194,7 +194,7 @@ fn full_disk_releases_reserve_and_rejects_new_tasks() {
     ));
     assert_eq!(written_task_count(&agent.step(DONE)), 1);
     assert_eq!(describe_outgoing(&agent.step(DONE)), "done 1, container");
-    // No new tasks while there is no reserve.
+    // New tasks are rejected while there is no reserve.
     agent.run_task(2);
     let _ = agent.step(BarrierInput::Flush);
     assert_eq!(describe_outgoing(&agent.step(DONE)), "update, done 2");

@@ -1,8 +1,8 @@
-//! Random lives of an agent that dies at any moment, on a disk that may be full: no update is lost,
-//! doubled or invented.
+//! Property test: the agent crashes at random points, on a disk that may be full, and no status
+//! update is lost, duplicated or spurious.
 //!
-//! The disk has what was durable when the agent died: a crash between a step and its sync
-//! takes back the step's records and everything that it wanted to send.
+//! Only durable records survive a crash. A crash between a step and its fsync discards the step's
+//! records and all of its outgoing messages.
 
 use proptest::prelude::*;
 use prost::Message;
@@ -20,7 +20,7 @@ use tepui_agent_machine::{
     output::{ContainerCommand, Outgoing},
 };
 
-/// What happens next.
+/// A randomly generated test step.
 #[derive(Debug, Clone)]
 enum TestEvent {
     Run,
@@ -30,15 +30,15 @@ enum TestEvent {
     Acknowledge(usize),
     Wait(u64),
     BreakLink,
-    /// The agent dies; with `true` before what the last step wrote was durable.
+    /// The agent crashes; if `true`, before the last step's records are durable.
     Crash(bool),
-    /// The disk is full but for the reserve, or has room again.
+    /// The disk fills up except for the reserve (`true`), or has free space again.
     DiskFull(bool),
 }
 
-/// Records that fit into the reserve.
+/// Number of records that fit in the reserve.
 const RESERVE_RECORDS: usize = 12;
-/// Records of a log that is written anew.
+/// Number of records above which the log is compacted.
 const COMPACTION_THRESHOLD: usize = 60;
 
 fn event_strategy() -> impl Strategy<Value = TestEvent> {
@@ -55,7 +55,8 @@ fn event_strategy() -> impl Strategy<Value = TestEvent> {
     ]
 }
 
-/// How a container stands, outside of the agent: containers survive it.
+/// The actual state of a container. It is kept outside the agent, because containers survive a
+/// crash.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum ContainerState {
     Launched,
@@ -63,30 +64,29 @@ enum ContainerState {
     Exited(bool),
 }
 
-/// The world around the agent: disk, containers, and the master with its framework.
+/// The agent and its simulated environment: disk, containers, master and framework.
 struct TestCluster {
     barrier: CheckpointBarrier,
     disk: Vec<link::Record>,
     disk_full: bool,
-    /// Records that still fit on a full disk.
+    /// Number of records that still fit on the full disk.
     free_records: usize,
     now: u64,
     containers: BTreeMap<String, ContainerState>,
-    /// Commands that the agent has not confirmed.
     unconfirmed_commands: Vec<log::Command>,
     sequence: u64,
-    /// Latest unacknowledged update of each task that the master has seen.
+    /// The latest unacknowledged update that the master has received for each task.
     unacknowledged: BTreeMap<String, wire::TaskStatus>,
-    /// Updates that the master keeps for when their turn has come, each behind the one with this uuid.
+    /// Updates that the master buffers until their turn, each with the UUID of its predecessor.
     buffered_updates: BTreeMap<String, Vec<(bytes::Bytes, wire::TaskStatus)>>,
-    /// States acknowledged by task, in order, and all uuids acknowledged.
+    /// The acknowledged states of each task, in order, and all acknowledged UUIDs.
     history: BTreeMap<String, Vec<TaskState>>,
     acknowledged: BTreeSet<Vec<u8>>,
     launched_tasks: Vec<String>,
-    /// How containers really ended.
+    /// Whether each terminated container actually succeeded.
     actual_outcomes: BTreeMap<String, bool>,
     kills: BTreeSet<String>,
-    /// Lives of the agent; each draws another seed, as the shell does.
+    /// Number of agent restarts. Each uses a new seed, as the I/O shell does.
     restarts: u64,
 }
 
@@ -142,7 +142,7 @@ impl TestCluster {
         output
     }
 
-    /// An input whose effects reach the disk and the world, if the disk takes them.
+    /// Processes an input and flushes it, delivering its outputs if the disk accepts the records.
     fn process_input(&mut self, input: AgentInput) {
         for input in [
             checkpoint_barrier::BarrierInput::Machine(input),
@@ -218,7 +218,7 @@ impl TestCluster {
                         .status_payload;
                     let status = wire::TaskStatus::decode(status).expect("valid TaskStatus");
                     let id = status.task_id.value.clone();
-                    // It may forget any of them.
+                    // The master may drop any buffered update.
                     if status.uuid().first().is_none_or(|it| it % 3 != 0) {
                         self.buffered_updates
                             .entry(id)
@@ -309,7 +309,7 @@ impl TestCluster {
                 }));
             }
             TestEvent::Kill(index) => {
-                // The master kills no task that it knows to have ended.
+                // The master does not kill a task that it knows is terminal.
                 if let Some(id) = self.task_id_at(index).filter(|id| !self.is_terminal(id)) {
                     self.kills.insert(id.clone());
                     self.send_command(log::command::Kind::Kill(log::Kill {
@@ -360,7 +360,8 @@ impl TestCluster {
             }
             TestEvent::Crash(before_sync) => {
                 if before_sync {
-                    // What never reached the disk never left.
+                    // The disk request is never executed, so the outputs that depend on it are
+                    // never sent.
                     self.now += 1_000_000_000;
                     for input in [
                         checkpoint_barrier::BarrierInput::Machine(AgentInput::Tick),
@@ -397,7 +398,7 @@ impl TestCluster {
             return;
         };
         let uuid = status.uuid.clone().expect("update has a UUID");
-        // The same update again: the acknowledgement was lost, or the retry came first.
+        // Ignore duplicates, which occur when an acknowledgement is lost or a retry overtakes it.
         if self.acknowledged.insert(uuid.to_vec()) {
             self.history
                 .entry(id.to_owned())
@@ -428,7 +429,7 @@ impl TestCluster {
         last.is_some_and(|it| tepui_agent_machine::model::task::is_terminal(*it))
     }
 
-    /// Lets everything end that still can, and everything be acknowledged.
+    /// Runs all remaining tasks to completion and acknowledges all updates.
     fn run_to_completion(&mut self) {
         self.disk_full = false;
         for _ in 0..20 {
@@ -442,7 +443,7 @@ impl TestCluster {
     }
 }
 
-/// An agent with its gate, and the log if it has to be written anew.
+/// Recovers an agent. Returns its barrier, and the records to replace the log with, if any.
 fn recover_agent(
     disk: Vec<link::Record>,
     now: u64,
@@ -492,19 +493,19 @@ proptest! {
             prop_assert!(last.as_ref().is_some_and(terminal), "{id} is not terminal: {history:?}");
             let ends = history.iter().filter(|it| terminal(it)).count();
             prop_assert_eq!(ends, 1, "{}: {:?}", id, history);
-            // STARTING, RUNNING, the end: each once, in this order.
+            // TASK_STARTING, TASK_RUNNING and the terminal state each occur once, in this order.
             let before: Vec<TaskState> = history[..history.len() - 1].to_vec();
             let whole = [TaskState::TaskStarting, TaskState::TaskRunning];
             prop_assert!(
                 before.is_empty() || before == whole,
                 "{}: {:?}", id, history
             );
-            // A task that was not killed ends as its container did.
+            // The terminal state of a task that was not killed matches its container's outcome.
             if !cluster.kills.contains(id) {
                 let expected = match cluster.actual_outcomes.get(&format!("c-{id}")) {
                     Some(true) => TaskState::TaskFinished,
                     Some(false) => TaskState::TaskFailed,
-                    // Refused on a full disk.
+                    // The task was rejected because the disk was full.
                     None => TaskState::TaskLost,
                 };
                 prop_assert_eq!(last, Some(expected), "{}: {:?}", id, history);

@@ -1,7 +1,7 @@
-//! Scenario files: commands in, the whole trace out.
+//! Scenario tests: runs the commands in each file and compares the full output trace.
 //!
-//! Each `.txt` below `scenarios/` is a list of commands; the lines behind `>` are what the
-//! machine answered. `UPDATE=1 cargo test -p tepui-agent-machine` writes them anew.
+//! Each `.txt` file in `scenarios/` is a list of commands; lines that start with `>` are the state
+//! machine's expected output. `UPDATE=1 cargo test -p tepui-agent-machine` regenerates them.
 
 use prost::Message;
 use std::{fmt::Write, path::Path, time::Duration};
@@ -22,14 +22,14 @@ use tepui_agent_machine::{
     output::{AgentOutput, ContainerCommand, ProcessCommand, SubscriptionCommand},
 };
 
-/// An agent with its disk, which outlives it.
+/// An agent and its disk, which survives restarts.
 struct TestAgent {
     machine: Machine,
     disk: Vec<link::Record>,
     now: u64,
     boot_id: String,
     term: u64,
-    /// The link that commands are about.
+    /// The link that scenario commands apply to.
     link: LinkId,
     resources: String,
 }
@@ -121,7 +121,7 @@ impl TestAgent {
         })
     }
 
-    /// A new process on the same disk.
+    /// Restarts the agent from the same disk.
     fn restart(&mut self) -> String {
         let wall = WallTime(self.now as f64 / 1e9);
         let options = options(&self.boot_id, &self.resources);
@@ -134,7 +134,7 @@ impl TestAgent {
         }
     }
 
-    /// Uuids of the updates of a task, oldest first.
+    /// Returns the UUIDs of a task's unacknowledged updates, oldest first.
     fn pending_update_uuids(&self, task: &str) -> Vec<bytes::Bytes> {
         let snapshot = self.machine.snapshot();
         let updates = snapshot.iter().filter_map(|it| match &it.kind {
@@ -247,7 +247,7 @@ impl TestAgent {
                     ..Default::default()
                 })))
             }
-            // As a master of release 343276d sends it for a lagging framework.
+            // A master of release 343276d sends this for a lagging framework.
             "run-without-starting" => {
                 let run = log::RunTask {
                     without_starting: true,
@@ -262,7 +262,7 @@ impl TestAgent {
                 };
                 self.send_from_master(command(log::command::Kind::RunTask(run)))
             }
-            // `runs`: the master has the executor running.
+            // `runs`: the master considers the executor to be running.
             "run-under" => {
                 let run = log::RunTask {
                     executor_runs: words.get(4) == Some(&"runs"),
@@ -295,7 +295,8 @@ impl TestAgent {
                     data: words[2].as_bytes().to_vec().into(),
                 },
             )),
-            // An executor, where it listens, its tasks, and what it said of them: `t` or `t=TASK_RUNNING`.
+            // Arguments: executor ID, subscription ID, then its tasks, each with an optional
+            // unacknowledged update (`t` or `t=TASK_RUNNING`).
             "listens" => {
                 let updates = words[3..].iter().filter(|it| it.contains('='));
                 let tasks = words[3..].iter().map(|it| it.split('=').next());
@@ -340,7 +341,7 @@ impl TestAgent {
                     task_id: words[1].into(),
                 }))
             }
-            // `told`: the framework is told of the next one already.
+            // `told`: the master has already forwarded the next update to the framework.
             "ack" => {
                 let mut updates = self.pending_update_uuids(words[1]).into_iter();
                 let uuid = updates.next().unwrap_or_default();
@@ -474,7 +475,7 @@ impl TestAgent {
     }
 }
 
-/// What an agent of this version has left on its disk: records, each behind its length.
+/// Loads the length-delimited checkpoint records written by an agent of this version.
 fn load_checkpoint(version: &str) -> Vec<link::Record> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/checkpoints");
     let bytes = std::fs::read(dir.join(version)).expect("checkpoint fixture is readable");
@@ -488,7 +489,7 @@ fn load_checkpoint(version: &str) -> Vec<link::Record> {
     records
 }
 
-/// A task with one of each kind of check, and a second probe that does not count for health.
+/// Returns a task with a health check, a check, a probe that affects health and one that does not.
 fn task_with_checks() -> wire::TaskInfo {
     let probe = |name: &str, health| Probe {
         name: name.into(),
@@ -540,7 +541,7 @@ fn run_task_with_executor(executor: &str, id: &str) -> log::RunTask {
     }
 }
 
-/// What an executor says of a task: `t=TASK_RUNNING`. The same words have the same uuid.
+/// Parses an executor's status, such as `t=TASK_RUNNING`. Equal strings produce the same UUID.
 fn parse_executor_status(spec: &str) -> wire::TaskStatus {
     let (task, state) = spec.split_once('=').expect("task=state");
     let state = wire::TaskState::from_str_name(state).expect("valid task state");
@@ -555,7 +556,7 @@ fn parse_executor_status(spec: &str) -> wire::TaskStatus {
     }
 }
 
-/// An event for an executor: its type, and the tasks that it is about.
+/// Formats an executor event as its type and the tasks it refers to.
 fn format_executor_event(event: &wire::executor::Event) -> String {
     let launched = event.launch.iter().map(|it| &it.task);
     let group = event
@@ -733,7 +734,7 @@ fn format_output(output: &AgentOutput) -> String {
             }
             other => format!("{other:?}"),
         };
-        // Most scenarios know of one link.
+        // Most scenarios use only link 1, so its number is omitted.
         let on = match to.0 {
             1 => String::new(),
             link => format!(" {link}"),
@@ -806,7 +807,7 @@ fn scenarios() {
     }
 }
 
-/// Checks find something new all the time, and the framework says nothing.
+/// Check results keep changing while the framework acknowledges nothing.
 #[test]
 fn backlogged_stream_keeps_state_changes_and_latest_check_results() {
     let (mut agent, _) = TestAgent::new();
@@ -848,7 +849,7 @@ fn backlogged_stream_keeps_state_changes_and_latest_check_results() {
     assert!(final_trace.contains("forget t"), "{final_trace}");
 }
 
-/// All agents of a cluster send this frame after a failover.
+/// Every agent in the cluster sends this message after a failover, so it must be small.
 #[test]
 fn attach_message_fits_in_64_bytes() {
     let attach = link::Attach {

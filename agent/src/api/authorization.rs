@@ -1,4 +1,4 @@
-//! What one who asks may see of this agent, and may do here.
+//! ACL enforcement on the agent: filters what a client may view, and authorizes its calls.
 
 use super::context::ApiContext;
 use crate::render::tasks;
@@ -25,7 +25,7 @@ use tepui_server::{
     },
 };
 
-/// Whom a task runs as; nothing where nobody knows that any more.
+/// Returns the user that a task runs as, or `None` if its executor is no longer known.
 fn task_user(
     executors: &[link::KnownExecutor],
     framework: &FrameworkView,
@@ -33,7 +33,8 @@ fn task_user(
 ) -> Option<String> {
     let info = tasks::redacted_task_info(task);
     let command = match (info.executor, task.task.under_executor) {
-        // Whatever its task says: the sandbox is the executor's.
+        // The sandbox belongs to the executor, so the executor's user counts, whatever the task
+        // specifies.
         (None, true) => {
             let container = &task.task.container_id;
             let executor = executors.iter().find(|it| it.container_id == *container)?;
@@ -46,13 +47,14 @@ fn task_user(
     Some(effective_user(command_user.as_ref().unwrap_or(&framework.info.user)).to_owned())
 }
 
-/// The tasks with their frameworks.
+/// Iterates over all tasks with their frameworks.
 fn all_tasks(view: &AgentView) -> impl DoubleEndedIterator<Item = (&FrameworkView, &TaskView)> {
     let frameworks = view.frameworks.iter();
     frameworks.flat_map(|it| it.tasks.iter().map(move |task| (it, task)))
 }
 
-/// Leaves out the frameworks that a client may not see, and tasks of users whose `kinds` it may not.
+/// Removes the frameworks that the client may not view, and the tasks and executors of users for
+/// which it is denied one of `actions`.
 pub(super) fn filter_view(
     app: &ApiContext,
     client: &ClientIdentity,
@@ -67,7 +69,8 @@ pub(super) fn filter_view(
         let principal = client.principal.as_ref();
         authorizer.is_authorized(principal, action, Some(user))
     };
-    // One of which nothing runs here is nobody's that we know.
+    // The user of a framework with no tasks here is unknown, so its operations require permission
+    // to view all frameworks.
     let principal = client.principal.as_ref();
     view.operations.retain(|operation| {
         let mut frameworks = view.frameworks.iter();
@@ -104,14 +107,14 @@ pub(super) fn filter_view(
     });
 }
 
-/// Whether a client may see what is reserved to a role.
+/// Returns whether the client may view the resources reserved for `role`.
 pub(super) fn can_view_role(app: &ApiContext, client: &ClientIdentity, role: &str) -> bool {
     let authorizer = app.rules();
     authorizer.allows_all_reads()
         || authorizer.is_authorized(client.principal.as_ref(), Action::ViewRoles, Some(role))
 }
 
-/// Leaves out of `/state` what of the agent itself a client may not see.
+/// Removes from `/state` the flags, log directory and reservations that the client may not view.
 pub(super) fn filter_state_json(app: &ApiContext, client: &ClientIdentity, state: &mut Value) {
     if app.rules().allows_all_reads() {
         return;
@@ -134,8 +137,8 @@ pub(super) fn filter_state_json(app: &ApiContext, client: &ClientIdentity, state
     }
 }
 
-/// Whether a client may see a file below a virtual path: the agent's log, or a sandbox, which is its
-/// task's user's.
+/// Authorizes access to a virtual path: the agent's log, or a sandbox, which belongs to its task's
+/// user.
 pub(super) async fn authorize_file(
     app: &ApiContext,
     client: &ClientIdentity,
@@ -149,7 +152,7 @@ pub(super) async fn authorize_file(
     }
     let view = app.view().await.unwrap_or_default();
     let run = SandboxPath::parse(path, &app.settings.work_dir);
-    // The newest last, which is what `latest` leads to.
+    // Search from the end: the newest run is last, and `latest` refers to it.
     let task = run.as_ref().and_then(|run| {
         all_tasks(&view)
             .rev()
@@ -159,7 +162,8 @@ pub(super) async fn authorize_file(
     let user = match (user, &run) {
         (None, Some(run)) => match framework_user(&view, run.framework) {
             Some(user) => {
-                // Whose it was is not known any more. What is forbidden to see of the framework's user stays so.
+                // The task is no longer known. Require at least access to the sandboxes of the
+                // framework's user.
                 authorize(app, client, Action::AccessSandboxes, Some(&user))?;
                 user_if_sandbox_owner(app, &view, run, user).await
             }
@@ -173,14 +177,15 @@ pub(super) async fn authorize_file(
     }
 }
 
-/// Whom a framework's tasks run as that say nothing else.
+/// Returns the default user of a framework's tasks.
 fn framework_user(view: &AgentView, id: &str) -> Option<String> {
     let mut frameworks = view.frameworks.iter();
     let framework = frameworks.find(|it| it.framework_id == id)?;
     Some(effective_user(&framework.info.user).to_owned())
 }
 
-/// The framework's user, if a sandbox is his whose task is forgotten: it is there for longer.
+/// Returns `user` if that user owns the sandbox directory. Needed because a sandbox outlives the
+/// agent's record of its task.
 async fn user_if_sandbox_owner(
     app: &ApiContext,
     view: &AgentView,
@@ -201,18 +206,19 @@ async fn user_if_sandbox_owner(
     (account.uid == owner).then_some(user)
 }
 
-/// Whose sandbox a virtual path is in.
+/// The sandbox that a virtual path lies in.
 #[derive(Debug, PartialEq, Eq)]
 struct SandboxPath<'a> {
     framework: &'a str,
     executor: &'a str,
-    /// None for the latest one.
+    /// `None` for the latest run.
     container: Option<&'a str>,
 }
 
 impl SandboxPath<'_> {
-    /// Sandboxes are attached by their real paths, and the latest ones by shorter ones, too. What follows
-    /// in a path is the task's to name, and says nothing.
+    /// Parses a virtual path. Sandboxes are attached under their real paths, and the latest runs
+    /// also under shorter ones. Components after the run are controlled by the task and are
+    /// ignored.
     fn parse<'a>(path: &'a str, work_dir: &Path) -> Option<SandboxPath<'a>> {
         let slaves = work_dir.join("slaves");
         let real = path.strip_prefix(slaves.to_str()?);
@@ -248,10 +254,11 @@ impl SandboxPath<'_> {
     }
 }
 
-/// Refuses a call that a client may not make. What only shows something leaves out what may not be seen.
+/// Authorizes an operator call. Calls that only list state pass here, and their results are
+/// filtered instead.
 ///
 /// # Errors
-/// 403.
+/// Returns 403 if the client is not authorized.
 pub(super) async fn authorize_call(
     app: &ApiContext,
     client: &ClientIdentity,
@@ -279,13 +286,13 @@ pub(super) async fn authorize_call(
     Ok(())
 }
 
-/// To what something is done.
+/// The object that an action is authorized against.
 enum AclObject<'a> {
-    /// All there is.
+    /// All objects; the action is not specific to a user.
     All,
-    /// What runs as this user.
+    /// The user that a command runs as.
     User(Option<&'a str>),
-    /// What runs as the user of the task that this container is in.
+    /// The user of the task that encloses this container.
     ContainerUser(Option<&'a wire::ContainerId>),
 }
 
@@ -296,14 +303,15 @@ fn root_container_id(mut id: &wire::ContainerId) -> &str {
     &id.value
 }
 
-/// What a call needs before it is served.
+/// Returns the permissions that a call requires.
 #[allow(deprecated)]
 fn required_permissions(kind: Type, call: &Call) -> Vec<(Action, AclObject<'_>)> {
     use AclObject::{All, ContainerUser, User};
     fn command_user(command: Option<&wire::CommandInfo>) -> Option<&str> {
         command.and_then(|it| it.user.as_deref())
     }
-    /// Containers in a task are its user's; others nobody's.
+    /// A nested container is authorized against its task's user; a standalone container has no
+    /// user.
     fn container_permissions(
         id: Option<&wire::ContainerId>,
         nested: Action,
@@ -315,11 +323,11 @@ fn required_permissions(kind: Type, call: &Call) -> Vec<(Action, AclObject<'_>)>
         }
     }
     match kind {
-        // The same for everybody.
+        // Allowed for every client.
         Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetLoggingLevel => Vec::new(),
-        // Asked for as `/metrics/snapshot`: `service::get_metrics`.
+        // Authorized like `/metrics/snapshot`, in `common_endpoints::get_metrics`.
         Type::GetMetrics => Vec::new(),
-        // Left out where they may not be seen: `limit`.
+        // The results are filtered by `filter_view`.
         Type::GetState
         | Type::GetContainers
         | Type::GetFrameworks
@@ -327,7 +335,7 @@ fn required_permissions(kind: Type, call: &Call) -> Vec<(Action, AclObject<'_>)>
         | Type::GetOperations
         | Type::GetTasks
         | Type::GetAgent => Vec::new(),
-        // Asked for each file: `permit_file`.
+        // Authorized per file by `authorize_file`.
         Type::ListFiles | Type::ReadFile => Vec::new(),
         Type::GetFlags => vec![(Action::ViewFlags, All)],
         Type::SetLoggingLevel => vec![(Action::SetLogLevel, All)],
@@ -451,7 +459,7 @@ mod tests {
                 "WORK/slaves/S/frameworks/f/executors/e/runs/latest/x",
                 Some("f e -"),
             ),
-            // A task can name its folders as it likes.
+            // A task can create directories with any name.
             (
                 "/frameworks/f/executors/e/runs/latest/frameworks/g/executors/h/runs/i",
                 Some("f e -"),

@@ -1,4 +1,4 @@
-//! What the handlers share.
+//! State shared by the HTTP handlers.
 
 use super::{
     authorization,
@@ -38,24 +38,24 @@ use tepui_server::{
     respond, system, version,
 };
 
-/// Containers asked at the same time for what they use; more would only compete for the same
-/// few processors.
+/// Maximum number of containers queried for statistics concurrently. More would only compete for
+/// the same few CPUs.
 const MAX_CONCURRENT_STATISTICS: usize = 8;
-/// A container that does not say what it uses within this time is shown without.
+/// A container that does not report its statistics within this time is listed without them.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Parts of the agent that others work with, too.
+/// Components that the handlers share with the rest of the agent.
 pub(crate) struct SharedComponents {
     pub(crate) collector: Arc<SandboxCollector>,
     pub(crate) counters: Arc<AgentCounters>,
     pub(crate) executors: Arc<ExecutorRegistry>,
 }
 
-/// Parts of the agent that its handlers share.
+/// State shared by all handlers.
 pub(crate) struct ApiContext {
     pub(crate) settings: AgentSettings,
     pub(crate) identity: AgentIdentity,
-    /// As the agent registers.
+    /// The `AgentInfo` that the agent registers with.
     pub(crate) info: wire::AgentInfo,
     pub(crate) inbox: MachineInbox,
     pub(crate) containerizer: Containerizer,
@@ -65,12 +65,12 @@ pub(crate) struct ApiContext {
     pub(crate) executors: Arc<ExecutorRegistry>,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
-    /// Host name of the master on which the agent is registered.
+    /// Host name of the master that the agent is registered with.
     master_hostname: Mutex<Option<String>>,
 }
 
 impl ApiContext {
-    /// What handlers need; the agent starts now.
+    /// Creates the context, and records the current time as the agent's start time.
     pub(crate) fn new(
         settings: AgentSettings,
         identity: AgentIdentity,
@@ -95,7 +95,7 @@ impl ApiContext {
         }
     }
 
-    /// Tells which master the agent is registered on (`host:port`).
+    /// Records the master (`host:port`) that the agent is registered with.
     pub(crate) fn set_master(&self, address: &str) {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         *self
@@ -111,17 +111,18 @@ impl ApiContext {
             .clone()
     }
 
-    /// Whether a container writes nothing any more.
+    /// Returns whether a container has terminated and will write no more output.
     pub(crate) fn has_ended(&self, id: &str) -> bool {
-        // One that nobody runs yet has its sandbox already.
+        // A container that is about to launch is unknown to the containerizer but already has a
+        // sandbox.
         let unknown = || self.collector.sandbox_of(id).is_none();
         self.containerizer.has_ended(id).unwrap_or_else(unknown)
     }
 
-    /// Everything that the agent knows now.
+    /// Returns a snapshot of the agent's state.
     ///
     /// # Errors
-    /// 503 while it ends.
+    /// Returns 503 during shutdown.
     pub(crate) async fn view(&self) -> Result<AgentView, ApiError> {
         self.inbox.view().await.ok_or_else(|| {
             ApiError::new(
@@ -131,11 +132,11 @@ impl ApiContext {
         })
     }
 
-    /// What the agent knows now, without frameworks that a client may not see, and tasks of users whose
-    /// `kinds` it may not.
+    /// Returns a snapshot filtered by the ACLs. It omits frameworks that the client may not view,
+    /// and tasks of users for which the client is denied one of `actions`.
     ///
     /// # Errors
-    /// 503 while it ends.
+    /// Returns 503 during shutdown.
     pub(crate) async fn authorized_view(
         &self,
         client: &ClientIdentity,
@@ -146,7 +147,7 @@ impl ApiContext {
         Ok(view)
     }
 
-    /// What of the agent is not in its view.
+    /// Returns the agent details that are not part of the state snapshot.
     pub(crate) fn metadata(&self) -> AgentMetadata<'_> {
         let log_dir = &self.settings.startup_info.common.log_dir;
         AgentMetadata {
@@ -162,7 +163,7 @@ impl ApiContext {
         }
     }
 
-    /// The running containers with what they use.
+    /// Returns the running containers that match `filter`, with their resource usage.
     pub(crate) async fn containers(
         &self,
         view: &AgentView,
@@ -174,7 +175,7 @@ impl ApiContext {
         let requests = matching
             .into_iter()
             .map(|it| inspect_container(self.containerizer.clone(), it));
-        // In order, so that answers are comparable.
+        // Preserve the order, so that responses are comparable.
         stream::iter(requests)
             .buffered(MAX_CONCURRENT_STATISTICS)
             .collect()
@@ -216,12 +217,13 @@ impl CommonEndpoints for ApiContext {
     }
 }
 
-/// What a container uses; nothing when it ended a moment ago, or its engine is silent.
+/// Returns a container's resource usage, or `None` if it has just exited or the query times out.
 pub(crate) async fn fetch_statistics(
     containerizer: &Containerizer,
     id: &str,
 ) -> Option<wire::ResourceStatistics> {
-    // To read a cgroup never waits, and there may be a thousand: others have their turn in between.
+    // Reading a cgroup never yields, and there may be a thousand of them. Let other tasks run in
+    // between.
     tokio::task::yield_now().await;
     let result = tokio::time::timeout(STATISTICS_TIMEOUT, containerizer.statistics(id)).await;
     result.ok().and_then(Result::ok)

@@ -1,4 +1,4 @@
-//! `/api/v1/executor`: what executors of frameworks say, and the stream of what they are told.
+//! The executor API, `/api/v1/executor`: calls from custom executors, and their event streams.
 
 use super::context::ApiContext;
 use crate::shell::executors::ExecutorEventReceiver;
@@ -29,15 +29,16 @@ use tepui_server::{
 };
 use tokio::time::MissedTickBehavior;
 
-/// Bytes of `data` in a status: the agent keeps it until its framework has acknowledged it. Spark sends results up to 1 MB.
+/// Maximum size of `data` in a status update, which the agent keeps until the framework
+/// acknowledges it. Spark sends results of up to 1 MB.
 const MAX_STATUS_DATA_BYTES: usize = 2 << 20;
-/// Bytes of a message.
+/// Maximum size of an executor-to-framework message.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
-/// Between two signs of life, as Mesos has it.
+/// Interval between heartbeat events, as in Mesos.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
-/// Answers one call. The order of the checks is that of Mesos.
+/// Handles one executor call. The checks run in the same order as in Mesos.
 pub(super) async fn handle_call(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -81,7 +82,7 @@ pub(super) async fn handle_call(
         }
         let tasks = subscribe.unacknowledged_tasks.into_iter();
         let (subscription, events) = app.executors.subscribe();
-        // From here on its end is told, too.
+        // From here on, dropping the guard reports the end of the subscription.
         let guard = SubscriptionGuard {
             app: app.clone(),
             framework_id: framework_id.clone(),
@@ -121,7 +122,7 @@ pub(super) async fn handle_call(
     Ok(respond::empty(StatusCode::ACCEPTED))
 }
 
-/// The call's type, when what belongs to it is there.
+/// Returns the call's type after checking that the field for that type is present.
 fn validate_call(call: &Call) -> Result<Type, ApiError> {
     let (kind, field, is_present) = match call.r#type.map(Type::try_from) {
         Some(Ok(Type::Subscribe)) => (Type::Subscribe, "subscribe", call.subscribe.is_some()),
@@ -138,10 +139,11 @@ fn validate_call(call: &Call) -> Result<Type, ApiError> {
     }
 }
 
-/// What an executor may say of a task. What is too long is left out: refused, it would come again for ever.
+/// Validates a status update from an executor. Oversized `data` is dropped rather than rejected,
+/// because the executor would resend a rejected update forever.
 fn validate_status(status: &mut TaskStatus, executor_id: &str) -> Result<(), ApiError> {
     drop_oversized_data(status, MAX_STATUS_DATA_BYTES);
-    // It is remembered, and would keep the whole body.
+    // Copy the UUID: it is retained, and as a slice it would keep the whole request body alive.
     status.uuid = status.uuid.take().map(|it| Bytes::copy_from_slice(&it));
     let status_executor_id = status.executor_id.as_ref();
     let error = if status.task_id.value.len() > id::MAX_ID_BYTES {
@@ -163,8 +165,9 @@ fn validate_status(status: &mut TaskStatus, executor_id: &str) -> Result<(), Api
     )))
 }
 
-/// In which container the executor is that speaks. Who else may speak here could speak for it: so where there are
-/// accounts it shows what it was given, before anything that it says is read.
+/// Authenticates an executor by its bearer token and returns its container ID. With authentication
+/// enabled the token is required, and checked before the body is read, because any other client
+/// could impersonate the executor. Otherwise a request without a token returns `None`.
 fn authenticate_executor(app: &ApiContext, parts: &Parts) -> Result<Option<String>, ApiError> {
     let bearer_token = parts.headers.get(header::AUTHORIZATION);
     let bearer_token = bearer_token.and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
@@ -181,7 +184,7 @@ fn authenticate_executor(app: &ApiContext, parts: &Parts) -> Result<Option<Strin
     Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
-/// A subscription, whose end the machine hears of.
+/// Closes an executor subscription and notifies the state machine when dropped.
 struct SubscriptionGuard {
     app: Arc<ApiContext>,
     framework_id: String,
@@ -200,7 +203,7 @@ impl Drop for SubscriptionGuard {
                 call: ExecutorCall::Unsubscribed(self.subscription),
             },
         );
-        // Without a runtime the agent is about to end.
+        // There is no runtime only while the agent shuts down.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { inbox.send(call).await });
         }

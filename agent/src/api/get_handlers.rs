@@ -1,4 +1,4 @@
-//! The endpoints that are read with GET. As Mesos', they take any method.
+//! Read-only JSON endpoints. They are meant for GET but, as in Mesos, accept any method.
 
 use super::{authorization, context::ApiContext};
 use crate::render::{containers::ContainerFilter, state};
@@ -13,7 +13,7 @@ use tepui_server::{
     routing::{self, RoutedRequest},
 };
 
-/// `/containerizer/debug`: nothing is ever pending.
+/// Serves `/containerizer/debug`. The list of pending operations is always empty.
 pub(super) async fn handle_containerizer_debug(
     _: Arc<ApiContext>,
     request: RoutedRequest,
@@ -21,7 +21,7 @@ pub(super) async fn handle_containerizer_debug(
     Ok(ResponseOptions::from_request(&request.parts).json(json!({"pending": []}).to_string()))
 }
 
-/// `/containers`.
+/// Serves `/containers`.
 pub(super) async fn handle_containers(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -46,7 +46,7 @@ pub(super) async fn handle_containers(
     Ok(ResponseOptions::from_request(parts).json(containers.to_string()))
 }
 
-/// `/monitor/statistics`.
+/// Serves `/monitor/statistics`.
 pub(super) async fn handle_statistics(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -62,7 +62,7 @@ pub(super) async fn handle_statistics(
     Ok(ResponseOptions::from_request(&request.parts).json(containers.to_string()))
 }
 
-/// `/state`.
+/// Serves `/state`.
 pub(super) async fn handle_state(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -71,7 +71,7 @@ pub(super) async fn handle_state(
         app.view().await?,
         ResponseOptions::from_request(&request.parts),
     );
-    // A thousand tasks take a while to write, and to compress.
+    // Serializing and compressing a thousand tasks is too slow for an async worker.
     let render = move || {
         let (used, client) = (state::used_resources(&view), &request.client);
         let actions = [Action::ViewTasks, Action::ViewExecutors];

@@ -1,4 +1,5 @@
-//! Metrics by Mesos' names: gauges of the view, counters of what the machine put out.
+//! Agent metrics under their Mesos names. Gauges come from the state snapshot, counters from the
+//! state machine's checkpoint records.
 
 use super::context::ApiContext;
 use crate::render::{
@@ -20,7 +21,7 @@ use tepui_agent_machine::{
 };
 use tepui_server::system;
 
-/// Terminal states that have a counter of their own, with its name.
+/// Terminal task states that have their own counter, with the metric name.
 const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[
     (TaskState::TaskFailed, "tasks_failed"),
     (TaskState::TaskFinished, "tasks_finished"),
@@ -29,17 +30,17 @@ const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[
     (TaskState::TaskLost, "tasks_lost"),
 ];
 
-/// What has happened since the agent started.
+/// Event counters since the agent started.
 #[derive(Debug, Default)]
 pub(crate) struct AgentCounters {
-    /// Status updates made.
+    /// Status updates generated.
     status_updates: AtomicU64,
     /// Tasks by terminal state.
     terminal_tasks: Mutex<BTreeMap<i32, u64>>,
     launch_errors: AtomicU64,
-    /// Microseconds that the recovery at the start took.
+    /// Duration of the startup recovery, in microseconds.
     pub(crate) recovery_us: AtomicU64,
-    /// Registrations that came to nothing: refused, or the link ended before the answer.
+    /// Registration attempts that were rejected, or whose link closed before a response arrived.
     pub(crate) failed_registrations: AtomicU64,
 }
 
@@ -48,7 +49,7 @@ fn increment(counter: &AtomicU64) {
 }
 
 impl AgentCounters {
-    /// Counts what the machine put on record.
+    /// Updates the counters from checkpointed records.
     pub(crate) fn observe(&self, records: &[link::Record]) {
         for record in records {
             let Some(Kind::AppendUpdate(update)) = &record.kind else {
@@ -73,7 +74,7 @@ impl AgentCounters {
     }
 }
 
-/// Every metric, by name.
+/// Returns all metrics by name.
 pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f64> {
     let mut metrics = BTreeMap::new();
     system::export_metrics(&mut metrics);

@@ -1,7 +1,7 @@
-//! The agent's port: Mesos' endpoints and the operator API.
+//! The agent's HTTP API: the Mesos endpoints and the operator API.
 //!
-//! Every handler asks the machine's thread for a copy of what it knows and does the rest here,
-//! so that a slow client, or an engine that does not answer, delays nobody else.
+//! Handlers request a snapshot of the state from the state machine thread and do all other work
+//! themselves, so that a slow client or an unresponsive Docker engine delays no other request.
 
 mod authorization;
 pub(crate) mod context;
@@ -32,23 +32,23 @@ use tepui_server::{
     routing::{Route, RouteTable, RoutedRequest},
 };
 
-/// Where the agent's log is below `/files`.
+/// Virtual path of the agent's log under `/files`.
 pub(crate) const LOG_VIRTUAL_PATH: &str = "/slave/log";
 const OUTPUT_PERMISSION: RequiredPermission = PerObject(&[AccessSandboxes]);
 
-/// The port, as Mesos has it and with what is our own.
+/// Returns the route table: the Mesos endpoints and the Tepui-specific ones.
 fn routes() -> RouteTable<ApiContext> {
     let mut routes = common_endpoints::routes();
     routes.extend([
-        // Its calls say what they need: `sight`.
+        // Permissions are checked per call, in `authorization`.
         Route::call(
             "api/v1",
             Restricted(ReadWrite, PerObject(&[])),
             operator::handle_call,
         ),
-        // Executors have no accounts: they prove themselves otherwise.
+        // Executors have no accounts; the handler authenticates them by token.
         Route::call("api/v1/executor", Public, executors::handle_call),
-        // It knows nobody, and does nothing.
+        // A stub that does nothing, so it needs no authentication.
         Route::call("api/v1/resource_provider", Public, handle_resource_provider),
         Route::read(
             "containerizer/debug",
@@ -99,7 +99,7 @@ fn routes() -> RouteTable<ApiContext> {
     RouteTable::new(&["slave(1)", "slave%281%29"], routes)
 }
 
-/// The router of the port.
+/// Builds the HTTP router.
 pub(crate) fn router(app: Arc<ApiContext>) -> Router {
     let routes = Arc::new(routes());
     Router::new().fallback(move |request: extract::Request| {
@@ -108,7 +108,7 @@ pub(crate) fn router(app: Arc<ApiContext>) -> Router {
     })
 }
 
-/// 501: there are none yet.
+/// Responds with 501: resource providers are not implemented.
 async fn handle_resource_provider(
     _: Arc<ApiContext>,
     _: RoutedRequest,

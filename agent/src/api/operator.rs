@@ -1,4 +1,4 @@
-//! `/api/v1`: the operator's calls.
+//! The agent operator API, `/api/v1`.
 
 use super::{authorization, context::ApiContext};
 use crate::render::{containers::ContainerFilter, state};
@@ -26,7 +26,7 @@ use tepui_server::{
     version,
 };
 
-/// Answers one call. The order of the checks is that of Mesos.
+/// Handles one operator call. The checks run in the same order as in Mesos.
 pub(super) async fn handle_call(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -59,7 +59,7 @@ pub(super) async fn handle_call(
     if accept != ContentType::Json {
         return Ok(options.message(accept, &reply));
     }
-    // A thousand tasks take a while to write, and to compress.
+    // Serializing and compressing a thousand tasks is too slow for an async worker.
     let render = move || {
         let mut value = json::to_value(&reply);
         state::insert_empty_lists(&mut value);
@@ -68,7 +68,7 @@ pub(super) async fn handle_call(
     Ok(run_blocking(render).await)
 }
 
-/// Whether the body claims to be a stream of calls.
+/// Returns whether `Content-Type` declares the body to be a RecordIO stream of calls.
 fn is_recordio_request(parts: &Parts) -> bool {
     parts
         .headers
@@ -76,10 +76,10 @@ fn is_recordio_request(parts: &Parts) -> bool {
         .is_some_and(|it| it.as_bytes() == b"application/recordio")
 }
 
-/// The type of what is answered; of its messages, where that is a stream.
+/// Returns the content type of the response, or of its messages if it is a stream.
 ///
 /// # Errors
-/// 406 when the client takes none that there is.
+/// Returns 406 if the client accepts no supported type.
 fn negotiate_content_type(kind: Type, parts: &Parts) -> Result<ContentType, HttpRejection> {
     let has_streaming_response = matches!(
         kind,
@@ -94,10 +94,10 @@ fn negotiate_content_type(kind: Type, parts: &Parts) -> Result<ContentType, Http
     }
 }
 
-/// The call's type, when what belongs to it is there.
+/// Returns the call's type after checking that the field for that type is present.
 ///
 /// # Errors
-/// 400 naming the field; 501 for UNKNOWN.
+/// Returns 400 with the name of the missing field, or 501 for UNKNOWN.
 fn validate_call(call: &Call) -> Result<Type, ApiError> {
     let missing = |field: &str| ApiError::bad_request(format!("Expecting '{field}' to be present"));
     let kind = match call.r#type {
@@ -189,7 +189,7 @@ fn has_parent(id: &wire::ContainerId) -> bool {
     id.parent.is_some()
 }
 
-/// Serves a call that [`check`] let pass; nothing where the status says it all.
+/// Executes a call that passed [`validate_call`]. Returns `None` if the response has no body.
 async fn execute_call(
     app: &Arc<ApiContext>,
     client: &ClientIdentity,
@@ -237,7 +237,7 @@ async fn execute_call(
             }
             return Ok(None);
         }
-        // There is no image store of our own that could be pruned.
+        // The agent has no image store of its own to prune.
         Type::PruneImages => return Ok(None),
         Type::ListFiles => {
             let path = call.list_files.map(|it| it.path).unwrap_or_default();
@@ -279,7 +279,7 @@ async fn execute_call(
             let all = app.containers(&view, &ContainerFilter::default()).await;
             let containers: Vec<_> = all.into_iter().map(|it| it.into_v1()).collect();
             Answer {
-                // Left out when there is none, as Mesos does.
+                // Omitted when empty, as in Mesos.
                 get_containers: (!containers.is_empty())
                     .then_some(response::GetContainers { containers }),
                 ..empty_response(response::Type::GetContainers)
@@ -326,7 +326,7 @@ async fn execute_call(
             get_resource_providers: Some(response::GetResourceProviders::default()),
             ..empty_response(response::Type::GetResourceProviders)
         },
-        // Containers that nobody can launch cannot be found either.
+        // Nested and standalone containers cannot be launched, so none can be found.
         Type::WaitContainer
         | Type::WaitNestedContainer
         | Type::KillContainer
@@ -356,7 +356,7 @@ async fn execute_call(
     }))
 }
 
-/// Texts of this door end so.
+/// Appends the newline that ends every error message of this endpoint.
 fn with_trailing_newline(error: ApiError) -> ApiError {
     ApiError::new(error.status, error.message + "\n")
 }

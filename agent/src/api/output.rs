@@ -1,25 +1,25 @@
-//! `/tepui/v1/output`: what a task wrote, byte for byte and by position; `tepui run` and
-//! `tepui logs` read it.
+//! `/tepui/v1/output`: a task's raw output, addressed by byte offset. Used by `tepui run` and
+//! `tepui logs`.
 //!
 //! | parameter | meaning |
 //! |---|---|
-//! | `framework`, `executor` | whose output; a task's own name is its executor's |
-//! | `container` | the run; the latest one when not given |
-//! | `stream` | `stdout` or `stderr`; with `streams` they come in the order in which they were written, see [`merged`] |
-//! | `offset` | position of the first byte wanted, 0 being the first that was ever written |
-//! | `tail` | instead: so many bytes before the end |
-//! | `wait` | seconds to wait for something to come |
-//! | `reader` | name under which the task waits for this reader, see below |
+//! | `framework`, `executor` | the executor to read from; a command task's executor ID is its task ID |
+//! | `container` | the run; the latest by default |
+//! | `stream` | `stdout` or `stderr`; use `streams` for both in the order of writing, see [`output_interleaved`] |
+//! | `offset` | offset of the first byte to return; 0 is the first byte ever written |
+//! | `tail` | instead of `offset`: start this many bytes before the end |
+//! | `wait` | seconds to wait for new output |
+//! | `reader` | name of this reader, for backpressure (see below) |
 //!
-//! The answer's headers say which run it is (`tepui-container`), where its bytes begin
-//! (`tepui-offset`: later than asked for when older ones were rotated away), where the output
-//! ends now (`tepui-end`), and whether it ends there for good (`tepui-ended: true`).
+//! Response headers give the run (`tepui-container`), the offset of the first byte (`tepui-offset`,
+//! greater than requested if older output was rotated away), the current end offset (`tepui-end`),
+//! and whether the output is complete (`tepui-ended: true`).
 //!
-//! `/tepui/v1/output/reader` holds a connection as long as somebody reads: with the parameters
-//! above, `reader`, and `stdout` and `stderr` as the positions that it has got to. What it has
-//! not read is kept, and the task waits where that takes more room than it has: for a minute
-//! and a tenth of its time from then on, or, when the task was launched for this reader (its
-//! label `tepui.reader` says so), for as long as the connection lasts.
+//! `/tepui/v1/output/reader` registers a reader for as long as the connection stays open. It takes
+//! the parameters above, `reader`, and the reader's current offsets as `stdout` and `stderr`.
+//! Unread output is retained, and the task blocks when that exceeds its log space. A task blocks
+//! for at most one minute in total, and after that for a tenth of its run time. If it was launched
+//! for this reader (label `tepui.reader`), it blocks for as long as the connection lasts.
 
 use super::{authorization, context::ApiContext, output_interleaved};
 use axum::{body::Body, response::Response};
@@ -37,13 +37,13 @@ use tepui_server::{
 };
 use tokio::time::Instant;
 
-/// Bytes of one answer at most: enough to be fast, little enough to be held in memory.
+/// Maximum output per response: large enough for throughput, small enough to buffer in memory.
 pub(super) const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// The longest wait for something to come.
+/// Upper limit of the `wait` parameter.
 const MAX_WAIT: Duration = Duration::from_secs(30);
-/// Between two looks at a file that has not grown: the first, and the longest.
+/// Initial and maximum interval for polling a file that has not grown.
 const POLL_INTERVAL_RANGE: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(40)];
-/// How often it is told that a reader is still there.
+/// Interval at which a connected reader's registration is renewed and a heartbeat is sent.
 const READER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One run of an executor.
@@ -52,7 +52,7 @@ pub(super) struct ExecutorRun {
     pub(super) sandbox: PathBuf,
 }
 
-/// Answers with the next bytes.
+/// Responds with the next chunk of output.
 pub(super) async fn handle_read(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -86,14 +86,15 @@ pub(super) async fn handle_read(
     long_poll(&app, &run, query, read_output).await
 }
 
-/// What a look at the disk has found.
+/// Result of reading output from disk.
 pub(super) struct OutputRead {
-    /// Headers that say where that is.
+    /// Response headers with the start and end offsets.
     pub(super) offset_headers: Vec<(&'static str, u64)>,
     pub(super) data: Vec<u8>,
 }
 
-/// Answers with what `look` finds, as soon as that is something, or the task has ended, or the client waits no longer.
+/// Polls `read_output` and responds once it returns data, the task has terminated, or the `wait`
+/// time has passed.
 pub(super) async fn long_poll(
     app: &ApiContext,
     run: &ExecutorRun,
@@ -104,7 +105,7 @@ pub(super) async fn long_poll(
     let deadline = Instant::now() + wait;
     let mut poll_interval = POLL_INTERVAL_RANGE[0];
     loop {
-        // Before the look: then nothing comes after it.
+        // Check before reading, so that no output can follow a response that is marked as ended.
         let ended = app.has_ended(&run.container_id);
         let output = run_blocking(read_output.clone())
             .await
@@ -131,12 +132,12 @@ pub(super) async fn long_poll(
     }
 }
 
-/// Keeps what a reader has not read, for as long as its connection lasts.
+/// Retains a reader's unread output for as long as its connection stays open.
 pub(super) async fn handle_reader_lease(
     app: Arc<ApiContext>,
     request: RoutedRequest,
 ) -> Result<Response, HttpRejection> {
-    // Its task may have to wait.
+    // This GET has a side effect: it can block the task.
     csrf::reject_cross_site_navigation(&request.parts.headers)?;
     let query = request.parts.uri.query();
     let run = find_run(&app, &request.client, query).await?;
@@ -162,7 +163,7 @@ pub(super) async fn handle_reader_lease(
     Ok(Response::new(Body::from_stream(heartbeats)))
 }
 
-/// A reader that is there until this is dropped.
+/// Keeps a reader registered until dropped.
 struct ReaderGuard {
     app: Arc<ApiContext>,
     container_id: String,
@@ -187,13 +188,13 @@ impl Drop for ReaderGuard {
     }
 }
 
-/// 500: the disk does not give it.
+/// Returns a 500 response for an I/O error while reading output.
 pub(super) fn read_error(error: std::io::Error) -> HttpRejection {
     let text = format!("cannot read the task's output: {error}\n");
     Box::new(respond::text(StatusCode::INTERNAL_SERVER_ERROR, text))
 }
 
-/// Which of the two is meant.
+/// Parses the `stream` parameter, which defaults to stdout.
 pub(super) fn parse_stream(query: Option<&str>) -> Result<OutputStream, HttpRejection> {
     match routing::query_param(query, "stream").as_deref() {
         Some("stdout") | None => Ok(OutputStream::Stdout),
@@ -204,7 +205,7 @@ pub(super) fn parse_stream(query: Option<&str>) -> Result<OutputStream, HttpReje
     }
 }
 
-/// The run that is asked for, if the client may see it.
+/// Finds the requested run, after checking that the client may access its sandbox.
 pub(super) async fn find_run(
     app: &ApiContext,
     client: &ClientIdentity,
@@ -243,7 +244,7 @@ pub(super) async fn find_run(
     }
 }
 
-/// Whether a name can be neither a path nor two words of ours.
+/// Returns whether a name is safe to use as one path component or as one word in a state file.
 fn is_safe_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     !name.is_empty() && name.len() <= 200 && !name.starts_with('.') && name.chars().all(is_allowed)

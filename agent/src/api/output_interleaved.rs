@@ -1,16 +1,17 @@
-//! Both streams of a task in the order in which they were written: `/tepui/v1/output` and `/tepui/v1/output/at` with
-//! `streams`.
+//! Interleaved stdout and stderr of a task, in the order of writing. Serves `/tepui/v1/output` and
+//! `/tepui/v1/output/at` when `streams` is given.
 //!
 //! | parameter | meaning |
 //! |---|---|
-//! | `streams` | `both`, or `stdout` or `stderr` for one in the same form |
-//! | `stdout`, `stderr` | the place: positions in both, 0 when not given |
-//! | `back` | instead of what follows the place, so many bytes before it, from the beginning of a line on; without a place, before the end |
-//! | `wait`, `reader` | as for one stream |
+//! | `streams` | `both`, or `stdout` or `stderr` for one stream in the same format |
+//! | `stdout`, `stderr` | the cursor: an offset in each stream, 0 by default |
+//! | `back` | read this many bytes before the cursor (by default the end) instead of after it, starting at a line boundary |
+//! | `wait`, `reader` | as for a single stream |
 //!
-//! The body is a row of frames as Docker has them: a byte that says whose what follows is (1 stdout, 2 stderr), three zeros,
-//! the length in four bytes with the highest first, and so many bytes. `tepui-stdout` and `tepui-stderr` say where the
-//! first bytes of each stand, `tepui-stdout-end` and `tepui-stderr-end` where both end now.
+//! The body is a sequence of frames in Docker's multiplexed format: a stream byte (1 for stdout, 2
+//! for stderr), three zero bytes, the length as a big-endian `u32`, and the data. The headers
+//! `tepui-stdout` and `tepui-stderr` give the offset of the first returned byte of each stream;
+//! `tepui-stdout-end` and `tepui-stderr-end` give the current end offsets.
 
 use super::{
     context::ApiContext,
@@ -30,10 +31,11 @@ use tepui_server::{
     routing::query_param,
 };
 
-/// Bytes that can be asked for before a place: what fits into an answer, with the line that they begin in.
+/// Maximum value of `back`. It leaves space in the response for extending the range to the start of
+/// a line.
 const MAX_BACK_BYTES: u64 = MAX_RESPONSE_BYTES as u64 / 2;
 
-/// The place that is named, if one is.
+/// Parses the cursor from the `stdout` and `stderr` parameters. Returns `None` if both are absent.
 fn parse_cursor(query: Option<&str>) -> Result<Option<OutputCursor>, HttpRejection> {
     let (stdout, stderr) = (
         parse_number(query, "stdout")?,
@@ -43,7 +45,8 @@ fn parse_cursor(query: Option<&str>) -> Result<Option<OutputCursor>, HttpRejecti
     Ok(is_given.then(|| [stdout, stderr].map(Option::unwrap_or_default)))
 }
 
-/// Which streams are meant, if the question is one for here.
+/// Parses the `streams` parameter. Returns `None` if it is absent, in which case the request is not
+/// for interleaved output.
 pub(super) fn parse_streams(
     query: Option<&str>,
 ) -> Result<Option<&'static [OutputStream]>, HttpRejection> {
@@ -59,7 +62,7 @@ pub(super) fn parse_streams(
     })
 }
 
-/// Answers with the next bytes, or those before.
+/// Responds with the output after the cursor, or before it if `back` is given.
 pub(super) async fn handle_read(
     app: &ApiContext,
     run: &ExecutorRun,
@@ -115,14 +118,15 @@ fn encode_frames(frames: &[OutputChunk]) -> Vec<u8> {
     let mut body = Vec::with_capacity(length);
     for frame in frames {
         body.extend([frame.stream as u8 + 1, 0, 0, 0]);
-        // Far below what four bytes can say.
+        // Chunks are far smaller than `u32::MAX`.
         body.extend((frame.data.len() as u32).to_be_bytes());
         body.extend(&frame.data);
     }
     body
 }
 
-/// How far both were at a time, or when one of them was at a position.
+/// Responds with the offsets of both streams at a given time, or at the moment when one stream
+/// reached a given offset.
 pub(super) async fn handle_position_at(
     run: ExecutorRun,
     parts: &Parts,
@@ -136,7 +140,7 @@ pub(super) async fn handle_position_at(
     );
     let read_output = move || {
         let interleaved = || InterleavedOutput::open(&run.sandbox, streams);
-        // Rounded down: rather too early.
+        // Round down: starting too early is better than missing output.
         let position_at = |time: f64, stream: OutputStream| {
             let files = StreamFiles::open(&run.sandbox, stream.name());
             files.map_or(0, |it| {

@@ -1,15 +1,16 @@
-//! Finds something in what a task wrote, however long ago: `/tepui/v1/output/search` by its text,
-//! `/tepui/v1/output/at` by its time, `/tepui/v1/runs` by its run. Whose output is meant is said as to
-//! [`output`](super::output). With `streams`, `at` says how far both streams were, also when one of them was at a
-//! position, `stdout=N` or `stderr=N`.
+//! Lookups in a task's retained output: by text (`/tepui/v1/output/search`), by time
+//! (`/tepui/v1/output/at`) and by run (`/tepui/v1/runs`). The task is selected as in
+//! [`output`](super::output). With `streams`, `at` returns the offsets of both streams, and also
+//! accepts `stdout=N` or `stderr=N` in place of a time.
 //!
 //! | parameter of `search` | meaning |
 //! |---|---|
-//! | `text` | what lines must contain, whatever the case |
-//! | `offset` | where to begin; at the oldest byte when not given |
-//! | `limit` | lines of an answer: 100 unless said, at most 1000 |
+//! | `text` | substring to find, case-insensitive |
+//! | `offset` | start offset; the oldest retained byte by default |
+//! | `limit` | lines per response: 100 by default, at most 1000 |
 //!
-//! A search takes a bounded time. `more` says that there may be others from the position `next` on.
+//! Each search has a time limit. If `more` is true, there may be further matches from the offset
+//! `next`.
 
 use super::{
     authorization,
@@ -33,21 +34,22 @@ use tepui_server::{
     routing::{RoutedRequest, query_param},
 };
 
-/// Lines of an answer, unless said, and at most.
+/// Default and maximum number of lines per response.
 const DEFAULT_AND_MAX_LINES: [usize; 2] = [100, 1000];
-/// Time that one search takes; the reader may go on where it ended.
+/// Time limit of one search request. The client can resume where it stopped.
 const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(1);
-/// Bytes that are read at a time.
 const READ_CHUNK_BYTES: usize = 1 << 20;
-/// Longer lines are looked at in parts.
+/// Longer lines are searched in parts of this size.
 const MAX_LINE_BYTES: usize = 64 << 10;
-/// Bytes of a line that are shown, and how many of them before what was found.
+/// Maximum length of a returned line. The excerpt of a longer line starts `EXCERPT_CONTEXT_BYTES`
+/// before the match.
 const MAX_EXCERPT_BYTES: usize = 2000;
 const EXCERPT_CONTEXT_BYTES: usize = 200;
-/// Runs that are shown; a sandbox is deleted long before there are so many, unless they are very short.
+/// Maximum number of runs listed. Unless runs are very short, sandboxes are garbage-collected long
+/// before there are this many.
 const MAX_RUNS: usize = 100;
 
-/// Lines that contain a text.
+/// Responds with the lines that contain a substring.
 pub(super) async fn handle_search(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -93,11 +95,11 @@ pub(super) async fn handle_search(
 struct SearchPage {
     lines: Vec<(u64, String)>,
     has_more: bool,
-    /// Where the next search goes on.
+    /// Offset at which the next search resumes.
     next_offset: u64,
 }
 
-/// Searches from position `at` on, in pieces that `read` gives.
+/// Searches for `needle` from `position` on, in the chunks that `read` returns.
 fn search_lines(
     mut position: u64,
     needle: &[u8],
@@ -112,7 +114,7 @@ fn search_lines(
         if chunk.is_empty() {
             return Ok(page);
         }
-        // What ends with the piece may go on behind it, unless that is the end.
+        // A line at the end of a chunk may continue in the next one, unless this chunk is the last.
         let is_last = chunk.len() < READ_CHUNK_BYTES;
         let mut rest = chunk.as_slice();
         while !rest.is_empty() {
@@ -142,13 +144,13 @@ fn search_lines(
     }
 }
 
-/// Where a line contains a text, whatever the case.
+/// Returns the offset of `needle` in `line`, ignoring ASCII case.
 fn find_ignore_case(line: &[u8], needle: &[u8]) -> Option<usize> {
     let mut windows = line.windows(needle.len());
     windows.position(|it| it.eq_ignore_ascii_case(needle))
 }
 
-/// A line as it is shown, or what is around the place in it.
+/// Returns the line for display, or the part around the match if the line is too long.
 fn excerpt(line: &[u8], match_offset: usize) -> String {
     let begin = match line.len() > MAX_EXCERPT_BYTES {
         true => match_offset.saturating_sub(EXCERPT_CONTEXT_BYTES),
@@ -159,7 +161,7 @@ fn excerpt(line: &[u8], match_offset: usize) -> String {
     text.trim_end_matches(['\n', '\r']).to_owned()
 }
 
-/// Where the output was at a time.
+/// Responds with the output offset at a given time.
 pub(super) async fn handle_position_at(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -176,14 +178,14 @@ pub(super) async fn handle_position_at(
     let find_offset = move || {
         let name = stream.name();
         let files = StreamFiles::open(&run.sandbox, name);
-        // Rounded down: rather too early.
+        // Round down: starting too early is better than missing output.
         files.map_or(0, |it| it.position_at(&run.sandbox, name, time as i64))
     };
     let body = json!({"offset": run_blocking(find_offset).await});
     Ok(ResponseOptions::from_request(&request.parts).json(body.to_string()))
 }
 
-/// The runs whose sandboxes are still there.
+/// Responds with the runs whose sandboxes still exist.
 pub(super) async fn handle_runs(
     app: Arc<ApiContext>,
     request: RoutedRequest,
@@ -194,7 +196,7 @@ pub(super) async fn handle_runs(
     let all_runs = run_blocking(move || dir.map_or_else(Vec::new, |it| list_runs(&it))).await;
     let mut runs = Vec::new();
     for (run, description) in all_runs {
-        // An id may be used again, by somebody else.
+        // Authorize each run: an executor ID may have been reused by another user.
         let path = run.sandbox.to_string_lossy();
         if authorization::authorize_file(&app, &request.client, &path)
             .await
@@ -207,14 +209,14 @@ pub(super) async fn handle_runs(
     Ok(ResponseOptions::from_request(&request.parts).json(body.to_string()))
 }
 
-/// Runs with what is told of them, the newest first.
+/// Lists the runs in `dir` with their JSON descriptions, newest first.
 fn list_runs(dir: &Path) -> Vec<(ExecutorRun, Value)> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut runs: Vec<_> = entries
         .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()))
         .filter_map(|it| {
             let metadata = it.metadata().ok()?;
-            // Not every file system knows when something was made.
+            // Not every file system records creation times.
             let start_time = metadata.created().or_else(|_| metadata.modified()).ok()?;
             let start_time = start_time.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
             let container_id = it.file_name().into_string().ok()?;
@@ -246,7 +248,7 @@ fn list_runs(dir: &Path) -> Vec<(ExecutorRun, Value)> {
 mod tests {
     use super::*;
 
-    /// Searches a whole text, a page after the other.
+    /// Searches all of `text`, page by page.
     fn search_all_pages(text: &[u8], needle: &str, limit: usize) -> Vec<(u64, String)> {
         let read = |position: u64| {
             let from = text.get(position as usize..).unwrap_or_default();

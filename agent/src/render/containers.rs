@@ -1,4 +1,4 @@
-//! Running containers: `/containers`, `/monitor/statistics`, GET_CONTAINERS.
+//! Renders running containers for `/containers`, `/monitor/statistics` and GET_CONTAINERS.
 
 use super::{executors, values};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use tepui_agent_machine::{
 };
 use tepui_server::proto::json::to_value;
 
-/// A running container with what it uses.
+/// A running container with its status and resource usage.
 #[derive(Debug, Clone)]
 pub(crate) struct ContainerReport {
     framework_id: String,
@@ -20,14 +20,14 @@ pub(crate) struct ContainerReport {
     statistics: Option<wire::ResourceStatistics>,
 }
 
-/// The running containers, each as if it was one task.
+/// Returns the running containers, each represented as a single task.
 pub(crate) fn running_containers(view: &AgentView) -> impl Iterator<Item = TaskView> {
     let frameworks = view.frameworks.iter();
     let runs = frameworks.flat_map(|it| executors::framework_executors(view, it));
     runs.filter(|it| it.is_running()).map(|it| it.as_task())
 }
 
-/// Which containers a request asks for.
+/// Selects containers by the query parameters of a request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ContainerFilter {
     pub(crate) container_id: Option<String>,
@@ -36,7 +36,7 @@ pub(crate) struct ContainerFilter {
 }
 
 impl ContainerFilter {
-    /// Whether the task's container is asked for.
+    /// Returns whether the task's container matches the filter.
     pub(crate) fn matches(&self, task: &TaskView) -> bool {
         let field_matches = |expected: &Option<String>, value: &str| {
             expected.as_ref().is_none_or(|expected| expected == value)
@@ -48,7 +48,7 @@ impl ContainerFilter {
 }
 
 impl ContainerReport {
-    /// Of a task, with what the containerizer says of it.
+    /// Combines a task with the status and statistics from the containerizer.
     pub(crate) fn new(
         task: &TaskView,
         status: Option<wire::ContainerStatus>,
@@ -56,7 +56,7 @@ impl ContainerReport {
     ) -> ContainerReport {
         let resources = values::resources_from_wire(&task.task.resources);
         let statistics = statistics.map(|mut it| {
-            // Always there, hard limit or not.
+            // Soft limits are always reported, with or without a hard limit.
             it.cpus_soft_limit = it
                 .cpus_soft_limit
                 .or(resources.cpus().map(|it| it.as_f64()));
@@ -73,7 +73,7 @@ impl ContainerReport {
             source: task.task.task_id.clone(),
             container_id: task.task.container_id.clone(),
             status: status.map(|mut it| {
-                // Addresses of containers on the host's network are not shown.
+                // Containers on the host network have no addresses to report.
                 it.network_infos.retain(|it| !it.ip_addresses.is_empty());
                 it
             }),
@@ -81,7 +81,7 @@ impl ContainerReport {
         }
     }
 
-    /// An element of `/monitor/statistics`.
+    /// Returns the entry for `/monitor/statistics`, or `None` without statistics.
     pub(crate) fn to_statistics_json(&self) -> Option<Value> {
         let statistics = self.statistics.as_ref()?;
         Some(json!({
@@ -93,7 +93,7 @@ impl ContainerReport {
         }))
     }
 
-    /// An element of `/containers`.
+    /// Returns the entry for `/containers`.
     pub(crate) fn to_json(&self) -> Value {
         let mut value = json!({
             "framework_id": self.framework_id,
@@ -111,7 +111,7 @@ impl ContainerReport {
         value
     }
 
-    /// An element of GET_CONTAINERS.
+    /// Returns the entry for GET_CONTAINERS.
     pub(crate) fn into_v1(self) -> wire::agent::response::get_containers::Container {
         wire::agent::response::get_containers::Container {
             framework_id: Some(wire::FrameworkId {

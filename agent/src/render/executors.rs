@@ -1,4 +1,5 @@
-//! Executors: a command task has one of its own name, which is no process of its own here.
+//! Renders executors. A command task is reported with a synthetic executor that has the task's ID;
+//! Tepui runs no executor process for it.
 
 use super::{
     tasks::{self, TaskStage},
@@ -13,10 +14,12 @@ use tepui_agent_machine::{
 };
 use tepui_containerizer::sandbox;
 
-/// Letters of a command that an executor's name quotes, and when it is cut to fewer.
+/// Maximum number of command characters in an executor name, and the number kept when the command
+/// is longer.
 const COMMAND_EXCERPT_LIMITS: (usize, usize) = (15, 12);
 
-/// What a command task's executor is called: `Command Executor (Task: t) (Command: sh -c 'sleep 9')`.
+/// Returns the name of a command task's executor: `Command Executor (Task: t) (Command: sh -c
+/// 'sleep 9')`.
 fn command_executor_name(info: &wire::TaskInfo) -> String {
     let command = info.command.as_ref();
     let value = command.map_or("", |it| it.value());
@@ -38,24 +41,26 @@ fn command_executor_name(info: &wire::TaskInfo) -> String {
     )
 }
 
-/// What the executor of a container is called.
+/// Returns the name of a container's executor.
 pub(crate) fn executor_name(container: &TaskView) -> String {
     executor_info(container).name.unwrap_or_default()
 }
 
-/// An executor with its tasks: that of a command task, which is no process of its own here, or one of its framework.
+/// An executor with its tasks: either a custom executor or the synthetic executor of a command
+/// task.
 #[derive(Debug)]
 pub(crate) struct ExecutorSummary<'a> {
     framework_id: &'a str,
-    /// As the operator API shows it.
+    /// The `ExecutorInfo` that the operator API reports.
     pub(crate) info: wire::ExecutorInfo,
     container_id: &'a str,
     tasks: Vec<&'a TaskView>,
-    /// It is one of its framework that has not ended.
+    /// Whether this is a custom executor that has not terminated.
     is_live_custom: bool,
 }
 
-/// All executors that run, or have run, for a framework, in the order of their tasks.
+/// Returns the current and past executors of a framework: live custom executors first, then the
+/// others in task order.
 pub(crate) fn framework_executors<'a>(
     view: &'a AgentView,
     framework: &'a FrameworkView,
@@ -64,7 +69,7 @@ pub(crate) fn framework_executors<'a>(
         |it: &&link::KnownExecutor| it.framework_id == framework.framework_id;
     let live_executors = view.executors.iter().filter(belongs_to_framework);
     let mut summaries: Vec<ExecutorSummary<'_>> = Vec::new();
-    // Where those of frameworks are among them, by their containers.
+    // Index into `summaries` of each custom executor, by container ID.
     let mut custom_indexes: BTreeMap<&str, usize> = BTreeMap::new();
     for executor in live_executors {
         custom_indexes.insert(&executor.container_id, summaries.len());
@@ -97,19 +102,19 @@ pub(crate) fn framework_executors<'a>(
 }
 
 impl ExecutorSummary<'_> {
-    /// Whether its container is over.
+    /// Returns whether the executor's container has terminated.
     pub(crate) fn is_terminated(&self) -> bool {
         let mut command_tasks = self.tasks.iter().filter(|it| !it.task.under_executor);
         !self.is_live_custom && command_tasks.all(|it| is_task_terminated(it))
     }
 
-    /// Whether its container runs.
+    /// Returns whether the executor's container is running.
     pub(crate) fn is_running(&self) -> bool {
         let mut command_tasks = self.tasks.iter().filter(|it| !it.task.under_executor);
         self.is_live_custom || command_tasks.any(|it| tasks::stage(it) == TaskStage::Launched)
     }
 
-    /// What it holds, with its tasks.
+    /// Returns the resources of the executor and its non-terminal tasks.
     pub(crate) fn resources(&self) -> Resources {
         let mut total = resources_from_wire(&self.info.resources);
         for task in &self.tasks {
@@ -120,7 +125,7 @@ impl ExecutorSummary<'_> {
         total
     }
 
-    /// As if it was one task: that is what most containers are.
+    /// Represents the executor as a single task, which is what most containers hold.
     pub(crate) fn as_task(&self) -> TaskView {
         let first = self.tasks.first();
         let command = first.filter(|it| !it.task.under_executor);
@@ -148,7 +153,7 @@ impl ExecutorSummary<'_> {
         }
     }
 
-    /// For `/state`.
+    /// Returns the executor's entry in `/state`.
     #[allow(deprecated)] // Mesos still shows `source`.
     pub(crate) fn to_json(&self, agent_id: &str, work_dir: &Path) -> Value {
         let used = match self.is_terminated() {
@@ -193,7 +198,7 @@ impl ExecutorSummary<'_> {
     }
 }
 
-/// Whether a task needs its container no more.
+/// Returns whether a task is in a terminal state and no longer needs its container.
 fn is_task_terminated(task: &TaskView) -> bool {
     matches!(
         tasks::stage(task),
@@ -201,7 +206,7 @@ fn is_task_terminated(task: &TaskView) -> bool {
     )
 }
 
-/// One of a framework, as it was allocated, without the values of its secrets.
+/// Returns a custom executor's info with its allocated resources and with secret values redacted.
 fn custom_executor_info(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
     let info = wire::ExecutorInfo::decode(executor.info_payload.clone()).unwrap_or_default();
     let mut info = wire::ExecutorInfo {
@@ -212,9 +217,9 @@ fn custom_executor_info(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
     info
 }
 
-/// What an executor of a command task takes beside its task. In Mesos that is a process
-/// with a share of its own; here the task itself is all that runs, so that it is none of
-/// cpus and memory, which readers expect to be listed.
+/// Returns the resources of a command executor itself. In Mesos it is a process with its own
+/// allocation; in Tepui only the task runs. Clients expect `cpus` and `mem` to be listed, so both
+/// are reported as zero.
 fn command_executor_resources(task: &TaskView) -> Vec<wire::Resource> {
     let role = allocation_role(&resources_from_wire(&task.task.resources));
     let zero = |name: &str| wire::Resource {
@@ -229,7 +234,7 @@ fn command_executor_resources(task: &TaskView) -> Vec<wire::Resource> {
     vec![zero("cpus"), zero("mem")]
 }
 
-/// The executor of a task.
+/// Returns a task's `ExecutorInfo`, synthesizing one for a command task.
 #[allow(deprecated)] // Mesos still fills `source` in.
 fn executor_info(task: &TaskView) -> wire::ExecutorInfo {
     let mut info = tasks::redacted_task_info(task);
@@ -244,7 +249,7 @@ fn executor_info(task: &TaskView) -> wire::ExecutorInfo {
         framework_id: Some(wire::FrameworkId {
             value: task.task.framework_id.clone(),
         }),
-        // What runs is the task's command itself.
+        // The task's command runs directly, without an executor binary.
         command: info.command,
         resources: command_executor_resources(task),
         name: Some(name),

@@ -1,5 +1,5 @@
-//! What the agent shows, from one [`AgentView`](tepui_agent_machine::output::AgentView): the
-//! JSON of Mesos' endpoints and the messages of the operator API. No I/O.
+//! Renders an [`AgentView`](tepui_agent_machine::output::AgentView) as the JSON of the Mesos
+//! endpoints and as operator API messages. Performs no I/O.
 
 pub(crate) mod containers;
 pub(crate) mod executors;

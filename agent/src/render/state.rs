@@ -1,4 +1,4 @@
-//! `/state`, and its counterparts in the operator API.
+//! Renders `/state` and its counterparts in the operator API.
 
 use super::{
     executors,
@@ -18,30 +18,30 @@ use wire::agent::response::{
     get_frameworks,
 };
 
-/// What of the agent is not in its view.
+/// Agent details that are not part of the [`AgentView`].
 #[derive(Debug, Clone)]
 pub(crate) struct AgentMetadata<'a> {
-    /// Names and values of the version, as JSON.
+    /// Version fields: names and JSON-encoded values.
     pub(crate) version: Vec<(&'static str, String)>,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
-    /// As the agent registers.
+    /// The `AgentInfo` that the agent registers with.
     pub(crate) info: &'a wire::AgentInfo,
     /// `ip:port`.
     pub(crate) address: String,
-    /// Names of capabilities.
+    /// Capability names.
     pub(crate) capabilities: &'a [&'static str],
-    /// Of the master that leads, when one is known.
+    /// Host name of the leading master, if known.
     pub(crate) master_hostname: Option<String>,
     /// `--log_dir`.
     pub(crate) log_dir: Option<String>,
     /// Every flag that has a value.
     pub(crate) flags: BTreeMap<String, String>,
-    /// Where the sandboxes are.
+    /// The work directory, which contains the sandboxes.
     pub(crate) work_dir: &'a Path,
 }
 
-/// What live tasks use.
+/// Returns the resources used by live executors and tasks.
 pub(crate) fn used_resources(view: &AgentView) -> Resources {
     let mut used = Resources::default();
     for framework in &view.frameworks {
@@ -54,7 +54,7 @@ pub(crate) fn used_resources(view: &AgentView) -> Resources {
     used
 }
 
-/// `/state`; `used` is what all tasks use, also those that are not in the view.
+/// Renders `/state`. `used` covers all tasks, including those filtered out of `view`.
 pub(crate) fn state_json(
     view: &AgentView,
     used: &Resources,
@@ -160,7 +160,7 @@ fn drain_config(view: &AgentView) -> Option<wire::DrainConfig> {
 
 // ---------------------------------------------------------------- operator API
 
-/// GET_STATE, of what a client sees of tasks and of executors.
+/// Builds the GET_STATE response from the client's filtered views of tasks and of executors.
 pub(crate) fn get_state(tasks: &AgentView, executors: &AgentView) -> GetState {
     GetState {
         get_tasks: Some(get_tasks(tasks)),
@@ -169,7 +169,7 @@ pub(crate) fn get_state(tasks: &AgentView, executors: &AgentView) -> GetState {
     }
 }
 
-/// GET_TASKS.
+/// Builds the GET_TASKS response.
 pub(crate) fn get_tasks(view: &AgentView) -> GetTasks {
     let mut response = GetTasks::default();
     for task in view.frameworks.iter().flat_map(|it| &it.tasks) {
@@ -184,7 +184,7 @@ pub(crate) fn get_tasks(view: &AgentView) -> GetTasks {
     response
 }
 
-/// GET_EXECUTORS.
+/// Builds the GET_EXECUTORS response.
 pub(crate) fn get_executors(view: &AgentView) -> GetExecutors {
     let mut response = GetExecutors::default();
     let frameworks = view.frameworks.iter();
@@ -200,7 +200,7 @@ pub(crate) fn get_executors(view: &AgentView) -> GetExecutors {
     response
 }
 
-/// GET_FRAMEWORKS.
+/// Builds the GET_FRAMEWORKS response.
 pub(crate) fn get_frameworks(view: &AgentView) -> GetFrameworks {
     let mut response = GetFrameworks::default();
     for framework in &view.frameworks {
@@ -217,7 +217,7 @@ pub(crate) fn get_frameworks(view: &AgentView) -> GetFrameworks {
     response
 }
 
-/// GET_AGENT.
+/// Builds the GET_AGENT response.
 pub(crate) fn get_agent(view: &AgentView, info: &wire::AgentInfo) -> GetAgent {
     let mut info = info.clone();
     info.resources = view.total.clone();
@@ -233,7 +233,8 @@ pub(crate) fn get_agent(view: &AgentView, info: &wire::AgentInfo) -> GetAgent {
     }
 }
 
-/// GET_OPERATIONS: those whose status the framework has not acknowledged yet.
+/// Builds the GET_OPERATIONS response: the operations whose status the framework has not
+/// acknowledged yet.
 pub(crate) fn get_operations(view: &AgentView) -> GetOperations {
     let operations = view.operations.iter().map(|it| {
         let status = wire::OperationStatus::decode(it.status_payload.clone()).unwrap_or_default();
@@ -260,7 +261,7 @@ pub(crate) fn get_operations(view: &AgentView) -> GetOperations {
     }
 }
 
-/// The bytes of a hexadecimal uuid; nothing of what is none.
+/// Decodes a hexadecimal UUID. Returns no bytes if the string is invalid.
 fn parse_uuid(text: &str) -> bytes::Bytes {
     let digits: Option<Vec<u32>> = text
         .chars()
@@ -274,7 +275,7 @@ fn parse_uuid(text: &str) -> bytes::Bytes {
         .collect()
 }
 
-/// Mesos prints these lists also when they are empty, other than everything else.
+/// Adds the lists that Mesos prints even when they are empty. All other empty fields are omitted.
 pub(crate) fn insert_empty_lists(response: &mut Value) {
     const LISTS: &[(&str, &[&str])] = &[
         (
@@ -393,7 +394,7 @@ mod tests {
             "/w/slaves/S0/frameworks/f/executors/runs/runs/c-runs"
         );
         assert_eq!(framework["executors"][1]["role"], "web");
-        // Both live tasks use something, the ended ones nothing.
+        // The two live tasks use resources; the terminal ones do not.
         assert_eq!(state["unreserved_resources_allocated"]["cpus"], 1.0);
         assert_eq!(state["reserved_resources"]["web"]["cpus"], 1.0);
         assert_eq!(state["resources"]["cpus"], 5.0);

@@ -1,4 +1,4 @@
-//! Tasks: their part of `/state`, and `mesos.v1.Task`.
+//! Renders tasks for `/state` and as `mesos.v1.Task`.
 
 use super::values::{
     allocation_role, insert_if_some, labels_json, resources_from_wire, summary_json,
@@ -11,20 +11,20 @@ use tepui_agent_machine::{
 };
 use tepui_server::proto::json::to_value;
 
-/// How far a task has come, as the operator API sorts them.
+/// Lifecycle stage of a task, by which the operator API groups tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TaskStage {
     /// Its container is being launched.
     Queued,
-    /// It runs, or is being killed.
+    /// Running or being killed.
     Launched,
-    /// It has ended, and its framework has not acknowledged that yet.
+    /// Terminal, but not yet acknowledged by the framework.
     Terminated,
-    /// It is over for everybody.
+    /// Terminal and acknowledged.
     Completed,
 }
 
-/// How far a task has come.
+/// Returns a task's lifecycle stage.
 pub(crate) fn stage(task: &TaskView) -> TaskStage {
     let state = wire::TaskState::try_from(task.state).unwrap_or_default();
     match state {
@@ -35,12 +35,12 @@ pub(crate) fn stage(task: &TaskView) -> TaskStage {
     }
 }
 
-/// The name of a state.
+/// Returns the protobuf name of a task state.
 pub(crate) fn state_name(state: i32) -> &'static str {
     wire::TaskState::try_from(state).map_or("TASK_UNKNOWN", |it| it.as_str_name())
 }
 
-/// The task as the framework sent it, without the values of its secrets.
+/// Returns the `TaskInfo` that the framework sent, with secret values redacted.
 pub(crate) fn redacted_task_info(task: &TaskView) -> wire::TaskInfo {
     let payload = task.task.task_info_payload.clone();
     let mut info = wire::TaskInfo::decode(payload).unwrap_or_default();
@@ -48,13 +48,13 @@ pub(crate) fn redacted_task_info(task: &TaskView) -> wire::TaskInfo {
     info
 }
 
-/// Its executor. Command tasks have none of their own.
+/// Returns the ID of the task's custom executor, or `None` for a command task.
 fn custom_executor_id(task: &TaskView) -> Option<&String> {
     let executor_id = Some(&task.task.executor_id);
     executor_id.filter(|_| task.task.under_executor)
 }
 
-/// A task that has been launched, for `/state`.
+/// Renders a launched task for `/state`.
 pub(crate) fn task_json(task: &TaskView, agent_id: &str) -> Value {
     let info = redacted_task_info(task);
     let total = resources_from_wire(&task.task.resources);
@@ -102,7 +102,7 @@ pub(crate) fn task_json(task: &TaskView, agent_id: &str) -> Value {
     value
 }
 
-/// A number, or the text that JSON has for one without end.
+/// Renders a limit as a number, or as the string `"Infinity"` if it is not finite.
 fn limit_json(value: f64) -> Value {
     match value.is_finite() {
         true => json!(value),
@@ -110,7 +110,7 @@ fn limit_json(value: f64) -> Value {
     }
 }
 
-/// A task whose container is being launched, for `/state`.
+/// Renders a task whose container is still being launched, for `/state`.
 pub(crate) fn queued_task_json(task: &TaskView, agent_id: &str) -> Value {
     let info = redacted_task_info(task);
     let total = resources_from_wire(&task.task.resources);
@@ -145,7 +145,7 @@ fn status_json(status: &wire::TaskStatus) -> Value {
     value
 }
 
-/// The part of a container's status that `/state` shows.
+/// Renders the fields of a container status that `/state` includes.
 fn container_status_json(status: &wire::ContainerStatus) -> Value {
     let mut value = json!({});
     insert_if_some(
@@ -165,7 +165,7 @@ fn container_status_json(status: &wire::ContainerStatus) -> Value {
     value
 }
 
-/// A task for the operator API.
+/// Converts a task for the operator API.
 pub(crate) fn task_v1(task: &TaskView, agent_id: &str) -> wire::Task {
     let info = redacted_task_info(task);
     let last = task.statuses.last();

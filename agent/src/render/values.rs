@@ -1,4 +1,4 @@
-//! Values that several endpoints print, in Mesos' forms.
+//! Renders values that several endpoints share, in the Mesos formats.
 
 use serde_json::{Map, Value, json};
 use tepui_agent_machine::model::{
@@ -8,13 +8,13 @@ use tepui_agent_machine::model::{
 };
 use tepui_server::proto::json::to_value;
 
-/// Resources of the wire; what cannot be read counts as nothing, which validation at the
-/// master has made impossible.
+/// Converts protobuf resources. Invalid ones yield an empty set, but validation on the master rules
+/// them out.
 pub(crate) fn resources_from_wire(wire: &[wire::Resource]) -> Resources {
     Resources::from_wire(wire).unwrap_or_default()
 }
 
-/// Sums by name: amounts as numbers, ranges and sets as text.
+/// Renders totals by resource name: scalars as numbers, ranges and sets as strings.
 pub(crate) fn summary_json(resources: &Resources) -> Value {
     let Summary(sums) = resources.summary();
     let render = |value: &Amount| match value {
@@ -32,7 +32,7 @@ pub(crate) fn summary_json(resources: &Resources) -> Value {
     )
 }
 
-/// Something of each role's reservations, by role.
+/// Renders each role's reservations with `render`, keyed by role.
 pub(crate) fn reservations_by_role(
     resources: &Resources,
     render: impl Fn(&Resources) -> Value,
@@ -44,7 +44,7 @@ pub(crate) fn reservations_by_role(
     Value::Object(pairs.collect())
 }
 
-/// Every resource as protobuf JSON, in the form that endpoints have.
+/// Renders every resource as protobuf JSON, in the endpoint resource format.
 pub(crate) fn full_resources_json(resources: &Resources) -> Value {
     resources
         .to_wire_for(ResourceFormat::Endpoint)
@@ -53,13 +53,14 @@ pub(crate) fn full_resources_json(resources: &Resources) -> Value {
         .collect()
 }
 
-/// The role to which resources are allocated; `*` when they are to none.
+/// Returns the role that the resources are allocated to, or `*` if they are unallocated.
 pub(crate) fn allocation_role(resources: &Resources) -> String {
     let role = resources.allocations().into_keys().next();
     role.as_ref().map_or("*", Role::as_str).to_owned()
 }
 
-/// Name to number or text; the first of several with one name wins.
+/// Renders attributes as an object of numbers and strings. If a name is repeated, the first value
+/// wins.
 pub(crate) fn attributes_json(attributes: &[wire::Attribute]) -> Value {
     let mut map = Map::new();
     for attribute in attributes {
@@ -81,13 +82,13 @@ pub(crate) fn attributes_json(attributes: &[wire::Attribute]) -> Value {
     Value::Object(map)
 }
 
-/// Labels as an array of pairs; nothing when there are none.
+/// Renders labels as an array of key-value pairs, or returns `None` if there are none.
 pub(crate) fn labels_json(labels: Option<&wire::Labels>) -> Option<Value> {
     let labels = labels.filter(|it| !it.labels.is_empty())?;
     Some(labels.labels.iter().map(to_value).collect())
 }
 
-/// Puts a value under a name, if there is one.
+/// Inserts `value` into a JSON object unless it is `None`.
 pub(crate) fn insert_if_some(object: &mut Value, name: &str, value: Option<Value>) {
     if let (Some(object), Some(value)) = (object.as_object_mut(), value) {
         object.insert(name.to_owned(), value);

@@ -1,34 +1,34 @@
-//! The machine's time.
+//! The time source of the state machine.
 
 use std::time::Duration;
 use tepui_agent_machine::model::time::{Instant, WallTime};
 use tepui_server::system;
 
-/// Nanoseconds since the start of the agent.
+/// Monotonic clock that counts nanoseconds since the agent started.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AgentClock {
     origin: std::time::Instant,
 }
 
 impl AgentClock {
-    /// Starts now.
+    /// Creates a clock that starts at the current instant.
     pub(crate) fn start() -> AgentClock {
         AgentClock {
             origin: std::time::Instant::now(),
         }
     }
 
-    /// Time since the start. Five centuries fit.
+    /// Returns the time since the start. The range covers five centuries.
     pub(crate) fn now(self) -> Instant {
         Instant::ZERO + self.origin.elapsed()
     }
 
-    /// How long it is until then.
+    /// Returns the time left until `deadline`.
     pub(crate) fn until(self, deadline: Instant) -> Duration {
         deadline.saturating_since(self.now())
     }
 
-    /// Time of day.
+    /// Returns the wall-clock time.
     pub(crate) fn wall(self) -> WallTime {
         WallTime(system::now())
     }

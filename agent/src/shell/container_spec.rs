@@ -1,4 +1,4 @@
-//! From a launch order to what the containerizer runs.
+//! Translates a launch request into the container spec that the containerizer runs.
 
 use crate::{
     config::AgentSettings,
@@ -34,12 +34,12 @@ use tepui_server::{
     reload::Reloadable,
 };
 
-/// What all launches share.
+/// Settings shared by all launches.
 #[derive(Debug, Clone)]
 pub(crate) struct ContainerLaunchContext {
-    /// Holds sandboxes and volumes.
+    /// Directory that contains sandboxes and volumes.
     pub(crate) work_dir: PathBuf,
-    /// Where this agent is reached.
+    /// The agent's advertised address.
     pub(crate) address: SocketAddr,
     /// `--executor_environment_variables`.
     pub(crate) environment: Vec<(String, String)>,
@@ -47,22 +47,22 @@ pub(crate) struct ContainerLaunchContext {
     pub(crate) kill_grace: Duration,
     /// `--switch_user`.
     pub(crate) switch_user: bool,
-    /// How long tasks would wait for the agent, as Mesos says it to executors.
+    /// Value of `MESOS_RECOVERY_TIMEOUT`: how long an executor should wait for the agent to return.
     pub(crate) recovery_timeout: Duration,
     /// `--revocable_cpu_low_priority`.
     pub(crate) revocable_cpu_low_priority: bool,
-    /// Who may run tasks as whom here.
+    /// ACLs that determine which principals may run tasks as which users.
     pub(crate) authorizer: Reloadable<Authorizer>,
-    /// How executors of frameworks are told that this agent speaks TLS, as Mesos does it.
+    /// Environment variables that tell custom executors that the agent requires TLS, as in Mesos.
     pub(crate) tls_environment: Vec<(String, String)>,
-    /// Gives executors of frameworks what they prove themselves by.
+    /// Issues authentication tokens for custom executors.
     pub(crate) executors: Arc<ExecutorRegistry>,
     /// The ignored task fields that have been logged.
     pub(crate) warnings: Arc<ignored_fields::IgnoredFieldWarnings>,
 }
 
 impl ContainerLaunchContext {
-    /// Of the flags.
+    /// Builds the context from the agent's settings.
     pub(crate) fn new(
         settings: &AgentSettings,
         address: SocketAddr,
@@ -82,7 +82,8 @@ impl ContainerLaunchContext {
             environment: flags.executor_environment_variables.0.clone(),
             kill_grace: flags.executor_shutdown_grace_period,
             switch_user: flags.switch_user,
-            // Mesos' default; nothing waits here, for tasks do not notice that the agent is away.
+            // The Mesos default. The agent does not enforce it, because tasks are unaffected by
+            // agent downtime.
             recovery_timeout: Duration::from_secs(15 * 60),
             revocable_cpu_low_priority: flags.revocable_cpu_low_priority,
             authorizer: settings.authorizer.clone(),
@@ -92,10 +93,11 @@ impl ContainerLaunchContext {
         }
     }
 
-    /// Whether a task's framework may run it as its user on this agent, whatever the masters permit.
+    /// Checks that the agent's own ACLs allow the framework to run the task as its user, regardless
+    /// of what the masters allow.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason for the denial.
     pub(crate) fn authorize(&self, launch: &LaunchRequest) -> Result<(), String> {
         let (task, framework) = (&launch.task, &launch.framework);
         let command_user = task.command.as_ref().and_then(|it| it.user.as_ref());
@@ -115,7 +117,7 @@ impl ContainerLaunchContext {
         })
     }
 
-    /// The sandbox of a run.
+    /// Returns the sandbox path of a run.
     pub(crate) fn sandbox_path(
         &self,
         agent: &str,
@@ -127,10 +129,12 @@ impl ContainerLaunchContext {
     }
 }
 
-/// Between SIGTERM and SIGKILL for a process that says nothing else, as with Mesos' command executor.
+/// Time between SIGTERM and SIGKILL for a process task without a kill policy, as in the Mesos
+/// command executor.
 const COMMAND_KILL_GRACE: Duration = Duration::from_secs(3);
 
-/// Bytes of a task's last output that are told at most: statuses are kept until they are acknowledged.
+/// Maximum bytes of trailing output in a status update. It is small because updates are retained
+/// until acknowledged.
 const MAX_LAST_OUTPUT_BYTES: u32 = 4 << 10;
 
 fn label_value<'a>(task: &'a wire::TaskInfo, name: &str) -> Option<&'a str> {
@@ -138,21 +142,22 @@ fn label_value<'a>(task: &'a wire::TaskInfo, name: &str) -> Option<&'a str> {
     labels.find(|it| it.key == name)?.value.as_deref()
 }
 
-/// How much of what the task writes last its scheduler wants to be told, in bytes.
+/// Returns how many bytes of trailing output the scheduler requested for the task's last status
+/// update.
 fn last_output_bytes(task: &wire::TaskInfo) -> u32 {
     let length = label_value(task, LAST_OUTPUT).and_then(|it| it.parse().ok());
     length.unwrap_or(0).min(MAX_LAST_OUTPUT_BYTES)
 }
 
-/// Who reads the task's output from its first byte on, if anybody does.
+/// Returns the name of the reader that must receive the task's output from the first byte, if any.
 pub(crate) fn output_reader(task: &wire::TaskInfo) -> Option<&str> {
     let name = label_value(task, READER)?;
-    // It becomes a word in a file.
+    // The name is stored as one word in a state file.
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || it == '-';
     (!name.is_empty() && name.len() <= 64 && name.chars().all(is_allowed)).then_some(name)
 }
 
-/// Docker when the task says so or has an image, a process otherwise.
+/// Returns Docker if the task's container is of type DOCKER or has an image, and Process otherwise.
 fn containerizer_kind(task: &wire::TaskInfo) -> ContainerizerKind {
     match is_docker_type(task) || task_field_support::mesos_container_image(task).is_some() {
         true => ContainerizerKind::Docker,
@@ -160,13 +165,13 @@ fn containerizer_kind(task: &wire::TaskInfo) -> ContainerizerKind {
     }
 }
 
-/// Whether the task asks for the Docker engine.
+/// Returns whether the task's container is of type DOCKER.
 fn is_docker_type(task: &wire::TaskInfo) -> bool {
     let container = task.container.as_ref();
     container.is_some_and(|it| it.r#type() == wire::container_info::Type::Docker)
 }
 
-/// Whether the task is not on the machine's network.
+/// Returns whether the task uses a network other than the host's.
 fn has_own_network(task: &wire::TaskInfo) -> bool {
     let Some(container) = &task.container else {
         return false;
@@ -177,10 +182,11 @@ fn has_own_network(task: &wire::TaskInfo) -> bool {
     !is_host || container.network_infos.iter().any(|it| it.name.is_some())
 }
 
-/// What the containerizer is to run.
+/// Builds the container spec for a launch request.
 ///
 /// # Errors
-/// What of the order makes no sense.
+/// Fails if the resources are invalid, the command is missing, or the task sets an unsupported
+/// field.
 pub(crate) fn build_spec(
     launch: &LaunchRequest,
     context: &ContainerLaunchContext,
@@ -256,10 +262,10 @@ pub(crate) fn build_spec(
     })
 }
 
-/// What an executor may use from now on, with all its tasks.
+/// Converts the total resources of an executor and its tasks into new container limits.
 ///
 /// # Errors
-/// Resources that are none.
+/// Fails if the resources are invalid.
 pub(crate) fn executor_amounts(
     resources: &[wire::Resource],
     context: &ContainerLaunchContext,
@@ -283,7 +289,7 @@ fn resource_amounts(resources: &Resources, task: &wire::TaskInfo) -> ResourceAmo
     ResourceAmounts {
         cpus: amount(resources.cpus()),
         mem: amount(resources.mem()),
-        // Persistent volumes are not the sandbox's disk.
+        // Persistent volumes do not count toward the sandbox's disk quota.
         disk: amount(resources.filter(|it| !it.is_persistent_volume()).disk()),
         gpus: amount(resources.gpus()),
         ports: resources
@@ -297,13 +303,14 @@ fn resource_amounts(resources: &Resources, task: &wire::TaskInfo) -> ResourceAmo
     }
 }
 
-/// Cpus of a task are revocable or not, never both: the master checks that.
+/// Returns whether the cpus are revocable. The master ensures that a task never mixes revocable and
+/// regular cpus.
 fn has_revocable_cpus(resources: &Resources) -> bool {
     resources.revocable().cpus().is_some_and(|it| !it.is_zero())
 }
 
-/// Variables as Mesos gives them to a task with a command. One of type DOCKER gets fewer: it has
-/// no executor around it whose environment it could inherit.
+/// Returns the environment variables that Mesos sets for a command task. A task of type DOCKER gets
+/// fewer, because it has no enclosing executor to inherit them from.
 fn build_environment(
     launch: &LaunchRequest,
     resources: &Resources,
@@ -311,18 +318,18 @@ fn build_environment(
 ) -> Vec<(String, String)> {
     let mut variables: Vec<(String, String)> = Vec::new();
     let mut add = |name: &str, value: String| variables.push((name.to_owned(), value));
-    // What is an executor has to find its agent, wherever it runs.
+    // An executor needs these to find its agent, even in a Docker container.
     if launch.is_executor || !is_docker_type(&launch.task) {
-        // An image knows best where its programs are.
+        // Do not override an image's own `PATH`.
         let has_image = task_field_support::mesos_container_image(&launch.task).is_some();
         for (name, value) in &context.environment {
             if !has_image || name != "PATH" {
                 add(name, value.clone());
             }
         }
-        // Executors live on without the agent, whatever their framework asked for.
+        // Executors survive agent restarts, whether or not their framework enabled checkpointing.
         let checkpoint = launch.is_executor || launch.framework.checkpoint();
-        // In a network of its own that address is not there to be bound to.
+        // The agent's address cannot be bound inside a separate network namespace.
         if !has_own_network(&launch.task) {
             add("LIBPROCESS_IP", context.address.ip().to_string());
         }
@@ -363,7 +370,7 @@ fn build_environment(
     variables
 }
 
-/// Persistent volumes: folder on the host, path in the container, read-only.
+/// Returns the persistent volumes as (host directory, container path, read-only).
 fn persistent_volumes(resources: &Resources, work_dir: &Path) -> Vec<(PathBuf, String, bool)> {
     resources
         .iter()
@@ -376,18 +383,18 @@ fn persistent_volumes(resources: &Resources, work_dir: &Path) -> Vec<(PathBuf, S
         .collect()
 }
 
-/// The folder of a persistent volume. Mesos' layout.
+/// Returns the host directory of a persistent volume, in the Mesos layout.
 pub(crate) fn volume_path(volume: &Resource, work_dir: &Path) -> Option<PathBuf> {
     let id = volume.persistence_id()?;
     let role = volume.reservation_role()?.to_string();
     let source = volume.disk.as_ref()?.source.as_ref();
     let root = match source.map(|it| (it.kind(), it.root())) {
-        // The whole mount is the volume.
+        // A MOUNT disk is used as a whole.
         Some((DiskKind::Mount, Some(root))) => return Some(work_dir.join(root)),
         Some((_, Some(root))) => work_dir.join(root),
         _ => work_dir.to_owned(),
     };
-    // A role's slashes would make one role's folder hold another's.
+    // Replace slashes, or the directories of hierarchical roles would nest.
     let role = role.replace('/', " ");
     Some(root.join("volumes/roles").join(role).join(id.to_string()))
 }

@@ -1,7 +1,8 @@
-//! Between the machine and the containerizer: orders one way, events the other.
+//! Connects the state machine to the containerizer: forwards commands in one direction and events
+//! in the other.
 //!
-//! Each container has a queue and a task of its own, so that an engine that is slow with one
-//! does not delay the others, and never the machine.
+//! Each container has its own command queue and tokio task, so a slow Docker operation on one
+//! container delays neither the others nor the state machine.
 
 use crate::shell::{
     container_spec::{self, ContainerLaunchContext},
@@ -29,43 +30,46 @@ use tepui_containerizer::{
 };
 use tokio::sync::mpsc;
 
-/// Events of containers that wait for the machine, which waits for no container.
+/// Capacity of the container event queue. The state machine never blocks on a container, so the
+/// queue always drains.
 pub(crate) const EVENT_QUEUE_CAPACITY: usize = 1024;
-/// Between two tries to remove what is left of a container.
+/// Interval between attempts to remove a container.
 const REMOVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Tries until what is left of a container is left to the next start of the agent.
+/// Maximum number of attempts to remove a container. After that it is left for the agent's next
+/// start.
 const MAX_REMOVE_ATTEMPTS: usize = 60;
 
-/// What the tasks of all containers share.
+/// Executes container commands. Shared by the tokio tasks of all containers.
 pub(crate) struct ContainerManager {
     pub(crate) containerizer: Containerizer,
     pub(crate) context: ContainerLaunchContext,
     pub(crate) inbox: MachineInbox,
     pub(crate) collector: Arc<SandboxCollector>,
     pub(crate) volumes: Arc<VolumeManager>,
-    /// How long a Docker container stays after its end.
+    /// How long a Docker container is kept after it exits.
     pub(crate) docker_remove_delay: Duration,
     tracked: Mutex<TrackedContainers>,
-    /// Not bounded by itself: each task has at most a launch, its kills and a removal in it.
+    /// Unbounded, but holds at most one launch, the kills and one removal per task.
     commands: mpsc::UnboundedSender<ContainerCommand>,
 }
 
-/// Orders that wait to be handed to the queues of their containers.
+/// Commands that wait to be dispatched to the per-container queues.
 pub(crate) type CommandReceiver = mpsc::UnboundedReceiver<ContainerCommand>;
 
-/// What is known of containers that are not removed.
+/// State of the containers that have not been removed yet.
 #[derive(Debug, Default)]
 struct TrackedContainers {
-    /// They have to end.
+    /// Containers that were ordered killed and have not exited yet.
     killed: BTreeSet<String>,
-    /// They are Docker's, and stay there for a while after their end.
+    /// Docker containers whose removal is delayed by `--docker_remove_delay`.
     delayed_removal: BTreeSet<String>,
-    /// Nothing more is launched.
+    /// Set at shutdown to prevent further launches.
     stopped: bool,
 }
 
 impl ContainerManager {
-    /// With nothing launched yet.
+    /// Creates a manager without containers, and the receiver for
+    /// [`ContainerManager::dispatch_commands`].
     pub(crate) fn new(
         containerizer: Containerizer,
         context: ContainerLaunchContext,
@@ -88,30 +92,31 @@ impl ContainerManager {
         (containers, receiver)
     }
 
-    /// Takes an order of the machine, without waiting.
+    /// Queues a command from the state machine without blocking.
     pub(crate) fn submit(&self, command: ContainerCommand) {
         if let ContainerCommand::Kill { container_id, .. } = &command {
-            // Before anybody can ask whether it has ended.
+            // Record the kill synchronously, so that `await_killed` cannot miss it.
             self.lock_tracked().killed.insert(container_id.clone());
         }
-        // An agent that ends obeys no more.
+        // Fails only during shutdown, when commands are no longer executed.
         let _ = self.commands.send(command);
     }
 
     fn lock_tracked(&self) -> MutexGuard<'_, TrackedContainers> {
-        // Nothing can panic half-way through a change.
+        // No update can panic halfway, so a poisoned lock is safe to use.
         self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets go of all containers: they live on, and no launch follows.
+    /// Detaches from all containers, which keep running, and prevents further launches.
     pub(crate) fn detach(&self) {
         self.lock_tracked().stopped = true;
         self.containerizer.detach();
     }
 
-    /// Carries out the orders of the machine, for ever.
+    /// Dispatches commands to the per-container queues, until aborted.
     pub(crate) async fn dispatch_commands(self: Arc<Self>, mut commands: CommandReceiver) {
-        // Queues of containers that were not removed yet, as few as their tasks.
+        // One queue per container that has not been removed yet, so the number of tasks limits
+        // their number.
         let mut queues: BTreeMap<String, mpsc::UnboundedSender<ContainerCommand>> = BTreeMap::new();
         while let Some(command) = commands.recv().await {
             let (id, is_last) = match &command {
@@ -126,7 +131,7 @@ impl ContainerManager {
                 tokio::spawn(self.clone().run_container_queue(id.clone(), receiver));
                 sender
             });
-            // The task ends with its queue, or behind the removal.
+            // The queue's task exits only when the queue is dropped or after the removal.
             let _ = queue.send(command);
             if is_last {
                 queues.remove(&id);
@@ -134,7 +139,7 @@ impl ContainerManager {
         }
     }
 
-    /// The orders for one container, one after the other.
+    /// Executes the commands for one container in order.
     async fn run_container_queue(
         self: Arc<Self>,
         id: String,
@@ -175,7 +180,7 @@ impl ContainerManager {
                 if let Err(error) = sandbox::append_to_stderr(&sandbox, &message) {
                     tracing::warn!(container = id, %error, "cannot write the launch error to the sandbox's stderr");
                 }
-                // Shown from now on, and deleted in its time.
+                // Expose the sandbox under `/files` and schedule it for garbage collection.
                 if let Ok(view) = SandboxView::new(&sandbox, &[]) {
                     self.collector.register(&view);
                     self.collector.release(&sandbox);
@@ -205,7 +210,7 @@ impl ContainerManager {
             let name = name.clone();
             let (lookup, name) = match users::cached(&name) {
                 Some(user) => (Ok(Some(user)), name),
-                // The user database may be a directory service.
+                // The lookup can block: the user database may be a directory service.
                 None => {
                     let look_up = move || (users::find(&name), name);
                     let lookup = tokio::task::spawn_blocking(look_up).await;
@@ -216,7 +221,7 @@ impl ContainerManager {
                 .map_err(|it| (it, LaunchFailureCause::UnknownUser))?;
         }
         if !spec.volumes.is_empty() {
-            // Disks can be slow, and some hang.
+            // Disk operations can be slow or hang.
             let dirs: Vec<PathBuf> = spec.volumes.iter().map(|it| it.0.clone()).collect();
             let volumes = self.volumes.clone();
             let prepare_volumes = move || {
@@ -240,7 +245,8 @@ impl ContainerManager {
         {
             let mut tracked = self.lock_tracked();
             if tracked.stopped {
-                // As if this process had ended before: the next one sees that nothing runs.
+                // Equivalent to exiting before the launch: the next agent finds that the container
+                // does not exist.
                 return Ok(());
             }
             if has_delayed_removal(&spec) {
@@ -249,14 +255,14 @@ impl ContainerManager {
         }
         match self.containerizer.launch(spec).await {
             Ok(()) => {}
-            // The machine may repeat itself.
+            // The state machine may repeat a launch command.
             Err(ContainerizerError::Duplicate(_)) => return Ok(()),
             Err(error) => return Err(failed(tepui_errors::chain(&error))),
         }
         Ok(())
     }
 
-    /// What cannot be given to an executor leaves it where it was.
+    /// Updates an executor's resource limits. If that fails, the old limits stay in effect.
     async fn resize(&self, id: &str, resources: &[wire::Resource]) {
         let resized = match container_spec::executor_amounts(resources, &self.context) {
             Ok(amounts) => {
@@ -277,8 +283,8 @@ impl ContainerManager {
 
     async fn kill(&self, id: &str, grace: Option<Duration>) {
         if let Err(error) = self.containerizer.kill(id, grace).await {
-            // It is not there, so it is over. When the machine knows that already, the first
-            // word about the end counts.
+            // The container does not exist, so report it as terminated. If the state machine
+            // already has a terminal event for it, the first one wins.
             let event = ContainerEvent::LaunchFailed {
                 killed: true,
                 cause: LaunchFailureCause::Failed,
@@ -300,7 +306,8 @@ impl ContainerManager {
             self.collector.release(&sandbox);
         }
         if delay_removal && !self.docker_remove_delay.is_zero() {
-            // After a restart nobody expects it, and it is removed at once.
+            // If the agent restarts meanwhile, the container is an orphan and is removed
+            // immediately.
             tokio::time::sleep(self.docker_remove_delay).await;
         }
         for _ in 0..MAX_REMOVE_ATTEMPTS {
@@ -318,7 +325,7 @@ impl ContainerManager {
         }
     }
 
-    /// Tells the machine what the containerizer says.
+    /// Forwards containerizer events to the state machine.
     pub(crate) async fn forward_events(
         self: Arc<Self>,
         mut events: mpsc::Receiver<containerizer::ContainerEvent>,
@@ -332,10 +339,11 @@ impl ContainerManager {
         }
     }
 
-    /// Looks for the containers of an earlier life and tells the machine of each.
+    /// Recovers the containers of the previous run and reports them to the state machine.
     ///
     /// # Errors
-    /// The containerizer cannot say: it is better not to go on than to lose tasks.
+    /// Fails if the containerizer cannot determine their state. Aborting the start is better than
+    /// losing tasks.
     pub(crate) async fn recover(&self, expected: &[String]) -> Result<(), ContainerizerError> {
         let recovered = self.containerizer.recover(expected).await?;
         for container in &recovered {
@@ -362,7 +370,7 @@ impl ContainerManager {
         Ok(())
     }
 
-    /// Waits until every container that has to end has ended; at most this long.
+    /// Waits until all killed containers have exited. Returns `false` on timeout.
     pub(crate) async fn await_killed(&self, timeout: Duration) -> bool {
         let all_exited = async {
             loop {
@@ -377,14 +385,14 @@ impl ContainerManager {
         tokio::time::timeout(timeout, all_exited).await.is_ok()
     }
 
-    /// Ends every container that is left and removes it; at most this long.
+    /// Kills and removes all remaining containers, waiting at most `timeout`.
     pub(crate) async fn destroy_all(&self, timeout: Duration) {
         let removals = self
             .containerizer
             .containers()
             .into_iter()
             .map(|id| async move {
-                // Kills what still runs, and waits for it.
+                // Removal kills a running container and waits for it to exit.
                 if let Err(error) = self.containerizer.remove(&id).await {
                     tracing::warn!(
                         container = id,
@@ -400,16 +408,18 @@ impl ContainerManager {
     }
 }
 
-/// Whether a container is kept for `--docker_remove_delay`: Docker's are, unless the task has a
+/// Returns whether `--docker_remove_delay` applies: to Docker containers, unless the task sets the
 /// parameter `rm`.
 fn has_delayed_removal(spec: &ContainerSpec) -> bool {
     spec.kind == containerizer::ContainerizerKind::Docker
         && !parameters::removes_on_exit(spec.container.as_ref())
 }
 
-/// Whose the persistent volumes of a task become: its user's, who was looked up. The image of a
-/// Docker task says who runs, and may know users that this machine does not; and root, who can
-/// write anywhere, takes nothing back from them.
+/// Returns the new owner of a task's persistent volumes, given the result of looking up its user.
+///
+/// For a Docker task, the image determines the user and may have accounts that the host lacks, so
+/// an unknown user is not an error. Root can write anywhere, so it does not take volumes away from
+/// those accounts.
 fn volume_owner(
     kind: containerizer::ContainerizerKind,
     name: &str,
@@ -425,9 +435,9 @@ fn volume_owner(
     }
 }
 
-/// Makes the folder of a persistent volume the user's of the task, as Mesos does; what is in
-/// it stays as it is. A folder that is gone is not made again: its data are lost, and the
-/// framework has to hear of that.
+/// Changes the owner of a persistent volume's directory to the task's user, non-recursively, as
+/// Mesos does. A missing directory is not recreated: its data is lost, and the launch must fail so
+/// that the framework finds out.
 fn chown_volume(dir: &Path, owner: Option<&users::User>) -> Result<(), String> {
     use std::os::unix::fs::{MetadataExt, chown};
     let path = dir.display();
@@ -505,7 +515,7 @@ fn convert_event(event: containerizer::ContainerEvent) -> ContainerEvent {
     }
 }
 
-/// Nothing for a container of which nothing was found.
+/// Converts a recovered state. Returns `None` if no trace of the container was found.
 fn convert_recovered_state(state: containerizer::RecoveredState) -> Option<RecoveredState> {
     match state {
         containerizer::RecoveredState::Running(it) => {

@@ -1,4 +1,4 @@
-//! Where the agent looks for masters: the forms of `--master`.
+//! Master detection: parses `--master` and tracks the addresses that it refers to.
 
 use crate::shell::master_links::MasterLinks;
 use anyhow::{Context, Result, bail, ensure};
@@ -10,17 +10,17 @@ use std::{
 };
 use tepui_server::zookeeper::{self, ZkUrl};
 
-/// The port of masters that are named without one.
+/// Port used when a master is given without one.
 const DEFAULT_MASTER_PORT: u16 = 5050;
-/// Between two looks at the addresses of names.
+/// Interval between DNS lookups of master host names.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
-/// The same after a name that has none yet; it doubles up to the interval.
+/// Initial delay after a failed lookup. It doubles up to [`RESOLVE_INTERVAL`].
 const INITIAL_RESOLVE_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A master, or all masters behind one name.
+/// One `--master` entry: a single master, or all masters behind a host name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MasterHostPort {
-    /// An address, or a name that stands for all of its addresses.
+    /// An IP address, or a host name that expands to all its addresses.
     host: String,
     port: u16,
 }
@@ -29,10 +29,10 @@ impl MasterHostPort {
     fn parse(text: &str) -> Result<MasterHostPort> {
         let (host, port) = match text.strip_prefix('[').and_then(|it| it.split_once(']')) {
             Some((host, "")) => (host, None),
-            // Without the colon it is no port.
+            // A suffix without a colon is not a port; the empty string makes parsing fail.
             Some((host, rest)) => (host, rest.strip_prefix(':').or(Some(""))),
             None => match text.rsplit_once(':') {
-                // More than one colon without brackets: an address without a port.
+                // Several colons without brackets: an IPv6 address without a port.
                 Some((host, _)) if host.contains(':') => (text, None),
                 Some((host, port)) => (host, Some(port)),
                 None => (text, None),
@@ -56,7 +56,7 @@ impl MasterHostPort {
         }
     }
 
-    /// `host:port`.
+    /// Formats the entry as `host:port`.
     pub(crate) fn address(&self) -> String {
         match self.host.contains(':') {
             true => format!("[{}]:{}", self.host, self.port),
@@ -69,21 +69,21 @@ impl MasterHostPort {
     }
 }
 
-/// How masters are found.
+/// The source of master addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MasterDetector {
-    /// Named by the operator.
+    /// A list given by the operator.
     Static(Vec<MasterHostPort>),
-    /// Published by the leader.
+    /// The leader published in ZooKeeper, with the session timeout.
     ZooKeeper(ZkUrl, Duration),
 }
 
 impl MasterDetector {
-    /// Reads `--master`: places separated by commas or white space (as in a file with one a
-    /// line); the flags have read a `file://` already.
+    /// Parses `--master`: a `zk://` URL, or entries separated by commas or whitespace (so a file
+    /// may have one per line). The flag parser has already expanded `file://`.
     ///
     /// # Errors
-    /// What is wrong, and what would be right.
+    /// Fails with a message that gives the expected format.
     pub(crate) fn parse(text: &str, session_timeout: Duration) -> Result<MasterDetector> {
         if text.trim().starts_with("zk://") {
             ensure!(
@@ -110,18 +110,19 @@ impl MasterDetector {
         Ok(MasterDetector::Static(masters))
     }
 
-    /// Addresses (`host:port`) by which it can be told over which route masters are reached.
+    /// Returns addresses (`host:port`) whose route shows which local IP address reaches the
+    /// masters.
     pub(crate) fn route_probe_addresses(&self) -> Vec<String> {
         match self {
             MasterDetector::Static(masters) => {
                 masters.iter().map(MasterHostPort::address).collect()
             }
-            // Usually in the same network.
+            // ZooKeeper is usually on the same network as the masters.
             MasterDetector::ZooKeeper(url, _) => url.servers().to_vec(),
         }
     }
 
-    /// Tells the links where masters are, whenever that changes; ends when it cannot.
+    /// Passes the master addresses to `links` whenever they change. Returns if they cannot change.
     pub(crate) async fn run(self, links: Arc<MasterLinks>) {
         match self {
             MasterDetector::Static(masters) => watch_dns(&masters, &links).await,
@@ -130,8 +131,8 @@ impl MasterDetector {
     }
 }
 
-/// Follows the leader as it is published. One that is not published any more may lead all the
-/// same, and its links tell who the others are: it is forgotten only for another one.
+/// Follows the leader published in ZooKeeper. A leader whose entry disappears may still be leading,
+/// and its link reports the other masters, so it is dropped only when a new leader is published.
 async fn watch_zookeeper(url: ZkUrl, session_timeout: Duration, links: &Arc<MasterLinks>) {
     let mut detector = zookeeper::LeaderDetector::start(url, session_timeout);
     loop {
@@ -153,7 +154,7 @@ async fn watch_dns(masters: &[MasterHostPort], links: &Arc<MasterLinks>) {
                     resolved.insert(index, addresses);
                 }
                 Err(error) => {
-                    // What it stood for last may still be right.
+                    // Keep the last resolved addresses, which may still be valid.
                     failed = true;
                     let host = &master.host;
                     tracing::warn!(host, %error, "--master: cannot resolve the host name");
@@ -176,14 +177,15 @@ async fn watch_dns(masters: &[MasterHostPort], links: &Arc<MasterLinks>) {
     }
 }
 
-/// All addresses that a place stands for.
+/// Resolves an entry to all its addresses.
 async fn resolve(master: &MasterHostPort) -> std::io::Result<BTreeSet<String>> {
     if !master.is_hostname() {
         return Ok(BTreeSet::from([master.address()]));
     }
     let resolved = tokio::net::lookup_host((master.host.as_str(), master.port)).await?;
     let mut addresses: Vec<_> = resolved.collect();
-    // A name of this machine may have both; one is enough, and older masters bind only to it.
+    // Prefer IPv4: a local name may have both families, one is enough, and older masters bind only
+    // to IPv4.
     if addresses.iter().any(|it| it.is_ipv4()) {
         addresses.retain(|it| it.is_ipv4());
     }

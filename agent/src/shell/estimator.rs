@@ -1,9 +1,9 @@
-//! How much of the machine may be given away once more, to tasks that bear losing it
-//! (`--resource_estimator`, `docs/oversubscription.md`).
+//! Resource estimator for oversubscription: determines how much can be offered as revocable
+//! resources (`--resource_estimator`, `docs/oversubscription.md`).
 //!
-//! `fixed:cpus:4;mem:1024` always says the same. `usage` says how many of the cpus that tasks
-//! hold they did not use: for each, what it holds less the most that it used in one of the
-//! last intervals. Only cpus: they can be taken back at any time, by shares; memory cannot.
+//! `fixed:cpus:4;mem:1024` reports a constant. `usage` reports allocated but unused cpus: for each
+//! container, its allocation minus its peak usage over the recent intervals. It covers only cpus,
+//! because CPU shares can reclaim them at any time, which is not possible for memory.
 
 use crate::{
     api::context::fetch_statistics,
@@ -24,21 +24,21 @@ use tepui_agent_machine::{
 use tepui_containerizer::Containerizer;
 use tepui_server::flags::{FlagValue, FlagValueError};
 
-/// Intervals looked back on: two minutes at the default.
+/// Number of intervals in the usage history: two minutes at the default interval.
 const WINDOW_INTERVALS: usize = 8;
-/// Intervals after which a container is known well enough; before, it counts as using all.
+/// Minimum history of a container. With fewer intervals it counts as using its whole allocation.
 const MIN_INTERVALS: usize = 4;
-/// Estimates are cut to tenths of a cpu: each change takes offers back.
+/// Estimates are rounded down to tenths of a cpu, because every change rescinds offers.
 const STEPS_PER_CPU: f64 = 10.0;
-/// Containers asked at the same time.
+/// Maximum number of containers queried concurrently.
 const MAX_CONCURRENT_STATISTICS: usize = 4;
 
-/// What `--resource_estimator` asks for.
+/// The value of `--resource_estimator`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum ResourceEstimator {
-    /// Always this, all of it revocable.
+    /// A constant amount, all revocable.
     Fixed(Resources),
-    /// The cpus that tasks hold and do not use.
+    /// The cpus that are allocated but unused.
     Usage,
 }
 
@@ -62,7 +62,7 @@ impl FlagValue for ResourceEstimator {
     }
 }
 
-/// The form with resources.
+/// Describes the `fixed:` format in error messages.
 const FIXED_FORMAT_HINT: &str = "fixed:RESOURCES, such as fixed:cpus:4;mem:1024";
 
 fn to_revocable(resources: &Resources) -> Resources {
@@ -73,7 +73,7 @@ fn to_revocable(resources: &Resources) -> Resources {
     all.collect()
 }
 
-/// Tells the machine what may be oversubscribed, for as long as the agent lives.
+/// Sends oversubscription estimates to the state machine until the agent exits.
 pub(crate) async fn run(
     estimator: ResourceEstimator,
     interval: Duration,
@@ -94,7 +94,7 @@ pub(crate) async fn run(
         };
         let cpus = tracker.observe(collect_samples(&view, &containerizer).await);
         let mut estimate = Resources::new();
-        // A sum that is no amount would be a fault of the statistics: then there is nothing.
+        // An invalid sum indicates faulty statistics; estimate nothing in that case.
         if let Ok(amount) = Scalar::from_f64("cpus", cpus)
             && !amount.is_zero()
         {
@@ -104,18 +104,20 @@ pub(crate) async fn run(
     }
 }
 
-/// What one container holds and has used.
+/// CPU allocation and cumulative usage of one container.
 #[derive(Debug, Clone)]
 struct CpuSample {
     container_id: String,
-    /// That are its own for good.
+    /// Allocated non-revocable cpus.
     cpus: f64,
-    /// Seconds since the epoch, and of cpu time since its start.
+    /// Time of the sample in seconds since the epoch. `cpu_seconds` counts from the container's
+    /// start.
     timestamp: f64,
     cpu_seconds: f64,
 }
 
-/// The running containers with cpus that are not revocable. One that does not answer is left out.
+/// Samples the running containers that have non-revocable cpus. Containers without statistics are
+/// skipped.
 async fn collect_samples(view: &AgentView, containerizer: &Containerizer) -> Vec<CpuSample> {
     let allocations = running_containers(view).map(|it| {
         let resources = values::resources_from_wire(&it.task.resources).non_revocable();
@@ -144,7 +146,7 @@ fn cpu_time(stats: &wire::ResourceStatistics) -> Option<(f64, f64)> {
     Some((stats.timestamp, cpu_seconds))
 }
 
-/// What was seen of the containers that run.
+/// Tracks the CPU slack (allocated but unused cpus) of the running containers.
 #[derive(Debug, Default)]
 struct SlackTracker {
     histories: BTreeMap<String, UsageHistory>,
@@ -153,12 +155,12 @@ struct SlackTracker {
 #[derive(Debug)]
 struct UsageHistory {
     last: CpuSample,
-    /// Cpus used in the last intervals.
+    /// Average cpus used in each recent interval.
     rates: VecDeque<f64>,
 }
 
 impl SlackTracker {
-    /// Takes one round of samples; the cpus that are held and were not used lately.
+    /// Records one round of samples and returns the total slack in cpus.
     fn observe(&mut self, samples: Vec<CpuSample>) -> f64 {
         let mut previous = std::mem::take(&mut self.histories);
         for sample in samples {
@@ -166,7 +168,8 @@ impl SlackTracker {
             if let Some(history) = previous.remove(&sample.container_id) {
                 let elapsed = sample.timestamp - history.last.timestamp;
                 let rate = (sample.cpu_seconds - history.last.cpu_seconds) / elapsed;
-                // Clocks that stand or go back, and counters that began anew, say nothing.
+                // Discard the history if the clock stalled or went backward, or if the counter was
+                // reset.
                 if elapsed > 0.0 && rate >= 0.0 {
                     rates = history.rates;
                     rates.push_back(rate);
@@ -237,7 +240,7 @@ mod tests {
     #[test]
     fn slack_is_allocation_minus_peak_usage() {
         let mut slack = SlackTracker::default();
-        // Half a cpu of two, but for one interval with one and a quarter.
+        // Usage is 0.5 of 2 cpus, except for one interval with 1.25.
         let mut cpu_seconds = 0.0;
         let mut estimates = Vec::new();
         for round in 0..16 {
@@ -262,7 +265,7 @@ mod tests {
             estimate = slack.observe(vec![busy, idle]);
         }
         assert_eq!(estimate, 1.0);
-        // One that ended, or does not answer any more, gives nothing; it has to be known anew.
+        // A container that exited or stopped reporting has no slack, and its history starts over.
         assert_eq!(slack.observe(Vec::new()), 0.0);
         assert_eq!(slack.observe(vec![sample("idle", 1.0, 99.0, 0.0)]), 0.0);
     }

@@ -1,4 +1,4 @@
-//! How executors of frameworks are reached: where each listens, and how it proves who it is.
+//! Subscriptions and authentication tokens of custom executors.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use ring::{hmac, rand::SystemRandom};
@@ -18,15 +18,17 @@ use tepui_agent_machine::{
 };
 use tokio::sync::mpsc;
 
-/// Events that wait for an executor to read them: more than it can have tasks. One that has read nothing for so long
-/// has to subscribe again.
+/// Capacity of an executor's event queue; more than it can have tasks. An executor that falls this
+/// far behind is disconnected and must resubscribe.
 const MAX_QUEUED_EVENTS: usize = 1 << 16;
-/// Bytes of messages of frameworks that wait: what is beyond is lost, as it may be with Mesos.
+/// Maximum bytes of framework messages queued for an executor. Further messages are dropped;
+/// delivery is best-effort, as in Mesos.
 const MAX_QUEUED_MESSAGE_BYTES: usize = 16 << 20;
-/// Of the work folder: agents that follow one another know the same executors.
+/// The token signing key, kept in the work directory so that tokens stay valid across agent
+/// restarts.
 const KEY_FILE: &str = "executors.key";
 
-/// All executors of frameworks that run here.
+/// The open executor subscriptions, and the key that signs executor tokens.
 #[derive(Debug)]
 pub(crate) struct ExecutorRegistry {
     key: hmac::Key,
@@ -34,15 +36,15 @@ pub(crate) struct ExecutorRegistry {
     last_id: AtomicU64,
 }
 
-/// The way to an executor.
+/// Sending side of an executor's event queue.
 #[derive(Debug)]
 struct ExecutorEventSender {
     sender: mpsc::Sender<Event>,
-    /// Bytes of messages that wait.
+    /// Bytes of framework messages in the queue.
     queued_bytes: Arc<AtomicUsize>,
 }
 
-/// What an executor is told, in order.
+/// Receiving side of an executor's event queue.
 #[derive(Debug)]
 pub(crate) struct ExecutorEventReceiver {
     receiver: mpsc::Receiver<Event>,
@@ -50,7 +52,7 @@ pub(crate) struct ExecutorEventReceiver {
 }
 
 impl ExecutorEventReceiver {
-    /// The next one; nothing once the subscription has ended.
+    /// Returns the next event, or `None` once the subscription is closed.
     pub(crate) async fn next(&mut self) -> Option<Event> {
         let event = self.receiver.recv().await?;
         self.queued_bytes
@@ -59,16 +61,16 @@ impl ExecutorEventReceiver {
     }
 }
 
-/// Bytes of the message in an event.
+/// Returns the size of the framework message in an event, or 0 for other events.
 fn message_len(event: &Event) -> usize {
     event.message.as_ref().map_or(0, |it| it.data.len())
 }
 
 impl ExecutorRegistry {
-    /// Reads the key by which executors prove themselves, or makes one.
+    /// Loads the token signing key, or generates one.
     ///
     /// # Errors
-    /// The work folder cannot be read or written.
+    /// Fails if the work directory cannot be read or written.
     pub(crate) fn new(work_dir: &Path) -> io::Result<ExecutorRegistry> {
         let file = work_dir.join(KEY_FILE);
         let secret = match fs::read(&file) {
@@ -84,13 +86,13 @@ impl ExecutorRegistry {
         })
     }
 
-    /// What the executor in a container is given, to prove that it is the one: `CONTAINER.PROOF`.
+    /// Returns the authentication token of the executor in a container: `CONTAINER_ID.HMAC`.
     pub(crate) fn token(&self, container_id: &str) -> String {
         let signature = BASE64.encode(hmac::sign(&self.key, container_id.as_bytes()));
         format!("{container_id}.{signature}")
     }
 
-    /// The container whose executor was given this; nothing for what nobody was given.
+    /// Returns the container ID that a token was issued for, or `None` if the token is invalid.
     pub(crate) fn verify_token<'a>(&self, token: &'a str) -> Option<&'a str> {
         let (container_id, signature) = token.rsplit_once('.')?;
         let tag = BASE64.decode(signature).ok()?;
@@ -99,13 +101,13 @@ impl ExecutorRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SubscriptionId, ExecutorEventSender>> {
-        // Whole entries only are in the map.
+        // The map never holds partial entries, so a poisoned lock is safe to use.
         self.subscriptions
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new subscription. Its events end when it is replaced, or not read.
+    /// Opens a subscription. Its stream ends when it is replaced or its queue overflows.
     pub(crate) fn subscribe(&self) -> (SubscriptionId, ExecutorEventReceiver) {
         let id = SubscriptionId(self.last_id.fetch_add(1, Ordering::Relaxed) + 1);
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
@@ -124,12 +126,12 @@ impl ExecutorRegistry {
         )
     }
 
-    /// Nobody reads it any more.
+    /// Removes a subscription whose executor has disconnected.
     pub(crate) fn close(&self, id: SubscriptionId) {
         self.lock().remove(&id);
     }
 
-    /// Hands on what the machine says, without waiting.
+    /// Applies a command from the state machine to a subscription, without blocking.
     pub(crate) fn send(&self, id: SubscriptionId, command: SubscriptionCommand) {
         let mut subscriptions = self.lock();
         let SubscriptionCommand::Event(event) = command else {

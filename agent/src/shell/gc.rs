@@ -1,5 +1,5 @@
-//! Sandboxes: shown below `/files` while they exist, deleted some time after their end,
-//! earlier when the disk fills.
+//! Sandbox garbage collection. A sandbox is attached under `/files` while it exists, and deleted
+//! some time after its container terminates, or sooner when the disk fills.
 
 use crate::{config::AgentSettings, resources::disk_usage};
 use std::{
@@ -18,26 +18,26 @@ use tepui_server::files::AttachedFiles;
 
 #[derive(Debug)]
 struct GcState {
-    /// Runs that are not over, by their containers.
+    /// Sandboxes of live containers, by container ID.
     live: BTreeMap<String, PathBuf>,
-    /// Ended runs with the time of their end.
+    /// Sandboxes of terminated containers, with their termination times.
     ended: SandboxGcSchedule,
 }
 
-/// Knows every sandbox of the work folder.
+/// Tracks and garbage-collects all sandboxes in the work directory.
 #[derive(Debug)]
 pub(crate) struct SandboxCollector {
     work_dir: PathBuf,
     files: AttachedFiles,
     state: Mutex<GcState>,
-    /// Sandboxes deleted.
+    /// Number of sandboxes deleted.
     pub(crate) succeeded: AtomicU64,
-    /// Sandboxes that could not be deleted.
+    /// Number of failed deletions.
     pub(crate) failed: AtomicU64,
 }
 
 impl SandboxCollector {
-    /// Knows nothing yet.
+    /// Creates an empty collector; [`SandboxCollector::scan`] finds the existing sandboxes.
     pub(crate) fn new(settings: &AgentSettings, files: AttachedFiles) -> SandboxCollector {
         let flags = &settings.flags;
         SandboxCollector {
@@ -53,15 +53,16 @@ impl SandboxCollector {
     }
 
     fn lock(&self) -> MutexGuard<'_, GcState> {
-        // Nothing can panic half-way through a change.
+        // No update can panic halfway, so a poisoned lock is safe to use.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Finds the sandboxes on the disk: those of `live` containers are kept, the others ended
-    /// when they were changed last. Reads the disk.
+    /// Finds the sandboxes on disk. Those of `live` containers are kept; the others are scheduled
+    /// for deletion based on their modification time. Blocks on disk I/O.
     pub(crate) fn scan(&self, live: &[String]) {
         for run in list_sandboxes(&self.work_dir) {
-            // Runs come in no order at start; later ones replace earlier ones.
+            // Runs are listed in arbitrary order, so use the `latest` symlink to identify the
+            // newest.
             let newest = run.parent().map(|it| fs::canonicalize(it.join("latest")));
             self.attach(&run, newest.and_then(Result::ok).as_deref().unwrap_or(&run));
             let container = container_of(&run);
@@ -70,7 +71,7 @@ impl SandboxCollector {
                 state.live.insert(container, run);
             } else if !state.live.contains_key(&container) {
                 let modified = fs::metadata(&run).and_then(|it| it.modified());
-                // Its task may have said that this will be in a hundred years.
+                // Clamp the time: the task could have set it far in the future.
                 let now = SystemTime::now();
                 let modified = to_wall_time(modified.unwrap_or(now).min(now));
                 state.ended.add(schedule_key(&run), modified);
@@ -78,7 +79,7 @@ impl SandboxCollector {
         }
     }
 
-    /// A run begins.
+    /// Registers the sandbox of a starting container and attaches it under `/files`.
     pub(crate) fn register(&self, view: &SandboxView) {
         let run = view.sandbox();
         self.attach(run, run);
@@ -88,7 +89,8 @@ impl SandboxCollector {
         state.live.insert(container_of(run), run.to_owned());
     }
 
-    /// Shows the persistent volumes of a run where its task sees them, until the run is over.
+    /// Attaches a run's persistent volumes under `/files` at their mount points, until the run is
+    /// released.
     pub(crate) fn attach_volumes(&self, view: &SandboxView) {
         for path in self.virtual_paths(view.sandbox()) {
             for volume in view.volumes() {
@@ -98,7 +100,7 @@ impl SandboxCollector {
         }
     }
 
-    /// A run is over.
+    /// Detaches a terminated run's volumes and schedules its sandbox for deletion.
     pub(crate) fn release(&self, sandbox: &Path) {
         for path in self.virtual_paths(sandbox) {
             self.files.detach_below(&path);
@@ -111,23 +113,23 @@ impl SandboxCollector {
         }
     }
 
-    /// The sandbox of a container that runs.
+    /// Returns the sandbox of a live container.
     pub(crate) fn sandbox_of(&self, container_id: &str) -> Option<PathBuf> {
         self.lock().live.get(container_id).cloned()
     }
 
-    /// How many sandboxes wait for their deletion.
+    /// Returns the number of sandboxes scheduled for deletion.
     pub(crate) fn pending(&self) -> usize {
         self.lock().ended.len()
     }
 
-    /// The greatest age of an ended run: less when the disk fills.
+    /// Returns the maximum age of a terminated run's sandbox, which shrinks as the disk fills.
     pub(crate) fn allowed_age(&self) -> Duration {
         let usage = disk_usage(&self.work_dir).unwrap_or(0.0);
         self.lock().ended.max_age(usage)
     }
 
-    /// Under its own path, and the newest of its executor by two paths.
+    /// Attaches `run` under its real path, and `newest` under the executor's two `latest` paths.
     fn attach(&self, run: &Path, newest: &Path) {
         let Some(path) = run.to_str() else { return };
         self.files.attach(path, run);
@@ -136,13 +138,13 @@ impl SandboxCollector {
             .and_then(Path::parent)
             .map_or(vec![], latest_virtual_paths)
         {
-            // Volumes of the run before.
+            // Detach the previous run's volumes.
             self.files.detach_below(&latest);
             self.files.attach(latest, newest);
         }
     }
 
-    /// The virtual paths that lead to a run.
+    /// Returns the virtual paths that refer to a run.
     fn virtual_paths(&self, run: &Path) -> Vec<String> {
         let latest = run
             .parent()
@@ -164,7 +166,7 @@ impl SandboxCollector {
         }
     }
 
-    /// Deletes what is old enough. Writes to the disk.
+    /// Deletes the sandboxes that are due. Blocks on disk I/O.
     pub(crate) fn collect(&self) {
         let now = to_wall_time(SystemTime::now());
         let usage = disk_usage(&self.work_dir);
@@ -176,7 +178,8 @@ impl SandboxCollector {
                 Err(error) => {
                     self.failed.fetch_add(1, Relaxed);
                     tracing::warn!(sandbox = %run.display(), %error, "cannot delete the sandbox; will retry");
-                    // Tried again an age later at the earliest when the disk has room.
+                    // Reschedule. Unless the disk fills, the retry comes after another full GC
+                    // delay.
                     self.lock().ended.add(schedule_key(&run), now);
                     continue;
                 }
@@ -189,25 +192,26 @@ impl SandboxCollector {
         }
     }
 
-    /// Collects at intervals, for ever.
+    /// Runs garbage collection at every `interval`, until aborted.
     pub(crate) async fn run(self: std::sync::Arc<Self>, interval: Duration) {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let collector = self.clone();
-            // A panic there would be reported and is not ours to repeat.
+            // The panic hook has already reported any panic; do not propagate it.
             let _ = tokio::task::spawn_blocking(move || collector.collect()).await;
         }
     }
 }
 
-/// Sandboxes are named by Mesos' ids, which are texts, below a folder that a flag named.
+/// Returns a sandbox path as a string. It consists of `--work_dir` and Mesos IDs, all of which are
+/// strings.
 fn schedule_key(run: &Path) -> String {
     run.to_string_lossy().into_owned()
 }
 
-/// The container whose sandbox it is. No two have the same.
+/// Returns the container ID of a sandbox, which is its directory name and unique.
 fn container_of(run: &Path) -> String {
     let name = run.file_name().unwrap_or_default();
     name.to_string_lossy().into_owned()
@@ -218,7 +222,7 @@ fn to_wall_time(time: SystemTime) -> WallTime {
     WallTime(since.map_or(0.0, |it| it.as_secs_f64()))
 }
 
-/// The virtual paths of an executor's latest run.
+/// Returns the virtual paths of an executor's latest run.
 fn latest_virtual_paths(executor: &Path) -> Vec<String> {
     let name = |path: Option<&Path>| Some(path?.file_name()?.to_str()?.to_owned());
     let framework = executor.parent().and_then(Path::parent);
@@ -238,14 +242,14 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();
     };
-    // Links, such as `latest`, are not followed.
+    // Symlinks, such as `latest`, are not followed.
     let dirs = entries
         .flatten()
         .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
     dirs.map(|it| it.path()).collect()
 }
 
-/// Every sandbox below the work folder.
+/// Returns all sandboxes under the work directory.
 fn list_sandboxes(work_dir: &Path) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for agent in subdirectories(&work_dir.join("slaves")) {
@@ -258,15 +262,15 @@ fn list_sandboxes(work_dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Removes the folders above a run that hold nothing any more.
+/// Removes the empty directories between a run and `top`.
 fn remove_empty_parents(run: &Path, top: &Path) {
     let parents = run.ancestors().skip(1);
     for parent in parents.take_while(|it| it.starts_with(top) && *it != top) {
         if parent.file_name().is_some_and(|it| it == "runs") && subdirectories(parent).is_empty() {
-            // It dangles.
+            // The symlink is now dangling.
             let _ = fs::remove_file(parent.join("latest"));
         }
-        // Refused while anything is in it.
+        // Fails if the directory is not empty.
         if fs::remove_dir(parent).is_err() {
             return;
         }
@@ -352,7 +356,7 @@ mod tests {
         assert_eq!(read(format!("{latest}/data/row")), "1");
         assert_eq!(read(format!("{}/data/row", first.display())), "1");
         assert_eq!(read(format!("{latest}/stdout")), "hello");
-        // The next run begins before the agent lets go of the first one.
+        // The next run starts before the first one is released.
         collector.register(&view(&second, "./data/db"));
         assert_eq!(read(format!("{latest}/data/row")), "");
         collector.release(&first);

@@ -1,8 +1,9 @@
 //! Fields of `ContainerInfo` that are ignored with a warning instead of failing the task.
 //!
 //! Frameworks set some fields on every task although they have no effect for its kind of container,
-//! and Mesos runs such tasks. The agent removes these fields before [`super::fields::check`] and the
-//! containerizer see them. A field whose loss would weaken the task's isolation does not belong here.
+//! and Mesos runs such tasks. The agent removes these fields before
+//! [`super::task_field_support::validate_task_fields`] and the containerizer see them. A field
+//! whose loss would weaken the task's isolation does not belong here.
 
 use std::{
     collections::BTreeSet,
@@ -26,7 +27,7 @@ pub(crate) struct IgnoredFieldRule {
     remove: fn(&mut ContainerInfo) -> bool,
 }
 
-/// All rules, in the order of the messages.
+/// All rules, in protobuf field order.
 pub(crate) const RULES: &[IgnoredFieldRule] = &[
     IgnoredFieldRule {
         field: "container.volumes.source.host_path.mount_propagation.mode",
@@ -147,7 +148,7 @@ pub(crate) fn remove(task: &mut wire::TaskInfo) -> Vec<&'static IgnoredFieldRule
     RULES.iter().filter(|it| (it.remove)(container)).collect()
 }
 
-/// Logs each ignored field once in the life of the agent, since frameworks set them on every task.
+/// Logs each ignored field once per agent process, since frameworks set them on every task.
 #[derive(Debug, Default)]
 pub(crate) struct IgnoredFieldWarnings {
     logged: Mutex<BTreeSet<&'static str>>,

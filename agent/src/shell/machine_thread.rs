@@ -1,7 +1,8 @@
-//! The thread that owns the machine and its log.
+//! The thread that owns the state machine and its checkpoint log.
 //!
-//! It takes all inputs that wait, hands them to the gate, and does what the gate says: with the
-//! log and the folders of volumes here, with everything else through [`Outlets`].
+//! It drains the waiting inputs in batches, passes them to the [`CheckpointBarrier`], and executes
+//! its outputs: log writes and volume operations on this thread, everything else through
+//! [`OutputSinks`].
 
 use crate::{
     api::metrics::AgentCounters,
@@ -20,37 +21,39 @@ use tepui_agent_machine::{
 };
 use tokio::sync::{oneshot, watch};
 
-/// Inputs that wait: as many as a master can have under way on one link, with room for the
-/// events of containers. Whoever sends more waits.
+/// Capacity of the input queue: as many messages as a master can have in flight on one link, plus
+/// headroom for container events. Senders wait when it is full.
 const INPUT_QUEUE_CAPACITY: usize = 4096;
-/// Inputs stepped before their records are written, so that nobody waits for long.
+/// Maximum number of inputs processed before a flush, to limit latency.
 const MAX_BATCH_INPUTS: usize = 1024;
-/// Records held back for a disk that refuses before inputs wait, too.
+/// Maximum number of records buffered while disk writes fail. Beyond that, the thread stops reading
+/// inputs.
 pub(crate) const MAX_HELD_RECORDS: usize = 100_000;
 
-/// What the thread is told.
+/// A message to the state machine thread.
 enum ThreadMessage {
     Input(AgentInput),
     View(oneshot::Sender<AgentView>),
-    /// Which executor of which framework; nothing is answered before it can be said.
+    /// Queries an executor by framework ID and executor ID. The reply channel is dropped during
+    /// recovery.
     Executor(String, String, oneshot::Sender<Option<ExecutorStatus>>),
     Stop,
 }
 
-/// Reaches the thread. Clones are one.
+/// Cloneable handle for sending messages to the state machine thread.
 #[derive(Clone)]
 pub(crate) struct MachineInbox {
     sender: flume::Sender<ThreadMessage>,
 }
 
 impl MachineInbox {
-    /// Hands in an input; waits while too many do.
+    /// Queues an input, waiting while the queue is full.
     pub(crate) async fn send(&self, input: AgentInput) {
-        // An agent that has ended takes no inputs.
+        // Fails only if the thread has exited.
         let _ = self.sender.send_async(ThreadMessage::Input(input)).await;
     }
 
-    /// A copy of what endpoints show; nothing when the agent has ended.
+    /// Returns a snapshot of the state for the HTTP endpoints, or `None` if the thread has exited.
     pub(crate) async fn view(&self) -> Option<AgentView> {
         let (reply, reply_receiver) = oneshot::channel();
         self.sender
@@ -60,7 +63,8 @@ impl MachineInbox {
         reply_receiver.await.ok()
     }
 
-    /// How an executor of a framework stands, if there is one; nothing while nobody can say.
+    /// Returns the status of a custom executor: `Some(None)` if it is unknown, and `None` during
+    /// recovery or after the thread has exited.
     pub(crate) async fn executor_status(
         &self,
         framework: &str,
@@ -72,29 +76,30 @@ impl MachineInbox {
         reply_receiver.await.ok()
     }
 
-    /// Ends the thread behind what was handed in before.
+    /// Stops the thread once it has processed all earlier messages.
     pub(crate) async fn stop(&self) {
         let _ = self.sender.send_async(ThreadMessage::Stop).await;
     }
 }
 
-/// Where outputs go.
+/// Destinations of the state machine's outputs.
 pub(crate) struct OutputSinks {
     pub(crate) links: Arc<MasterLinks>,
     pub(crate) executors: Arc<ExecutorRegistry>,
     pub(crate) containers: Arc<ContainerManager>,
-    /// Why the agent has to end.
+    /// Receives the reason when the agent has to exit.
     pub(crate) exit: watch::Sender<Option<String>>,
-    /// Done by the thread itself, for they come before the records.
+    /// Volume commands run on this thread, because they must complete before their records are
+    /// written.
     pub(crate) volumes: Arc<VolumeManager>,
-    /// For the metrics.
+    /// Counters for the metrics endpoint.
     pub(crate) counters: Arc<AgentCounters>,
 }
 
-/// The other end of [`Inbox`].
+/// Receiving side of [`MachineInbox`].
 pub(crate) struct InboxReceiver(flume::Receiver<ThreadMessage>);
 
-/// The channel of inputs.
+/// Creates the input channel.
 pub(crate) fn channel() -> (MachineInbox, InboxReceiver) {
     let (sender, receiver) = flume::bounded(INPUT_QUEUE_CAPACITY);
     (MachineInbox { sender }, InboxReceiver(receiver))
@@ -105,24 +110,24 @@ struct MachineLoop {
     log: CheckpointLog,
     clock: AgentClock,
     sinks: OutputSinks,
-    /// What the operator was told last of the disk.
+    /// The disk state that was last logged.
     disk_state: DiskState,
 }
 
-/// How the disk of the work folder is.
+/// State of the disk that holds the work directory.
 #[derive(Clone, Copy, PartialEq)]
 enum DiskState {
     Healthy,
-    /// There is no reserve.
+    /// The reserved space has been released or cannot be allocated.
     Full,
-    /// Nothing can be written at all.
+    /// Checkpoints cannot be written even without the reserve.
     Unwritable,
 }
 
-/// Starts the thread.
+/// Spawns the state machine thread.
 ///
 /// # Errors
-/// The system has no more threads.
+/// Fails if the OS cannot create a thread.
 pub(crate) fn start(
     barrier: CheckpointBarrier,
     log: CheckpointLog,
@@ -160,7 +165,7 @@ impl MachineLoop {
                             ThreadMessage::Executor(framework, executor, reply) => {
                                 let machine = self.barrier.machine();
                                 if machine.has_recovered() {
-                                    // Who asked may have gone.
+                                    // The requester may have disconnected.
                                     let _ =
                                         reply.send(machine.find_executor(&framework, &executor));
                                 }
@@ -174,7 +179,7 @@ impl MachineLoop {
                     }
                 }
                 Ok(None) => self.step(checkpoint_barrier::BarrierInput::Machine(AgentInput::Tick)),
-                // Nobody is left to hand anything in.
+                // All senders have been dropped.
                 Err(()) => stop = true,
             }
             self.step(match stop {
@@ -182,7 +187,7 @@ impl MachineLoop {
                 false => checkpoint_barrier::BarrierInput::Flush,
             });
             for reply in view_requests {
-                // Who asked may have gone.
+                // The requester may have disconnected.
                 let _ = reply.send(self.barrier.machine().view());
             }
             if stop {
@@ -191,7 +196,8 @@ impl MachineLoop {
         }
     }
 
-    /// The next event, or nothing when something is due.
+    /// Waits for the next message. Returns `None` when a deadline is due, and an error if all
+    /// senders are gone.
     fn next_message(
         &self,
         receiver: &flume::Receiver<ThreadMessage>,
@@ -212,7 +218,7 @@ impl MachineLoop {
         }
     }
 
-    /// Steps the gate, and does what it says until it waits for inputs.
+    /// Steps the barrier and executes its outputs until it issues no further disk request.
     fn step(&mut self, input: checkpoint_barrier::BarrierInput) {
         let mut next = Some(input);
         while let Some(input) = next.take() {
@@ -224,7 +230,7 @@ impl MachineLoop {
         }
     }
 
-    /// Asks the disk, and says what became of it.
+    /// Executes a disk request and returns the result as the barrier's next input.
     fn execute_disk_request(&mut self, request: DiskRequest) -> checkpoint_barrier::BarrierInput {
         let result = match request {
             DiskRequest::Write { volumes, records } => {
@@ -256,7 +262,7 @@ impl MachineLoop {
         }
     }
 
-    /// Tells the operator when tasks are refused, and when they are not any more.
+    /// Logs when a full disk starts and stops causing tasks to be rejected.
     fn log_reserve_state(&mut self, has_reserve: bool) {
         match (self.disk_state, has_reserve) {
             (DiskState::Healthy, false) => {
@@ -273,7 +279,8 @@ impl MachineLoop {
         }
     }
 
-    /// Tells the operator when nothing leaves any more, and when it does again.
+    /// Logs when checkpoint writes start failing, which holds back all outputs, and when they
+    /// recover.
     fn log_write_state(&mut self, result: &io::Result<()>) {
         match (self.disk_state, result) {
             (DiskState::Full, Err(error)) => {
@@ -288,7 +295,7 @@ impl MachineLoop {
                 tracing::info!("checkpoint writes have recovered");
                 self.disk_state = DiskState::Full;
             }
-            // A disk that refuses for the first time gets the reserve.
+            // After the first failure, the barrier releases the reserve and retries.
             _ => {}
         }
     }
@@ -310,7 +317,7 @@ impl MachineLoop {
                 ProcessCommand::Reconnect { link, after } => self.sinks.links.close(link, after),
                 ProcessCommand::FollowLeader(address) => self.sinks.links.follow_leader(&address),
                 ProcessCommand::Exit(reason) => {
-                    // It would only register again, as somebody new.
+                    // A new link would only register it again, as a new agent.
                     self.sinks.links.stop_connecting();
                     self.sinks.exit.send_if_modified(|it| {
                         let first = it.is_none();

@@ -1,8 +1,9 @@
-//! Links to the masters: one task and one stream for each.
+//! Agent links to the masters, each with one tokio task and one stream.
 //!
-//! There is a link to every master that the flags, a leader or another master named. Those to
-//! followers are idle: they only tell who leads. A master that leads invites the agent on the
-//! link that is there already; the machine knows of links with an invitation alone.
+//! The agent keeps a link to every master named by the flags, the leader or another master. Links
+//! to followers are idle and only report who the leader is. A master that becomes leader invites
+//! the agent to register on the existing link. The state machine sees only links with an
+//! invitation.
 
 use crate::{
     api::metrics::AgentCounters,
@@ -43,58 +44,59 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// Frames that wait for a link: a registration and the updates of all tasks of a large
-/// machine. A link that has more is too slow, and is closed.
+/// Capacity of a link's send queue: enough for a registration and the status updates of all tasks
+/// on a large host. A link that overflows it is too slow and is closed.
 const MAX_QUEUED_FRAMES: usize = 16_384;
-/// A master has this long to take a connection, and again to take the link.
+/// Timeout for connecting to a master, and again for opening the link.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// First bound of the wait between two tries; it doubles up to the last.
+/// Initial limit of the reconnect delay. It doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// The last for a master that does not admit this agent: somebody has to change something first.
+/// Maximum backoff when a master rejects the agent, which takes operator action to fix.
 const MAX_REJECTED_BACKOFF: Duration = Duration::from_secs(60);
-/// Before a second way to a master that is linked is looked at again.
+/// Delay before retrying an address that leads to an already linked master.
 const DUPLICATE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// Silence after which a registered link is dropped, until a master says another
-/// (`15 s * 5`). Idle links are watched by what carries them.
+/// Time without messages after which a link to the leader is dropped (`15 s * 5`), unless the
+/// master sets another value at registration. Idle links rely on the transport's keepalive.
 const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(75);
-/// The longest frame of a master: a task as long as a framework's request may be, and what the
-/// master says with it.
+/// Maximum size of a frame from a master: a task as large as a framework request may be, plus the
+/// fields that the master adds.
 const MAX_FRAME_BYTES: usize = 2 * MAX_BODY;
-/// A master of an older release says nothing before it is asked: it leads, or it would have
-/// refused the link.
+/// How long to wait for a master's first message. A master of an older release sends no invitation;
+/// it must be the leader, or it would have rejected the link.
 const INVITATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Leaders followed that nobody else named; the oldest is forgotten for a newer one.
+/// Maximum number of leader hints kept that no other source has named. The oldest is evicted first.
 const MAX_LEADER_HINTS: usize = 8;
 
-/// Bytes of messages of executors that wait for a link: what is beyond is lost, as it may be with Mesos.
+/// Maximum bytes of executor messages queued on a link. Further messages are dropped; delivery is
+/// best-effort, as in Mesos.
 const MAX_QUEUED_MESSAGE_BYTES: usize = 16 << 20;
 
-/// What a master says on a link, or why that broke.
+/// The messages that a master sends on a link, or the error that broke it.
 type MasterMessageStream = BoxStream<'static, Result<MasterMessage, String>>;
 
-/// A link on which the agent is invited.
+/// A link on which the leader has invited the agent.
 struct ActiveLink {
-    /// Bytes of messages of executors among the frames.
+    /// Bytes of executor messages in `frames`.
     queued_message_bytes: Arc<AtomicUsize>,
     frames: mpsc::Sender<AgentMessage>,
     control: Arc<LinkControl>,
 }
 
-/// Orders for the task of a link.
+/// Signals a link's task to close the link.
 #[derive(Default)]
 struct LinkControl {
-    /// Close, and wait this long before the next try.
+    /// If set, close the link and wait this long before reconnecting.
     close_request: Mutex<Option<Duration>>,
     notify: Notify,
 }
 
-/// What keeps a link to one address.
+/// The tokio task that maintains the link to one address.
 struct LinkTask {
-    /// To be woken when there is news.
+    /// Cuts the reconnect delay short when the leader or the set of masters changes.
     wake: Arc<Notify>,
     abort: tokio::task::AbortHandle,
-    /// Of the link that is up.
+    /// Set while the link is connected.
     control: Option<Arc<LinkControl>>,
 }
 
@@ -102,15 +104,15 @@ struct LinkTask {
 struct LinkTable {
     active: BTreeMap<LinkId, ActiveLink>,
     last_link_id: u64,
-    /// By address.
+    /// Link tasks by master address.
     tasks: BTreeMap<String, LinkTask>,
-    /// What the flags stand for.
+    /// Addresses from `--master`, as resolved by the detector.
     detected: BTreeSet<String>,
-    /// What the leader named last.
+    /// The latest list of masters from the leader.
     learned: BTreeSet<String>,
-    /// Addresses that came as hints, oldest first.
+    /// Addresses received as leader hints, oldest first.
     hinted: VecDeque<String>,
-    /// Masters by the address that they give themselves, and the address of their link.
+    /// Maps each connected master's advertised address to the address that its link dialed.
     linked: BTreeMap<String, String>,
     stopped: bool,
 }
@@ -124,25 +126,25 @@ impl LinkTable {
     }
 }
 
-/// All links. They need the runtime that they were made in.
+/// The links to all masters. They run on the tokio runtime in which this was created.
 pub(crate) struct MasterLinks {
     state: Mutex<LinkTable>,
     inbox: MachineInbox,
     authorization: Reloadable<Option<String>>,
-    /// How to know masters; in clear text without.
+    /// TLS configuration for connections to masters; plaintext if `None`.
     tls: Option<Tls>,
     runtime: tokio::runtime::Handle,
-    /// The master (`host:port`) on which the agent registered last.
+    /// The master (`host:port`) that the agent last registered with.
     registered_master: watch::Sender<Option<String>>,
-    /// Why masters refused.
+    /// Rate-limits the logging of registration failures, by reason.
     rejection_log: LogThrottle,
     counters: Arc<AgentCounters>,
-    /// Who reads through masters.
+    /// Serves the HTTP requests that masters forward.
     pub(crate) reverse_proxy: ReverseProxy,
 }
 
 impl MasterLinks {
-    /// No link yet. `authorization` is the header of that name.
+    /// Creates an empty set of links. `authorization` is the value of the `Authorization` header.
     pub(crate) fn new(
         inbox: MachineInbox,
         authorization: Reloadable<Option<String>>,
@@ -162,7 +164,7 @@ impl MasterLinks {
         })
     }
 
-    /// A registration came to nothing. What is tried again in vain is told, and how often.
+    /// Counts a failed registration and logs it. Repeats are throttled and logged with their count.
     fn record_registration_failure(&self, master: &str, reason: &str) {
         self.counters.failed_registrations.fetch_add(1, Relaxed);
         if let Some(count) = self.rejection_log.record(reason) {
@@ -175,7 +177,8 @@ impl MasterLinks {
         }
     }
 
-    /// Opens a link for what the agent says: on a connection that carries nothing else, where the master knows of that.
+    /// Opens a link that sends `outgoing`. Uses a dedicated upgraded connection if the master
+    /// supports that, and gRPC over HTTP/2 otherwise.
     async fn attach(
         &self,
         address: &str,
@@ -216,10 +219,10 @@ impl MasterLinks {
         Ok(incoming.map_err(|it| it.message().to_owned()).boxed())
     }
 
-    /// A connection of gRPC to a master.
+    /// Opens a gRPC connection to a master.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Returns the reason why the connection failed.
     pub(super) async fn connect(&self, address: &str) -> Result<AgentLinkClient<Channel>, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| format!("invalid address {address:?}: {error}"))?
@@ -238,13 +241,13 @@ impl MasterLinks {
         }
     }
 
-    /// A request in the agent's name, which says of which release it is.
+    /// Wraps `message` in a request with the agent's credentials and release.
     pub(super) fn authorized_request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let release = AsciiMetadataValue::from_static(version::TEPUI);
         request.metadata_mut().insert("tepui-release", release);
         let authorization = self.authorization.current();
-        // Base64 behind a word: always valid.
+        // `Basic` followed by Base64 is always a valid header value.
         let authorization = authorization.as_ref().as_ref();
         if let Some(value) = authorization.and_then(|it| it.parse::<AsciiMetadataValue>().ok()) {
             request.metadata_mut().insert("authorization", value);
@@ -252,24 +255,25 @@ impl MasterLinks {
         request
     }
 
-    /// On which master (`host:port`) the agent registered last.
+    /// Returns a watch on the master (`host:port`) that the agent last registered with.
     pub(crate) fn watch_registered_master(&self) -> watch::Receiver<Option<String>> {
         self.registered_master.subscribe()
     }
 
     fn lock(&self) -> MutexGuard<'_, LinkTable> {
-        // Nothing can panic half-way through a change.
+        // No update can panic halfway, so a poisoned lock is safe to use.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All that a detector knows of now: `host:port` each.
+    /// Replaces the master addresses (`host:port`) that come from the detector.
     pub(crate) fn set_detected(self: &Arc<Self>, masters: BTreeSet<String>) {
         let mut state = self.lock();
         state.detected = masters;
         self.reconcile_link_tasks(&mut state);
     }
 
-    /// All masters that the leader knows of. A leader names itself at least.
+    /// Replaces the master addresses learned from the leader. An empty list is ignored, since a
+    /// leader lists at least itself.
     pub(crate) fn set_learned(self: &Arc<Self>, masters: &[String]) {
         let mut state = self.lock();
         if !masters.is_empty() && !masters.iter().eq(&state.learned) {
@@ -278,7 +282,7 @@ impl MasterLinks {
         }
     }
 
-    /// Starts what is missing and ends what nobody names any more.
+    /// Starts link tasks for new addresses and stops those whose address no source lists.
     fn reconcile_link_tasks(self: &Arc<Self>, state: &mut LinkTable) {
         let LinkTable {
             detected,
@@ -319,7 +323,7 @@ impl MasterLinks {
         state.tasks.insert(address.to_owned(), task);
     }
 
-    /// Tries the leader now, unless there is a link to it.
+    /// Connects to the given leader immediately, unless it is already linked.
     pub(crate) fn follow_leader(self: &Arc<Self>, leader: &str) {
         let mut state = self.lock();
         if leader.is_empty() || state.stopped || state.linked.contains_key(leader) {
@@ -337,7 +341,8 @@ impl MasterLinks {
         self.reconcile_link_tasks(&mut state);
     }
 
-    /// Queues a message, in as many frames as it takes. A link that is closed loses it: the machine hears of that anyway.
+    /// Queues a message, split into frames as needed. It is dropped if the link is closed, of which
+    /// the state machine is notified separately.
     pub(crate) fn send(&self, link: LinkId, frame: AgentMessage) {
         let state = self.lock();
         let Some(active) = state.active.get(&link) else {
@@ -358,11 +363,11 @@ impl MasterLinks {
         }
     }
 
-    /// Tells every master that leads, if it has the time for it: nobody misses this.
+    /// Sends a best-effort message to every leader whose link has queue space for it.
     pub(crate) fn try_broadcast(&self, message: &AgentMessage) {
         for active in self.lock().active.values() {
             let frames = chunking::split(message.clone());
-            // Whole or not at all: what follows on pieces would not be understood.
+            // Queue all frames or none: a partial message would corrupt the stream.
             if let Ok(permits) = active.frames.try_reserve_many(frames.len()) {
                 permits
                     .zip(frames)
@@ -371,19 +376,19 @@ impl MasterLinks {
         }
     }
 
-    /// Closes a link; its master is tried again after a while.
+    /// Closes a link, and reconnects to its master after `retry_delay`.
     pub(crate) fn close(&self, link: LinkId, retry_delay: Duration) {
         if let Some(active) = self.lock().active.get(&link) {
             active.control.close(retry_delay);
         }
     }
 
-    /// Opens no more links; those that are open stay until they end.
+    /// Stops opening links. Open ones remain until they close.
     pub(crate) fn stop_connecting(&self) {
         self.lock().stopped = true;
     }
 
-    /// Closes everything for good.
+    /// Closes all links permanently.
     pub(crate) fn stop(&self) {
         let mut state = self.lock();
         state.stopped = true;
@@ -393,7 +398,7 @@ impl MasterLinks {
         state.active.clear();
     }
 
-    /// Whether everything queued for masters has been taken.
+    /// Returns whether all send queues are empty.
     pub(crate) fn is_flushed(&self) -> bool {
         let state = self.lock();
         state
@@ -410,7 +415,8 @@ impl MasterLinks {
         }
     }
 
-    /// Another address leads to the same master.
+    /// Returns whether the master that advertises `advertised` is already linked through another
+    /// address. If not, records `address` as its link.
     fn is_duplicate(&self, advertised: &str, address: &str) -> bool {
         if advertised.is_empty() {
             return false;
@@ -445,8 +451,8 @@ impl LinkControl {
     }
 }
 
-/// The time of a link during which its master leads. Its end is told to the machine, however
-/// it comes.
+/// The period during which a link's master is the leader. Dropping it reports `LinkDown` to the
+/// state machine, however the session ends.
 struct LeaderSession {
     links: Arc<MasterLinks>,
     link: LinkId,
@@ -491,7 +497,7 @@ impl Drop for LeaderSession {
     }
 }
 
-/// A link that is up, and its place in the tables.
+/// A connected link. Dropping it removes its entries from the [`LinkTable`].
 struct LinkConnection {
     links: Arc<MasterLinks>,
     address: String,
@@ -510,22 +516,22 @@ impl Drop for LinkConnection {
     }
 }
 
-/// How a try ended.
+/// How a connection attempt ended.
 enum LinkAttemptOutcome {
-    /// The wait before the next one is for the back-off to say.
+    /// The connection failed; retry with backoff.
     Failed,
-    /// So it is, and no news makes it shorter.
+    /// The master rejected the agent; retry with backoff, which wakeups do not shorten.
     Rejected,
-    /// The link was up, and ended while the agent waited for the answer to its registration: it
-    /// may do so every time.
+    /// The link closed while the agent was waiting for the response to its registration. This may
+    /// recur on every attempt.
     ClosedWhileRegistering,
-    /// There is another way to the same master.
+    /// The same master is already linked through another address.
     Duplicate,
-    /// A link was up. Told to wait, it waits.
+    /// An established link closed, optionally with a requested reconnect delay.
     Closed(Option<Duration>),
 }
 
-/// Keeps a link to one master as long as somebody names it.
+/// Maintains the link to one master for as long as any source lists its address.
 async fn maintain_link(links: Arc<MasterLinks>, address: String, wake: Arc<Notify>) {
     let mut backoff = INITIAL_BACKOFF;
     let mut reported = false;
@@ -559,17 +565,18 @@ async fn maintain_link(links: Arc<MasterLinks>, address: String, wake: Arc<Notif
             LinkAttemptOutcome::Closed(retry_delay) => {
                 reported = false;
                 backoff = INITIAL_BACKOFF;
-                // Another way to the same master may be open, another master may lead now.
+                // Another address of this master may work, or another master may now be the leader.
                 links.wake_other_tasks(&address);
                 let delay = retry_delay.unwrap_or(INITIAL_BACKOFF).max(INITIAL_BACKOFF);
                 (delay, delay > INITIAL_BACKOFF)
             }
         };
-        // Half of it is left to chance: the agents of a cluster shall not come at once.
+        // Add jitter (50 to 100 % of the delay), so that a cluster's agents do not all reconnect at
+        // once.
         let delay = delay.mul_f64(rand::rng().random_range(0.5..1.0));
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
-            // News about leaders comes in bursts.
+            // Leader changes come in bursts, so debounce the wakeup.
             () = wake.notified(), if !ignore_wakeups => {
                 tokio::time::sleep(INITIAL_BACKOFF / 4).await;
             }
@@ -577,7 +584,7 @@ async fn maintain_link(links: Arc<MasterLinks>, address: String, wake: Arc<Notif
     }
 }
 
-/// Bytes of a message of an executor; none of others.
+/// Returns the payload size of an executor message, or 0 for other frames.
 fn executor_message_len(frame: &AgentMessage) -> usize {
     match &frame.kind {
         Some(agent_message::Kind::ExecutorMessage(it)) => it.data.len(),
@@ -591,7 +598,7 @@ async fn run_link_attempt(
     reported: &mut bool,
 ) -> LinkAttemptOutcome {
     let mut report = |error: String| {
-        // Once in a row is enough for the log.
+        // Log only the first of consecutive failures.
         if !std::mem::replace(reported, true) {
             tracing::info!(
                 master = address,
@@ -610,7 +617,7 @@ async fn run_link_attempt(
     let stream = match links.attach(address, queue).await {
         Ok(stream) => stream,
         Err(status) => {
-            // As older releases refuse it where they do not lead.
+            // Followers of older releases reject the link and name the leader in a header.
             let leader = status
                 .metadata()
                 .get("tepui-leader")
@@ -648,7 +655,7 @@ async fn run_link_attempt(
     }
 }
 
-/// Hands the frames of a leader to the machine, until the link ends or is silent.
+/// Forwards a leader's messages to the state machine until the link closes or times out.
 async fn receive_messages(
     links: &Arc<MasterLinks>,
     connection: &LinkConnection,
@@ -658,7 +665,7 @@ async fn receive_messages(
     let mut session: Option<LeaderSession> = None;
     let mut ping_timeout = DEFAULT_PING_TIMEOUT;
     let mut received_any = false;
-    // An invited agent registers at once.
+    // The agent registers as soon as it is invited.
     let mut is_registering = false;
     let close_outcome = |is_registering| match is_registering {
         true => LinkAttemptOutcome::ClosedWhileRegistering,
@@ -735,15 +742,16 @@ async fn receive_messages(
             links.inbox.send(AgentInput::Master { link, message }).await;
         }
         if is_rejected {
-            // The master hangs up now, and the machine says how long to stay away: its order must
-            // find the link.
+            // The master closes the link now, but the state machine chooses the retry delay. Keep
+            // the link in the table so that its `Reconnect` command finds it.
             tokio::time::sleep(CONNECT_TIMEOUT).await;
             return LinkAttemptOutcome::Closed(None);
         }
     }
 }
 
-/// A master says who leads: the session that is to be from now on.
+/// Handles a master's announcement of the current leader, and returns the link's new session, if
+/// any.
 async fn handle_leader_message(
     links: &Arc<MasterLinks>,
     connection: &LinkConnection,
@@ -752,7 +760,7 @@ async fn handle_leader_message(
     term: u64,
 ) -> Option<LeaderSession> {
     if !leader.here {
-        // What it had of this link is void.
+        // This master is not the leader, so any session on this link is over.
         drop(session);
         links.follow_leader(&leader.address);
         return None;

@@ -1,4 +1,4 @@
-//! What surrounds the machine: its thread, links, containers, sandboxes.
+//! The I/O shell around the state machine: its thread, master links, containers and sandboxes.
 
 pub(crate) mod clock;
 pub(crate) mod container_spec;

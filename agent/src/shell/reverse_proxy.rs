@@ -1,7 +1,7 @@
-//! Readers who cannot reach this agent, and come through its master.
+//! Serves HTTP requests that a master forwards for clients that cannot reach this agent directly.
 //!
-//! What they ask for is answered by the agent's own port, and goes back over a connection of its own:
-//! a reader who is slow holds up neither commands nor status updates.
+//! The agent's own router handles each request. The response goes back over a separate connection,
+//! so a slow client delays neither commands nor status updates.
 
 use super::master_links::MasterLinks;
 use axum::{Router, body::Body};
@@ -25,19 +25,19 @@ use tokio::sync::Semaphore;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
-/// Answers on their way at the same time; who comes when there are more is told so.
+/// Maximum number of responses in flight. Further requests get 503.
 const MAX_CONCURRENT_RESPONSES: usize = 64;
-/// Bytes of a part at most.
+/// Maximum size of one part of a response body.
 const MAX_PART_BYTES: usize = 64 << 10;
-/// Connections to a master that are kept for the next answers.
+/// Maximum number of idle connections pooled per master.
 const MAX_IDLE_CONNECTIONS: usize = 4;
 
-/// Answers what masters pass on.
+/// Handles the requests that masters forward.
 pub(crate) struct ReverseProxy {
-    /// What answers at the port; there is none before it is open.
+    /// The agent's HTTP router; unset until the listener starts.
     router: OnceLock<Router>,
-    /// Connections that no answer is on, by master. Each carries one at a time: what a slow reader does not take
-    /// would fill the window of all others.
+    /// Idle connections by master. Each carries one response at a time, because a slow client would
+    /// fill the HTTP/2 flow-control window for all others.
     idle_connections: Mutex<BTreeMap<String, Vec<AgentLinkClient<Channel>>>>,
     permits: Arc<Semaphore>,
 }
@@ -53,13 +53,13 @@ impl Default for ReverseProxy {
 }
 
 impl ReverseProxy {
-    /// From now on requests are answered.
+    /// Sets the router, after which requests are served.
     pub(crate) fn set_router(&self, router: Router) {
-        // Set once: an agent has one port.
+        // Set only once: an agent has a single router.
         let _ = self.router.set(router);
     }
 
-    /// Answers one request of `master`.
+    /// Handles one request forwarded by `master`, in a new tokio task.
     pub(super) fn handle_fetch(&self, links: &Arc<MasterLinks>, master: &str, fetch: Fetch) {
         let (links, master) = (links.clone(), master.to_owned());
         let permit = self.permits.clone().try_acquire_owned();
@@ -82,7 +82,7 @@ impl ReverseProxy {
     fn lock_idle_connections(
         &self,
     ) -> MutexGuard<'_, BTreeMap<String, Vec<AgentLinkClient<Channel>>>> {
-        // Whole connections only are in it.
+        // The map never holds partial entries, so a poisoned lock is safe to use.
         self.idle_connections
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -103,7 +103,7 @@ impl ReverseProxy {
         }
     }
 
-    /// The whole answer was taken: the next one may have the connection.
+    /// Returns a connection to the pool after its response was fully delivered.
     fn return_connection(&self, master: &str, connection: AgentLinkClient<Channel>) {
         let mut pool = self.lock_idle_connections();
         let idle = pool.entry(master.to_owned()).or_default();
@@ -121,7 +121,7 @@ async fn call_router(router: Router, fetch: Fetch) -> Response<Body> {
     let principal = Some(fetch.principal.as_str()).filter(|it| !it.is_empty());
     let forwarded = ForwardedPrincipal(principal.map(Principal::from));
     match request.extension(forwarded).body(Body::empty()) {
-        // Its error type has no values.
+        // The router's error type is `Infallible`.
         Ok(request) => (router.oneshot(request).await).unwrap_or_else(|never| match never {}),
         Err(error) => respond::bad_request(format!("{:?}: {error}\n", fetch.path)),
     }
@@ -146,7 +146,7 @@ fn response_part(kind: Kind) -> AnswerPart {
     AnswerPart { kind: Some(kind) }
 }
 
-/// The head, then the body in parts. A body that fails ends early, and the whole with it.
+/// Streams the response head, then the body in parts. A body error ends the stream early.
 fn response_parts(
     token: String,
     response: Response<Body>,
@@ -169,7 +169,7 @@ fn response_parts(
     stream::once(std::future::ready(head)).chain(data)
 }
 
-/// Parts of a piece of a body that are small enough for a frame.
+/// Splits a body chunk into parts that fit in a frame.
 fn split_into_parts(mut data: Bytes) -> impl Iterator<Item = AnswerPart> {
     std::iter::from_fn(move || {
         let length = data.len().min(MAX_PART_BYTES);

@@ -1,8 +1,9 @@
-//! What becomes of each field of a task: it works, or the task is refused, or it may be
-//! ignored because nobody misses it. Nothing that was asked for is silently left out.
+//! Support status of every task field: supported, rejected, or ignored because it has no effect
+//! that the framework could depend on. No requested feature is dropped silently.
 //!
-//! [`check`] applies the table to what [`super::ignored_fields`] leaves of a task.
-//! `docs/task-fields.md` is generated from both, and a test fails if a field has no row.
+//! [`validate_task_fields`] applies the table after [`super::ignored_fields`] has removed its
+//! fields from the task. `docs/task-fields.md` is generated from both, and a test fails if a field
+//! has no entry.
 
 use TaskFieldSupport::{Ignored, OnlyValue, Rejected, Supported};
 use serde_json::Value;
@@ -10,20 +11,21 @@ use tepui_agent_machine::model::wire;
 use tepui_containerizer::ContainerizerKind;
 use tepui_server::proto::json::to_value;
 
-/// What becomes of a field that a task sets.
+/// How the agent handles a field that a task sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TaskFieldSupport {
-    /// It does what it does in Mesos; fields below it have rows of their own.
+    /// The field behaves as in Mesos. Its subfields have their own entries.
     Supported,
-    /// This value is what happens anyway; with any other the task is refused, with this advice.
+    /// Only the given value is supported, which is the behavior anyway. Any other value rejects the
+    /// task with the given advice.
     OnlyValue(&'static str, &'static str),
-    /// The task is refused, with this advice; so are those with anything below it.
+    /// Setting the field or any subfield rejects the task with the given advice.
     Rejected(&'static str),
-    /// It has no effect, for this reason, and neither has what is below it.
+    /// The field and its subfields have no effect, for the given reason.
     Ignored(&'static str),
 }
 
-/// A field by its path in `TaskInfo`, as a process and in a Docker container.
+/// A field's path in `TaskInfo`, and its support in a process and in a Docker container.
 type FieldEntry = (&'static str, TaskFieldSupport, TaskFieldSupport);
 
 const USE_DOCKER: TaskFieldSupport = Rejected("use a container of type DOCKER");
@@ -40,7 +42,7 @@ const CHECK_USER: TaskFieldSupport = Ignored("checks run as the task's user, as 
 const CHECK_URIS: TaskFieldSupport =
     Ignored("checks use the files fetched for the task, as in Mesos");
 
-/// Every field of `TaskInfo`, in the order of the messages.
+/// Every field of `TaskInfo`, in protobuf field order.
 const FIELD_TABLE: &[FieldEntry] = &[
     ("name", Supported, Supported),
     ("task_id", Supported, Supported),
@@ -428,7 +430,7 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("probes", Supported, Supported),
 ];
 
-/// Which of the two a task is, for people.
+/// Describes a container kind in error messages.
 fn describe_kind(kind: ContainerizerKind) -> &'static str {
     match kind {
         ContainerizerKind::Process => "a process",
@@ -444,16 +446,16 @@ fn field_support(path: &str, kind: ContainerizerKind) -> Option<TaskFieldSupport
     })
 }
 
-/// Refuses what this agent would not do.
+/// Rejects a task that sets an unsupported field.
 ///
 /// # Errors
-/// The first such field, by name, with what to do instead.
+/// Returns the path of the first such field, with advice on what to do instead.
 pub(crate) fn validate_task_fields(
     task: &wire::TaskInfo,
     kind: ContainerizerKind,
 ) -> Result<(), String> {
     let task = wire::TaskInfo {
-        // Most of what a task says, and of no interest here.
+        // These fields make up most of a task's size and need no checking.
         data: None,
         resources: Vec::new(),
         ..task.clone()
@@ -461,7 +463,7 @@ pub(crate) fn validate_task_fields(
     let (mut path, mut display_path) = (String::new(), String::new());
     validate_value(&to_value(&task), kind, &mut path, &mut display_path)?;
     match mesos_container_image(&task) {
-        // It is of the other column, though it runs in Docker.
+        // The image of a MESOS container follows the process column, although it runs in Docker.
         Some(it) => {
             let path = "container.mesos.image";
             validate_value(
@@ -475,14 +477,15 @@ pub(crate) fn validate_task_fields(
     }
 }
 
-/// The image of a container of type MESOS, which runs in the Docker engine all the same.
+/// Returns the image of a container of type MESOS. Such a container runs in the Docker engine.
 pub(crate) fn mesos_container_image(task: &wire::TaskInfo) -> Option<&wire::Image> {
     let container = task.container.as_ref()?;
     let mesos = container.r#type() == wire::container_info::Type::Mesos;
     container.mesos.as_ref()?.image.as_ref().filter(|_| mesos)
 }
 
-/// Goes through a message that stands at `path`, which people are shown with its positions.
+/// Recursively validates the JSON value at `path`. `display_path` is the same path with array
+/// indexes, for error messages.
 fn validate_value(
     value: &Value,
     kind: ContainerizerKind,
@@ -525,7 +528,7 @@ fn validate_value(
                     "{display_path} is not supported for {kind_name}: {advice}"
                 ));
             }
-            // Without a row it is below one that holds for all of it.
+            // A field without an entry is covered by its parent's entry.
             Some(Ignored(_)) | None => {}
         }
         path.truncate(lengths.0);
@@ -545,8 +548,8 @@ mod tests {
         json::decode,
     };
 
-    /// Messages whose fields mean the same wherever they stand; the field that holds one has
-    /// the one row for all of them.
+    /// Messages whose fields mean the same in every position. The field that holds such a message
+    /// has a single entry for all of it.
     const OPAQUE_MESSAGES: &[&str] = &[
         "mesos.v1.Resource",
         "mesos.v1.Labels",
@@ -556,12 +559,12 @@ mod tests {
         "mesos.v1.CapabilityInfo",
         "mesos.v1.TTYInfo",
         "tepui.task.v1.Probe",
-        // Its command and its container are checked as those of a task.
+        // Its command and container are validated like those of a task.
         "mesos.v1.ExecutorInfo",
     ];
 
-    /// Every path that has to have a row. A row that is refused or ignored speaks for
-    /// everything below it.
+    /// Collects every path that needs an entry. A rejected or ignored field covers all its
+    /// subfields.
     fn collect_field_paths(message: &str, prefix: &str, paths: &mut Vec<String>) {
         let registry = registry();
         for field in registry
@@ -580,7 +583,7 @@ mod tests {
                 && covers_subfields(ContainerizerKind::Docker);
             if let (FieldKind::Message(nested), false) = (field.kind(), both) {
                 let nested = registry.message_at(nested).name();
-                // The variables of a task's own command are looked at one by one.
+                // The environment variables of the task's own command are validated field by field.
                 let is_opaque = OPAQUE_MESSAGES.contains(&nested) && path != "command.environment";
                 if !is_opaque && field.label() != Label::Map {
                     collect_field_paths(nested, &path, paths);
@@ -667,7 +670,7 @@ mod tests {
         page
     }
 
-    /// `UPDATE=1` writes the page anew.
+    /// Run with `UPDATE=1` to regenerate the page.
     #[test]
     fn docs_page_matches_the_table() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/task-fields.md");

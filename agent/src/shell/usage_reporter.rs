@@ -1,6 +1,6 @@
-//! Measures what is used here, by the machine and by each container, and tells the master that leads: for people
-//! who look at lists. Nothing is decided by it, so what does not arrive is not sent again; a new leader is told
-//! at once.
+//! Measures the resource usage of the host and of each container, and reports it to the leading
+//! master for display. No decision depends on it, so lost reports are not resent. A new leader
+//! receives the latest report immediately.
 
 use crate::{
     api::context::fetch_statistics,
@@ -22,23 +22,23 @@ use tepui_server::{
 };
 use tokio::time::sleep_until;
 
-/// Containers asked at the same time.
+/// Maximum number of containers queried concurrently.
 const MAX_CONCURRENT_STATISTICS: usize = 4;
-/// What processors do is known from the second time on, which comes early.
+/// Delay before the second sample. It is short because CPU usage takes two samples to compute.
 const INITIAL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What is measured, and how often.
+/// Periodically measures and reports resource usage.
 pub(crate) struct UsageReporter {
     pub(crate) interval: Duration,
     pub(crate) inbox: MachineInbox,
     pub(crate) containerizer: Containerizer,
     pub(crate) links: Arc<MasterLinks>,
-    /// Of whose disk it is told.
+    /// Disk usage is reported for the file system of this directory.
     pub(crate) work_dir: PathBuf,
 }
 
 impl UsageReporter {
-    /// For as long as the agent lives.
+    /// Reports usage until the agent exits.
     pub(crate) async fn run(self) {
         let mut rates = CpuRateTracker::default();
         let mut registered = self.links.watch_registered_master();
@@ -55,7 +55,7 @@ impl UsageReporter {
                     next_sample_at = Instant::now() + interval;
                     interval = self.interval;
                 }
-                // Whoever leads now knows nothing yet.
+                // A new leader has no usage data yet.
                 changed = registered.changed() => if changed.is_err() {
                     return;
                 },
@@ -67,7 +67,7 @@ impl UsageReporter {
         }
     }
 
-    /// Nothing once the agent has ended.
+    /// Takes one measurement. Returns `None` once the state machine thread has exited.
     async fn measure(&self, rates: &mut CpuRateTracker) -> Option<Usage> {
         let view = self.inbox.view().await?;
         let running: Vec<_> = running_containers(&view)
@@ -80,7 +80,7 @@ impl UsageReporter {
         let responses = stream::iter(requests).buffered(MAX_CONCURRENT_STATISTICS);
         let stats = responses.filter_map(std::future::ready).collect().await;
         let work_dir = self.work_dir.clone();
-        // A disk that does not answer must hold up nothing else.
+        // A hung disk must not block an async worker.
         let disk = tokio::task::spawn_blocking(move || {
             let stats = rustix::fs::statvfs(&work_dir).ok()?;
             let used = stats.f_blocks.checked_sub(stats.f_bfree)?;
@@ -98,11 +98,11 @@ impl UsageReporter {
     }
 }
 
-/// What was seen the last time.
+/// The previous CPU samples, from which usage rates are computed.
 #[derive(Debug, Default)]
 struct CpuRateTracker {
     host: Option<CpuTimes>,
-    /// When, and seconds of processor time until then.
+    /// Timestamp and cumulative CPU seconds, by container ID.
     containers: BTreeMap<String, (f64, f64)>,
 }
 
@@ -129,7 +129,7 @@ impl CpuRateTracker {
             ContainerUsage {
                 container_id,
                 measured: Some(Measured {
-                    // Clocks that stand or go back say nothing.
+                    // Discard the rate if the clock stalled or went backward.
                     cpus: rate
                         .filter(|it| it.is_finite() && *it >= 0.0)
                         .map(|it| it as f32),
@@ -164,7 +164,7 @@ mod tests {
         };
         assert_eq!(sample(10.0, 7.0), None);
         assert_eq!(sample(20.0, 12.0), Some(0.5));
-        // The same moment again, and a counter that began anew.
+        // A repeated timestamp, then a counter reset.
         assert_eq!(sample(20.0, 12.0), None);
         assert_eq!(sample(30.0, 1.0), None);
         assert_eq!(sample(40.0, 31.0), Some(3.0));

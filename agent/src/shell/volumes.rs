@@ -1,5 +1,5 @@
-//! The folders of persistent volumes: made with their operation, destroyed with theirs and
-//! never otherwise.
+//! Directories of persistent volumes. They are created by a CREATE operation and deleted only by
+//! DESTROY.
 
 use crate::shell::container_spec::volume_path;
 use std::{
@@ -24,19 +24,19 @@ use tepui_agent_machine::{
 };
 use tepui_beneath::create_shared_dir;
 
-/// Destroyed volumes wait here for their deletion, beside the others.
+/// Directory under `volumes` in which destroyed volumes await deletion.
 const TRASH_DIR: &str = ".destroyed";
 
-/// Beside the volumes: a file for each disk that is a volume as a whole and from which a destroyed one is still deleted, with
-/// the disk's path in it.
+/// Directory under `volumes` with one marker file for each MOUNT disk that is being wiped. The file
+/// contains the disk's path.
 const WIPE_MARKER_DIR: &str = ".emptying";
 
-/// A task waits so long for that.
+/// How long a launch waits for a disk to be wiped.
 const WIPE_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two tries to empty a disk.
+/// Interval between attempts to wipe a disk.
 const WIPE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Makes and destroys volumes.
+/// Creates and destroys persistent volumes.
 #[derive(Debug)]
 pub(crate) struct VolumeManager {
     work_dir: PathBuf,
@@ -44,8 +44,8 @@ pub(crate) struct VolumeManager {
     wipes: Arc<PendingWipes>,
 }
 
-/// Disks from which a volume is deleted. They may have millions of files, and the agent has other things to do. Nothing is
-/// launched with one before it is empty.
+/// MOUNT disks that are being wiped. This runs in the background, because a disk may hold millions
+/// of files. No task is launched on a disk until it is empty.
 #[derive(Debug, Default)]
 struct PendingWipes {
     disks: Mutex<BTreeSet<PathBuf>>,
@@ -54,11 +54,11 @@ struct PendingWipes {
 
 impl PendingWipes {
     fn lock_disks(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        // Nothing can panic half-way through a change.
+        // No update can panic halfway, so a poisoned lock is safe to use.
         self.disks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Empties a disk, and forgets the mark that says so.
+    /// Wipes a disk and removes its marker file, retrying until both succeed.
     fn wipe(&self, disk: &Path, marker: &Path) {
         while let Err(error) = remove_contents(disk).and_then(|()| remove_marker(marker)) {
             tracing::warn!(disk = %disk.display(), %error, "cannot wipe the disk; retrying");
@@ -88,7 +88,8 @@ fn remove_contents(disk: &Path) -> io::Result<()> {
 }
 
 impl VolumeManager {
-    /// Of a work folder. Deletes what an earlier life did not come to delete.
+    /// Creates the manager for a work directory, and resumes deletions that the previous run did
+    /// not finish.
     pub(crate) fn new(work_dir: &Path) -> VolumeManager {
         let volumes = VolumeManager {
             work_dir: work_dir.to_owned(),
@@ -117,10 +118,10 @@ impl VolumeManager {
         self.work_dir.join("volumes").join(WIPE_MARKER_DIR)
     }
 
-    /// Waits until nothing of an earlier volume is left in the folder of one. Blocks.
+    /// Blocks until no data of a destroyed volume is left at `path`.
     ///
     /// # Errors
-    /// That takes too long, or does not work.
+    /// Fails if the wipe does not finish within [`WIPE_WAIT_TIMEOUT`].
     pub(crate) fn wait_until_wiped(&self, path: &Path) -> Result<(), String> {
         let disks = self.wipes.lock_disks();
         let changed = &self.wipes.changed;
@@ -134,7 +135,7 @@ impl VolumeManager {
         }
     }
 
-    /// Deletes what a disk has, aside. `mark` says so to the next agent.
+    /// Wipes a disk on a background thread. `marker` lets a restarted agent resume the wipe.
     fn wipe_in_background(&self, disk: &Path, marker: PathBuf) {
         if !self.wipes.lock_disks().insert(disk.to_owned()) {
             return;
@@ -143,14 +144,13 @@ impl VolumeManager {
         let run = move || wipes.wipe(&disk_path, &marker);
         let builder = std::thread::Builder::new().name("volumes".to_owned());
         if let Err(error) = builder.spawn(run) {
-            // It stays marked, and nothing is launched there until the next start.
+            // The disk stays marked, so nothing is launched on it until the agent restarts.
             tracing::error!(disk = %disk.display(), %error, "cannot spawn a thread to wipe the disk");
         }
     }
 
-    /// Carries out an order. A disk that refuses is reported: tasks that ask for a volume that
-    /// could not be made fail with that, and what is left of a destroyed one is for the
-    /// operator.
+    /// Executes a volume command. Failures are only logged: tasks that use a volume that could not
+    /// be created fail at launch, and the operator has to clean up after a failed destroy.
     pub(crate) fn execute(&self, command: &VolumeCommand) {
         let (wire, action) = match command {
             VolumeCommand::Create(it) => (it, "created"),
@@ -186,7 +186,7 @@ impl VolumeManager {
             return Ok(());
         }
         if volume.is_disk(DiskKind::Mount) {
-            // The folder is the mount itself: only what is in it goes.
+            // The directory is the mount point, so delete only its contents.
             fs::create_dir_all(self.marker_dir())?;
             let name = format!(
                 "{:016x}",
@@ -199,7 +199,8 @@ impl VolumeManager {
             self.wipe_in_background(path, marker);
             return Ok(());
         }
-        // A large volume must not keep the agent waiting: out of the way at once, deleted after.
+        // Deleting a large volume would block the agent, so rename it now and delete it in the
+        // background.
         let volumes_dir = path.ancestors().nth(3).ok_or(io::ErrorKind::InvalidInput)?;
         let trash = volumes_dir.join(TRASH_DIR);
         fs::create_dir_all(&trash)?;
@@ -221,18 +222,19 @@ fn delete_in_background(path: PathBuf) {
         .name("volumes".to_owned())
         .spawn(delete)
     {
-        // The next start of the agent deletes it.
+        // The agent deletes it at its next start.
         tracing::warn!(%error, "cannot spawn a thread to delete a volume");
     }
 }
 
-/// Makes the folder of a volume. Its name is known to those alone who may know of the volume: nobody can list it.
+/// Creates a volume's directory. Its parents are not listable (mode 0711), so only users who know
+/// the volume's name can reach it.
 fn create(volume: &Resource, path: &Path) -> io::Result<()> {
     create_shared_dir(path)?;
     if volume.is_disk(DiskKind::Mount) {
         return Ok(());
     }
-    // `volumes/roles/ROLE`
+    // The three parents are `volumes/roles/ROLE`.
     let mut parents = path.ancestors().skip(1).take(3);
     parents.try_for_each(|it| fs::set_permissions(it, fs::Permissions::from_mode(0o711)))
 }
@@ -277,7 +279,7 @@ mod tests {
             match agent_survives {
                 true => volumes.execute(&VolumeCommand::Destroy(volume())),
                 false => {
-                    // The agent ended before it had deleted much.
+                    // Simulate an agent that exited early in the wipe.
                     let marker_dir = volumes.marker_dir();
                     fs::create_dir_all(&marker_dir).unwrap();
                     fs::write(marker_dir.join("0"), disk.path().display().to_string()).unwrap();

@@ -1,4 +1,4 @@
-//! A stand-in master over a real socket, and the agent's real binary.
+//! Test support: a fake master on a real socket, and a wrapper around the real agent binary.
 
 use prost::Message;
 use std::{
@@ -20,9 +20,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Longest wait for anything; what takes this long will not come.
+/// Timeout for every wait; long enough that reaching it means failure.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// Of the one framework.
+/// ID of the only framework.
 pub const FRAMEWORK_ID: &str = "framework-0000";
 
 type LinkSender = mpsc::Sender<Result<MasterMessage, Status>>;
@@ -50,7 +50,8 @@ impl AgentLink for FakeLinkService {
                 ..Default::default()
             };
             let invitation = MasterMessage {
-                // Whatever term the test goes on with: the agent is to say everything.
+                // No fence: the test may continue with any term, and the agent must send its full
+                // state.
                 fence: None,
                 kind: Some(master_message::Kind::Leader(invitation)),
             };
@@ -75,7 +76,7 @@ impl AgentLink for FakeLinkService {
     }
 }
 
-/// A task to be sent to the agent.
+/// A task to launch on the agent.
 pub struct TestTask<'a> {
     pub id: &'a str,
     pub command: &'a str,
@@ -92,7 +93,7 @@ impl<'a> TestTask<'a> {
     }
 }
 
-/// The stand-in master. It holds no state but what it was sent.
+/// A fake master. It keeps no state other than the messages it received.
 pub struct FakeMaster {
     pub address: SocketAddr,
     pub term: u64,
@@ -128,7 +129,7 @@ impl FakeMaster {
         }
     }
 
-    /// The first frame that `wanted` takes; others are dropped.
+    /// Returns the first message that `select` maps to `Some`. Earlier ones are discarded.
     pub async fn wait_for_message<T>(
         &mut self,
         description: &str,
@@ -172,7 +173,7 @@ impl FakeMaster {
         link.send(Ok(message)).await.expect("the link is open");
     }
 
-    /// Refuses the agent and ends its link, as a master does.
+    /// Rejects the agent's registration and closes its link, as a real master does.
     pub async fn reject(&self, reason: &str) {
         let refused = link::Refused {
             message: reason.into(),
@@ -191,7 +192,7 @@ impl FakeMaster {
         self.send(master_message::Kind::Command(command)).await;
     }
 
-    /// Waits for the agent to register and takes it.
+    /// Waits for the agent's registration and accepts it.
     pub async fn accept_registration(&mut self) -> link::Register {
         let register = self
             .wait_for_message("registration", |it| match it {
@@ -260,14 +261,14 @@ impl FakeMaster {
         .await;
     }
 
-    /// The next status of a task, acknowledged.
+    /// Returns the task's next status update and acknowledges it.
     pub async fn next_update(&mut self, task: &str) -> wire::TaskStatus {
         let status = self.next_update_unacknowledged(task).await;
         self.acknowledge(&status).await;
         status
     }
 
-    /// The next status of a task.
+    /// Returns the task's next status update without acknowledging it.
     pub async fn next_update_unacknowledged(&mut self, task: &str) -> wire::TaskStatus {
         let description = format!("update of {task}");
         self.wait_for_message(&description, |it| match it {
@@ -292,7 +293,7 @@ impl FakeMaster {
         .await;
     }
 
-    /// Acknowledges statuses of a task until this state; the status.
+    /// Acknowledges the task's status updates until one has `state`, and returns that one.
     pub async fn wait_for_state(&mut self, task: &str, state: wire::TaskState) -> wire::TaskStatus {
         loop {
             let status = self.next_update(task).await;
@@ -307,7 +308,7 @@ impl FakeMaster {
     }
 }
 
-/// The shim, built once, beside the agent's binary.
+/// Builds the shim once, next to the agent binary, and returns its directory.
 fn launcher_dir() -> PathBuf {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {
@@ -330,7 +331,7 @@ fn launcher_dir() -> PathBuf {
     .clone()
 }
 
-/// The agent's binary, running.
+/// A running agent process.
 pub struct AgentProcess {
     child: Child,
     pub address: SocketAddr,
@@ -352,7 +353,8 @@ fn agent_command(work_dir: &Path, master: SocketAddr) -> Command {
 
 impl AgentProcess {
     pub fn start(work_dir: &Path, master: &FakeMaster) -> AgentProcess {
-        // The port is part of what the agent is registered with: the next life keeps it.
+        // The port is part of the agent's registered identity, so a restarted agent advertises the
+        // same one.
         let saved_port = std::fs::read_to_string(work_dir.join("port-of-test"));
         let port = saved_port.ok().and_then(|it| it.parse::<u16>().ok());
         let mut command = agent_command(work_dir, master.address);
@@ -389,13 +391,13 @@ impl AgentProcess {
         self.child.id()
     }
 
-    /// SIGKILL.
+    /// Kills the agent with SIGKILL.
     pub fn crash(&mut self) {
         self.child.kill().expect("kill the agent");
         self.child.wait().expect("wait for the agent");
     }
 
-    /// Sends a signal and waits for the end; the exit code.
+    /// Sends a signal, waits for the agent to exit, and returns its exit code.
     pub fn signal(&mut self, name: &str) -> Option<i32> {
         let status = Command::new("kill")
             .arg(name)
@@ -405,7 +407,7 @@ impl AgentProcess {
         self.child.wait().expect("wait for the agent").code()
     }
 
-    /// Status and body of a request.
+    /// Sends an HTTP request and returns the status code and body.
     pub fn request(
         &self,
         method: &str,
@@ -434,14 +436,14 @@ impl AgentProcess {
         )
     }
 
-    /// JSON of an endpoint.
+    /// Sends a GET request and returns the JSON response.
     pub fn get(&self, path: &str) -> serde_json::Value {
         let (status, body) = self.request("GET", path, &[], "");
         assert_eq!(status, 200, "{path}: {body}");
         serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}"))
     }
 
-    /// JSON of an operator's call.
+    /// Sends an operator API call and returns the JSON response.
     pub fn call(&self, body: &str) -> serde_json::Value {
         let json = [("Content-Type", "application/json")];
         let (status, response) = self.request("POST", "/api/v1", &json, body);
@@ -451,7 +453,7 @@ impl AgentProcess {
 }
 
 impl Drop for AgentProcess {
-    /// Ends what is left of the agent and its tasks.
+    /// Kills the agent and cleans up its tasks.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

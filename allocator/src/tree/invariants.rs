@@ -1,4 +1,4 @@
-//! What must always hold of the tree.
+//! Invariant checks for the role tree.
 
 use super::{RoleTree, sibling_id};
 use crate::{amounts::ScalarAmounts, quota::QuotaTracker};
@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use tepui_model::Resources;
 
 impl RoleTree {
-    /// Panics when a node's sums or the order of a list is wrong. `held` says what a client holds
-    /// on each agent.
+    /// Panics if a node's sums or the order of a list are wrong. `allocations` returns a client's
+    /// allocation on each agent.
     pub(crate) fn check_invariants<'a>(
         &self,
         mut amounts: impl FnMut(&Resources) -> ScalarAmounts,

@@ -1,12 +1,12 @@
-//! The tree of roles and the clients in it, each level in the order of shares.
+//! The role tree with its clients, each level sorted by dominant share (the DRF sorter in Mesos).
 //!
-//! A client is a framework in one role. A role's node counts what its whole subtree holds; the
-//! frameworks of the role itself form one leaf (`own`) that competes with the roles below it, as
-//! if it were one more of them, named `.`, with weight 1. Only clients that want offers, and
-//! nodes with such clients below them, are listed.
+//! A client is a framework in one role. A role's node accounts for the allocations of its whole
+//! subtree. The role's own frameworks form a virtual leaf (`own`), named `.` and with weight 1,
+//! that competes with the subroles. A client is *active* if it wants offers; only active clients,
+//! and nodes with an active client below them, appear in the sorted lists.
 //!
-//! Changes are charged at once, but a list is put in order again by [`Tree::settle`] alone: an
-//! order stays as it is while one agent is divided.
+//! Changes are charged immediately, but only [`RoleTree::sort`] reorders the lists, so the order is
+//! stable while one agent is allocated.
 
 mod invariants;
 mod volumes;
@@ -29,24 +29,24 @@ use std::{
 use tepui_model::{FrameworkId, Role};
 use volumes::SharedVolumes;
 
-/// The node above all roles.
+/// The root node, which has no role.
 pub(crate) const ROOT: u32 = 0;
 
-/// Lists of siblings up to this length are searched in no time.
+/// Sibling lists up to this length are cheap to search and do not update the insertion hint.
 const SHORT_LIST_LEN: usize = 16;
 
-/// A client of the allocator: a framework in one of its roles.
+/// A DRF client: a framework in one of its roles.
 #[derive(Clone, Debug)]
 pub(crate) struct DrfClient {
     pub(crate) framework: u32,
     pub(crate) framework_id: FrameworkId,
     pub(crate) node: u32,
     pub(crate) role: Role,
-    /// What it holds over all agents; a shared volume counts once per agent.
+    /// The client's allocation, summed over all agents. A shared volume counts once per agent.
     pub(crate) amounts: ScalarAmounts,
-    /// Allotments so far.
+    /// Number of allocations made to the client.
     pub(crate) allocation_count: u64,
-    /// Agents on which it holds something.
+    /// Number of agents on which the client has an allocation.
     pub(crate) agent_count: u64,
     pub(crate) is_subscribed: bool,
     pub(crate) is_active: bool,
@@ -54,60 +54,60 @@ pub(crate) struct DrfClient {
 }
 
 impl DrfClient {
-    /// It neither subscribes nor holds anything.
+    /// Returns whether the client is unsubscribed and has no allocations.
     pub(crate) fn is_idle(&self) -> bool {
         !self.is_subscribed && self.agent_count == 0
     }
 }
 
-/// What stands in a list of siblings: amounts and allotments.
+/// The allocated amounts and allocation count of one entry in a sibling list.
 #[derive(Clone, Debug, Default)]
 struct SiblingUsage {
     amounts: ScalarAmounts,
     allocation_count: u64,
-    /// Listed clients.
+    /// Number of active clients.
     active_count: u32,
 }
 
 #[derive(Clone, Debug)]
 struct RoleNode {
     role: Option<Role>,
-    /// Where the last part of the role's name begins.
+    /// Byte offset of the last component of the role name.
     name_offset: u32,
     parent: u32,
     weight: u64,
-    /// Nodes right below, listed or not.
+    /// Number of child nodes, active or not.
     child_count: u32,
-    /// Clients of the role itself, listed or not.
+    /// Number of clients in this role itself, active or not.
     client_count: u32,
-    /// The quota of the role, or of the nearest role around it that has one.
+    /// The quota account of the role, or of its nearest ancestor that has one.
     quota: Option<u32>,
     subtree: SiblingUsage,
     own: SiblingUsage,
-    /// Listed siblings right below, in order: [`sibling`]s. Queues, since who is served goes from
-    /// the front towards the back.
+    /// The active children as [`sibling_id`]s, in DRF order. A deque, because a served entry moves
+    /// from the front toward the back.
     active_siblings: VecDeque<u32>,
-    /// Listed clients of the role itself, in order.
+    /// The active clients in this role itself, in DRF order.
     active_clients: VecDeque<u32>,
     dirty: bool,
 }
 
-/// How a list of siblings names a node below, or the node's own frameworks.
+/// Encodes a sibling list entry: either a node's subtree or its `own` leaf.
 fn sibling_id(node: u32, is_own: bool) -> u32 {
     node << 1 | u32::from(is_own)
 }
 
-/// The tree of roles.
+/// The role tree.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleTree {
     nodes: Vec<Option<RoleNode>>,
     free_nodes: Vec<u32>,
     by_role: IdIndex,
     clients: Vec<Option<DrfClient>>,
-    /// The share of each client when its list was last put in order, and the number of its
-    /// framework's id: close together, since they are compared much.
+    /// Each client's share as of the last sort, and the rank of its framework ID. Stored
+    /// contiguously because they are compared often.
     shares: Vec<(DominantShare, u64)>,
-    /// The share of each sibling likewise, two for each node.
+    /// Each sibling's share as of the last sort, two per node (subtree and `own`).
     sibling_shares: [Vec<DominantShare>; 2],
     ranks: FrameworkRanks,
     free_clients: Vec<u32>,
@@ -115,20 +115,22 @@ pub(crate) struct RoleTree {
     shared: SharedVolumes,
     share_basis: ShareBasis,
     needs_full_sort: bool,
-    /// Those that may stand in the wrong place; some may be gone, or settled, by now.
+    /// Clients and nodes that may be out of order. Entries may have been removed or repositioned
+    /// since.
     dirty_clients: Vec<u32>,
     dirty_nodes: Vec<u32>,
     /// All clients that want offers.
     pub(crate) active: BitSet,
-    /// Clients of frameworks that let offers lie.
+    /// Clients of frameworks that leave offers idle.
     pub(crate) dormant: BitSet,
-    /// These, and clients of frameworks that came a moment ago: they are served after all others.
+    /// Clients of dormant and newly subscribed frameworks, which are served after all others.
     pub(crate) deprioritized: BitSet,
-    /// Clients in roles with a guarantee, or below one.
+    /// Clients whose role or an ancestor has a guarantee.
     pub(crate) guaranteed: BitSet,
-    /// Where a sibling was put into a long list last: the next one of many belongs behind it.
+    /// Index of the last insertion into a long sibling list. In a bulk insertion the next sibling
+    /// usually follows it.
     insert_hint: usize,
-    /// Places in lists that were looked for, see [`crate::Counts`].
+    /// Number of repositionings; see [`crate::AllocatorStats`].
     pub(crate) moves: u64,
     pub(crate) sorts: u64,
 }
@@ -188,7 +190,7 @@ impl RoleTree {
             .expect("node ordinal should be in use")
     }
 
-    /// The node and those above it, without the root.
+    /// Iterates over the node and its ancestors, excluding the root.
     fn ancestors(&self, node: u32) -> impl Iterator<Item = u32> + use<> {
         let mut chain = [ROOT; 8];
         let mut deep = Vec::new();
@@ -204,7 +206,7 @@ impl RoleTree {
         chain.into_iter().take(length).chain(deep)
     }
 
-    // ------------------------------------------------------------ growth
+    // ------------------------------------------------------------ adding and removing
 
     fn find_node(&self, role: &Role) -> Option<u32> {
         let has_role = |it: u32| self.node(it).role.as_ref() == Some(role);
@@ -215,7 +217,8 @@ impl RoleTree {
         if let Some(node) = self.find_node(role) {
             return node;
         }
-        // Roles around it that are missing, the innermost first: names may be deep.
+        // Collect the missing ancestors, deepest first, without recursion: roles may be deeply
+        // nested.
         let mut missing = vec![role.clone()];
         let mut parent = ROOT;
         while let Some(ancestor) = missing.last().and_then(Role::parent) {
@@ -253,7 +256,7 @@ impl RoleTree {
         ordinal
     }
 
-    /// Adds a client that is not listed.
+    /// Adds an inactive client and returns its ordinal.
     pub(crate) fn add_client(
         &mut self,
         framework: u32,
@@ -301,7 +304,8 @@ impl RoleTree {
         ordinal
     }
 
-    /// Removes a client that holds nothing; its allotments no longer count.
+    /// Removes a client that has no allocations, and subtracts its allocation count from its
+    /// ancestors.
     pub(crate) fn remove_client(&mut self, client: u32) {
         self.deactivate(client);
         let Some(removed) = self.clients[client as usize].take() else {
@@ -339,14 +343,14 @@ impl RoleTree {
         }
     }
 
-    /// Quotas were set or removed: finds anew which one a role lives under. Whose have some
-    /// guarantee is told as well.
+    /// Recomputes each role's nearest quota and the set of clients with a guarantee, after quotas
+    /// were set or removed.
     pub(crate) fn on_quotas_changed(&mut self, quotas: &QuotaTracker) {
         let nodes = self.nodes.iter().zip(0..).skip(1);
         let mut nodes: Vec<(Role, u32)> = nodes
             .filter_map(|(node, at)| Some((node.as_ref()?.role.clone()?, at)))
             .collect();
-        // A role stands before those below it.
+        // A role sorts before its subroles.
         nodes.sort_unstable();
         for (_, at) in nodes {
             let node = self.node(at);
@@ -364,26 +368,26 @@ impl RoleTree {
         }
     }
 
-    /// Whether the role has a guarantee, or lives under one.
+    /// Returns whether the role or an ancestor has a guarantee.
     fn has_guarantee(&self, node: u32) -> bool {
-        // One of its clients says so for all of them.
+        // All clients of a role have the same flag, so check the first.
         let first = self.node(node).active_clients.front();
         first.is_some_and(|it| self.guaranteed.contains(*it))
     }
 
-    /// The quota that the client lives under, and so those around it.
+    /// Returns the nearest quota account that applies to the client.
     pub(crate) fn quota_of(&self, client: u32) -> Option<u32> {
         self.node(self.client(client).node).quota
     }
 
-    /// The client's framework subscribes to its role, or not.
+    /// Sets whether the client's framework is subscribed to its role.
     pub(crate) fn set_subscribed(&mut self, client: u32, is_subscribed: bool) {
         self.client_mut(client).is_subscribed = is_subscribed;
     }
 
-    // ------------------------------------------------------------ who wants offers
+    // ------------------------------------------------------------ active clients
 
-    /// The client wants offers.
+    /// Adds the client to the sorted lists, so that it receives offers.
     pub(crate) fn activate(&mut self, client: u32) {
         if self.client(client).is_active {
             return;
@@ -408,7 +412,7 @@ impl RoleTree {
         }
     }
 
-    /// The client wants no offers.
+    /// Removes the client from the sorted lists, so that it receives no offers.
     pub(crate) fn deactivate(&mut self, client: u32) {
         if !self.client(client).is_active {
             return;
@@ -455,13 +459,13 @@ impl RoleTree {
         by_share.then_with(|| self.sibling_name(one).cmp(self.sibling_name(other)))
     }
 
-    /// Which of two listed clients a walk comes to first.
+    /// Compares two active clients by the order in which a walk reaches them.
     pub(crate) fn compare(&self, one: u32, other: u32) -> Ordering {
         let (one_node, other_node) = (self.client(one).node, self.client(other).node);
         if one_node == other_node {
             return self.compare_clients(one, other);
         }
-        // The list where their ways part: right below the innermost node that is around both.
+        // Compare the siblings directly below the clients' lowest common ancestor.
         let (mut cursors, mut depths) = ([one_node, other_node], [0, 0]);
         let mut siblings = [sibling_id(one_node, true), sibling_id(other_node, true)];
         for (depth, node) in depths.iter_mut().zip(cursors) {
@@ -500,7 +504,7 @@ impl RoleTree {
     }
 
     fn insert_sibling(&mut self, parent: u32, sibling: u32) {
-        // Nobody looked at the shares of what was not listed, or had none beside it.
+        // Shares are not maintained for inactive siblings or for an only child.
         self.refresh_share(sibling);
         let order = &self.node(parent).active_siblings;
         if let (1, Some(only)) = (order.len(), order.front().copied()) {
@@ -522,7 +526,7 @@ impl RoleTree {
         self.node_mut(parent).active_siblings = order;
     }
 
-    /// The share of a sibling at what it holds now.
+    /// Computes a sibling's share from its current allocation.
     fn share_of(&self, sibling: u32) -> DominantShare {
         let node = self.node(sibling >> 1);
         let (usage, weight) = match sibling & 1 {
@@ -559,10 +563,10 @@ impl RoleTree {
         self.node_mut(parent).active_siblings = order;
     }
 
-    // ------------------------------------------------------------ what clients hold
+    // ------------------------------------------------------------ allocations
 
-    /// Adds what the client was given (`sign` 1), or takes away what came back (-1); with
-    /// `allotments` more allotments to it.
+    /// Adds (`sign` 1) or subtracts (`sign` -1) `amounts` for the client and its ancestors, and
+    /// adds `allocation_count` to their counts.
     pub(crate) fn charge(
         &mut self,
         client: u32,
@@ -591,15 +595,15 @@ impl RoleTree {
         }
     }
 
-    /// One more agent on which the client holds something (1), or one less (-1).
+    /// Adjusts the number of agents on which the client has an allocation by `delta` (1 or -1).
     pub(crate) fn adjust_agent_count(&mut self, client: u32, delta: i64) {
         let agents = &mut self.client_mut(client).agent_count;
         *agents = agents.saturating_add_signed(delta);
     }
 
-    // ------------------------------------------------------------ order
+    // ------------------------------------------------------------ sorting
 
-    /// The cluster grew or shrank by what stands between the two.
+    /// Adjusts the cluster total by the difference between `before` and `after`.
     pub(crate) fn change_total(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
         if before != after {
             self.share_basis.total.subtract(before);
@@ -612,7 +616,7 @@ impl RoleTree {
         &self.share_basis.total
     }
 
-    /// The dimension counts in no share.
+    /// Excludes the dimension from fair sharing.
     pub(crate) fn exclude(&mut self, dimension: usize) {
         if self.share_basis.excluded.len() <= dimension {
             self.share_basis.excluded.resize(dimension + 1, false);
@@ -630,7 +634,7 @@ impl RoleTree {
         self.weights.insert(role, weight);
     }
 
-    /// A role's weight in millionths, if it was given one.
+    /// Returns a role's weight in millionths, if one was set.
     pub(crate) fn weight(&self, role: &Role) -> Option<u64> {
         self.weights.get(role).copied()
     }
@@ -655,8 +659,8 @@ impl RoleTree {
         }
     }
 
-    /// Puts all lists in order. Where only some changed, only those are moved; when the cluster
-    /// changed, every share may have, and everything is sorted anew.
+    /// Restores the order of all lists. Normally only dirty entries are moved. If the cluster total
+    /// changed, any share may have changed, so all lists are re-sorted.
     pub(crate) fn sort(&mut self) {
         if self.needs_full_sort {
             self.needs_full_sort = false;
@@ -714,7 +718,7 @@ impl RoleTree {
     }
 
     fn reposition_sibling(&mut self, parent: u32, sibling: u32) {
-        // The shares of those that are not listed, or stand alone, are asked by nobody.
+        // The share of an inactive sibling or an only child is never read.
         if self.node(parent).active_siblings.len() < 2 || !self.is_sibling_active(sibling) {
             return;
         }
@@ -790,8 +794,8 @@ impl RoleNode {
     }
 }
 
-/// Where `it` stands in the list, which is in order. Who changes was served last, as a rule, and
-/// stood in front.
+/// Returns the index of `item` in the sorted list. Checks the front first, because the changed
+/// entry is usually the one just served.
 fn position_of(list: &VecDeque<u32>, item: u32, compare: impl Fn(u32) -> Ordering) -> usize {
     match list.front() == Some(&item) {
         true => 0,
@@ -799,14 +803,14 @@ fn position_of(list: &VecDeque<u32>, item: u32, compare: impl Fn(u32) -> Orderin
     }
 }
 
-/// Removes `it`, which stands there: a list may be long, and its end is a removal of each.
+/// Removes `item` at a known index. Searching for it would make emptying a long list quadratic.
 fn remove_at(list: &mut VecDeque<u32>, at: usize, item: u32) {
     debug_assert_eq!(list.get(at), Some(&item));
     list.remove(at);
 }
 
-/// Moves `it` from `from` to where it belongs now; the others are in order. `compare` says how
-/// another one compares to it.
+/// Moves `item` from index `from` to its sorted position; the other entries must be sorted.
+/// `compare` compares another entry to `item`.
 fn move_in_order(
     list: &mut VecDeque<u32>,
     from: usize,
@@ -814,7 +818,7 @@ fn move_in_order(
     compare: impl Fn(u32) -> Ordering,
 ) {
     remove_at(list, from, item);
-    // Who was served often goes behind all others.
+    // A served entry often moves to the very back, so check that first.
     let to = match list.back() {
         Some(last) if compare(*last).is_lt() => list.len(),
         _ => list.partition_point(|other| compare(*other).is_lt()),

@@ -1,16 +1,18 @@
-//! Shared volumes: each counts once for a client, and once for every node around those who use it.
+//! Accounting for shared volumes. Each counts once per client that uses it, and once per node above
+//! those clients.
 
 use super::{RoleTree, sibling_id};
 use crate::amounts::ScalarAmounts;
 use std::collections::BTreeMap;
 use tepui_model::Resource;
 
-/// Shared volumes in use, by scope (a [`sibling`]) and agent, and how many clients use each.
+/// Shared volumes in use, keyed by scope (a [`sibling_id`]) and agent, each with the number of
+/// clients that use it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SharedVolumes(BTreeMap<(u32, u32), Vec<(Resource, u32)>>);
 
 impl SharedVolumes {
-    /// One more client of the scope uses the volume: whether it is the first.
+    /// Adds a user of the volume in the scope. Returns whether it is the first.
     fn add(&mut self, scope: u32, agent: u32, volume: &Resource) -> bool {
         let volumes = self.0.entry((scope, agent)).or_default();
         if let Some(it) = volumes.iter_mut().find(|it| is_same_volume(&it.0, volume)) {
@@ -21,7 +23,7 @@ impl SharedVolumes {
         true
     }
 
-    /// One client less: whether it was the last.
+    /// Removes a user of the volume in the scope. Returns whether it was the last.
     fn remove(&mut self, scope: u32, agent: u32, volume: &Resource) -> bool {
         let Some(volumes) = self.0.get_mut(&(scope, agent)) else {
             return false;
@@ -41,15 +43,15 @@ impl SharedVolumes {
     }
 }
 
-/// Whether the two are the same volume, whatever a container calls it.
+/// Returns whether two resources are the same volume, ignoring the container path.
 fn is_same_volume(one: &Resource, other: &Resource) -> bool {
     one.is_same_kind(other) && one.value == other.value
 }
 
 impl RoleTree {
-    /// The client begins to use a shared volume on an agent, however often: it counts for the
-    /// client, and for every node where nobody used it there before. `volume` is allocated to
-    /// nobody.
+    /// Charges a shared volume when the client starts using it on an agent, regardless of the
+    /// number of copies. It is charged to the client and to every scope in which it was not yet in
+    /// use. `volume` must have no allocation role.
     pub(crate) fn charge_shared_volume(
         &mut self,
         client: u32,
@@ -67,7 +69,7 @@ impl RoleTree {
         self.mark_client_dirty(client);
     }
 
-    /// The client no longer uses the shared volume on the agent.
+    /// Reverses the charge when the client stops using the shared volume on the agent.
     pub(crate) fn uncharge_shared_volume(
         &mut self,
         client: u32,
@@ -85,7 +87,7 @@ impl RoleTree {
         self.mark_client_dirty(client);
     }
 
-    /// The siblings that count what the client holds.
+    /// Returns the siblings that account for the client's allocations.
     pub(super) fn scopes(&self, client: u32) -> Vec<u32> {
         let node = self.client(client).node;
         let ancestors = self.ancestors(node).map(|it| sibling_id(it, false));

@@ -1,22 +1,22 @@
-//! The way through the tree: who is asked first, and who next.
+//! Traversal of the role tree in DRF order.
 
 use super::{ROOT, RoleTree};
 use crate::bitset::BitSet;
 
-/// A walk over the listed clients in order, without those to skip. The tree's order must not
-/// change meanwhile; what clients hold may.
+/// A depth-first walk over the active clients in DRF order, omitting skipped clients. The tree's
+/// order must not change during the walk, but allocations may.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientWalk {
     stack: Vec<(u32, usize)>,
     clients: Option<(u32, usize)>,
-    /// Passes by roles without a guarantee at once.
+    /// Whether to skip roles without a guarantee entirely.
     only_guaranteed: bool,
-    /// Clients passed by, for the count of work.
+    /// Number of skipped clients, for work accounting.
     pub(crate) skipped: u32,
 }
 
 impl ClientWalk {
-    /// Starts anew at the first.
+    /// Restarts the walk at the first client.
     pub(crate) fn restart(&mut self, only_guaranteed: bool) {
         self.only_guaranteed = only_guaranteed;
         self.stack.clear();
@@ -25,7 +25,7 @@ impl ClientWalk {
         self.skipped = 0;
     }
 
-    /// Passes by the other clients of the role that the last one came from.
+    /// Skips the remaining clients in the role of the last returned client.
     pub(crate) fn skip_role(&mut self) {
         self.clients = None;
     }
@@ -55,7 +55,7 @@ impl ClientWalk {
                     *at += 1;
                     let child = it >> 1;
                     let role = tree.node(child);
-                    // Most roles have nothing below them.
+                    // Fast path: most roles have no subroles.
                     let is_leaf = role.active_siblings.len() == 1 && role.own.active_count > 0;
                     if it & 1 == 0 && !is_leaf {
                         self.stack.push((child, 0));

@@ -1,5 +1,5 @@
-//! A world in which the allocator and its oracle live side by side: commands in one line each,
-//! answers in lines, and a comparison of the two after every command.
+//! Test harness that drives the allocator and the oracle side by side. It executes one-line
+//! commands, returns output lines, and compares the two after every command.
 
 use crate::oracle::Oracle;
 use std::{
@@ -29,7 +29,7 @@ use wire::scheduler::{
     offer_constraints::role_constraints::Group,
 };
 
-/// What a framework holds: an offer, or what tasks use of one.
+/// Resources allocated to a framework: an offer, or the part of one that tasks use.
 struct TrackedAllocation {
     framework: FrameworkId,
     agent: AgentId,
@@ -43,12 +43,12 @@ pub struct AllocatorHarness {
     totals: BTreeMap<AgentId, Resources>,
     allocations: BTreeMap<String, TrackedAllocation>,
     next_id: u64,
-    /// Every framework and role that was ever named, to compare what they hold.
+    /// Every framework and role mentioned so far, used to compare allocations.
     known_clients: Vec<(FrameworkId, Role)>,
 }
 
 impl AllocatorHarness {
-    /// A world with the options of a line such as `options min=cpus:1|mem:5 region=r1`.
+    /// Creates a harness from an options line such as `options min=cpus:1|mem:5 region=r1`.
     pub fn new(options: &str, seed: u64) -> AllocatorHarness {
         let mut parsed = AllocatorOptions::default();
         for word in options.split_whitespace().skip(1) {
@@ -84,13 +84,13 @@ impl AllocatorHarness {
         }
     }
 
-    /// The names of what frameworks hold.
-    #[allow(dead_code)] // Scenarios say which they mean.
+    /// Returns the names of the current offers and tasks.
+    #[allow(dead_code)] // Unused by the scenario tests, which use explicit names.
     pub fn allocation_names(&self) -> impl ExactSizeIterator<Item = &str> {
         self.allocations.keys().map(String::as_str)
     }
 
-    /// Performs the command on both, compares them, and says what came of it.
+    /// Executes the command on both allocators, compares their state, and returns the output lines.
     pub fn run(&mut self, line: &str) -> Vec<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let (command, rest) = words.split_first().expect("line should contain a command");
@@ -168,7 +168,7 @@ impl AllocatorHarness {
                 self.allocator.set_dormant(&framework, command == "dormant");
                 self.oracle.set_dormant(&framework, command == "dormant");
             }
-            // `claim S1 F1 role 5`: kept for F1 in the role for 5 s.
+            // `claim S1 F1 role 5` claims S1 for F1 in the role for 5 s.
             "claim" => {
                 let (framework, role) = (FrameworkId::from(options[0]), Role::from(options[1]));
                 let until = self.now + parse_seconds(options[2]);
@@ -198,7 +198,7 @@ impl AllocatorHarness {
                 self.allocator.set_weight(first.into(), micro);
                 self.oracle.set_weight(first.into(), micro);
             }
-            // `quota a limits=cpus:2 + a/b none`: of all at once.
+            // `quota a limits=cpus:2 + a/b none` sets several quotas in one batch.
             "quota" => {
                 let quotas = rest.split(|it| *it == "+");
                 let quotas: Vec<(Role, _)> = quotas
@@ -228,7 +228,7 @@ impl AllocatorHarness {
         Vec::new()
     }
 
-    /// `explain F1` or `explain - role`.
+    /// Handles `explain F1` and `explain - role`.
     fn explain(&self, framework: &str, options: &[&str]) -> Vec<String> {
         let framework = (framework != "-").then(|| FrameworkId::from(framework));
         let role = options.first().map(|it| Role::from(*it));
@@ -263,7 +263,8 @@ impl AllocatorHarness {
         lines
     }
 
-    /// What is explained to one framework must be what a whole cycle then gives it.
+    /// Returns one framework and the allocations that `explain` predicts for it. The next full
+    /// cycle must match them.
     fn predict_allocations(&mut self) -> Option<(FrameworkId, Vec<OfferAllocation>)> {
         let (framework, _) = self
             .known_clients
@@ -354,7 +355,8 @@ impl AllocatorHarness {
         lines
     }
 
-    /// Whether somebody who holds nothing could use what is held: one holding is tried.
+    /// Checks, for one allocation, that both allocators agree on whether a starved framework could
+    /// use it.
     fn check_starvation_detection(&mut self) {
         let count = self.allocations.len().max(1);
         let Some(it) = self.allocations.values().nth(self.next_id as usize % count) else {
@@ -481,7 +483,8 @@ impl AllocatorHarness {
         self.oracle.set_framework(&id, spec);
     }
 
-    /// `hold F1 S1 role cpus:1`: a framework, known or not, uses this already.
+    /// Handles `hold F1 S1 role cpus:1`: reports an existing allocation of a framework, which need
+    /// not have been added.
     fn add_allocation(&mut self, framework: FrameworkId, options: &[&str]) {
         let (agent, role) = (AgentId::from(options[0]), Role::from(options[1]));
         if !self.totals.contains_key(&agent) {
@@ -528,7 +531,8 @@ impl AllocatorHarness {
             .recover(self.now, framework, agent, resources, refuse);
     }
 
-    /// `use O1 cpus:1 5`: tasks use this much of what is held, the rest is declined for 5 s.
+    /// Handles `use O1 cpus:1 5`: tasks use this much of the allocation, and the rest is declined
+    /// for 5 s.
     fn use_part(&mut self, name: &str, options: &[&str]) {
         let Some(it) = self.allocations.get_mut(name) else {
             return;
@@ -549,7 +553,7 @@ impl AllocatorHarness {
         );
     }
 
-    /// `reserve O1 cpus:1 role`: so much of what is unreserved in an offer becomes reserved.
+    /// Handles `reserve O1 cpus:1 role`: reserves this much of the offer's unreserved resources.
     fn reserve(&mut self, name: &str, options: &[&str]) {
         let Some(it) = self.allocations.get_mut(name) else {
             return;
@@ -607,6 +611,7 @@ fn parse_quota(options: &[&str]) -> Option<Quota> {
     Some(quota)
 }
 
+/// Parses resources such as
 /// `cpus:4;mem(a):10;cpus(a>a/b):1;cpus!revocable:2;disk(a)!shared=v1:5;disk!mount=/m:100`.
 fn parse_resources(text: &str) -> Resources {
     let mut all = Resources::new();
@@ -656,7 +661,8 @@ fn parse_resources(text: &str) -> Resources {
     all
 }
 
-/// `role|selector:predicate:value&selector:predicate:value`; each one is another group.
+/// Parses `role|selector:predicate:value&selector:predicate:value` and adds it as a new constraint
+/// group.
 fn add_constraint(constraints: &mut OfferConstraints, text: &str) {
     let (role, text) = text.split_once('|').expect("role|constraints");
     let attribute_constraints = text.split('&').map(|it| {

@@ -1,6 +1,6 @@
-//! The slow and obvious allocator: it remembers what it was told, and computes everything else
-//! from scratch whenever it is asked. It shares with the real one the algebra of resources and
-//! the types of its calls, and nothing else.
+//! The reference allocator (test oracle). It is slow and simple: it stores its inputs and
+//! recomputes everything else on each query. It shares only the resource arithmetic and the
+//! argument types with the real allocator.
 
 use regex::Regex;
 use std::{
@@ -27,7 +27,7 @@ use tepui_model::{
     },
 };
 
-/// Resources by the framework that holds them, and the role.
+/// Allocated resources, keyed by framework and role.
 type AllocationsByClient = BTreeMap<(FrameworkId, Role), Resources>;
 
 #[derive(Clone)]
@@ -36,7 +36,7 @@ struct OracleAgent {
     active: bool,
     allocated: AllocationsByClient,
     last_shared_round: u64,
-    /// Kept for this client until then.
+    /// The client that has claimed the agent, and when the claim expires.
     claim: Option<(FrameworkId, Role, Instant)>,
 }
 
@@ -49,10 +49,10 @@ struct OracleFilter {
     until: Instant,
 }
 
-/// A framework in a role.
+/// A framework in one role.
 type ClientKey = (Role, FrameworkId);
 
-/// A share: part, whole, weight in millionths, and allotments so far.
+/// A share: allocated amount, cluster total, weight in millionths, and allocation count.
 type OracleShare = (i128, i128, i128, u64);
 
 #[derive(Clone)]
@@ -60,7 +60,7 @@ pub struct Oracle {
     options: AllocatorOptions,
     seed: u64,
     round: u64,
-    /// Whether a cycle serves guarantees, and how far it came.
+    /// Whether the interrupted cycle is in the guarantee stage, and the last sort key visited.
     interrupted_cycle: Option<(bool, Option<AgentSortKey>)>,
     agents: BTreeMap<AgentId, OracleAgent>,
     frameworks: BTreeMap<FrameworkId, FrameworkSpec>,
@@ -94,7 +94,7 @@ impl Oracle {
         }
     }
 
-    // ------------------------------------------------------------ what it is told
+    // ------------------------------------------------------------ inputs
 
     pub fn set_framework(&mut self, id: &FrameworkId, spec: FrameworkSpec) {
         let before = self.frameworks.get(id).map(|it| it.suppressed.clone());
@@ -254,7 +254,7 @@ impl Oracle {
                 && spec.active
                 && spec.roles.contains(&role)
             {
-                // The first whole interval at which as much time has passed.
+                // Round the expiry up to a multiple of the allocation interval.
                 let mut until = Instant(0);
                 let at_least = now + refuse.max(interval);
                 while until < at_least {
@@ -298,7 +298,7 @@ impl Oracle {
         self.whitelist = hosts;
     }
 
-    /// Allotments count while a framework subscribes to the role or holds something in it.
+    /// Drops the allocation counts of clients that are unsubscribed and have no allocations.
     fn remove_idle_counts(&mut self) {
         let (frameworks, agents) = (&self.frameworks, &self.agents);
         self.allocation_counts.retain(|key, _| {
@@ -314,7 +314,8 @@ impl Oracle {
         self.amounts(|key| key.0 == *framework && key.1 == *role)
     }
 
-    /// What those hold who satisfy the condition; a shared volume counts once per agent.
+    /// Sums the allocations of the clients selected by `includes`. A shared volume counts once per
+    /// agent.
     fn amounts(&self, includes: impl Fn(&(FrameworkId, Role)) -> bool) -> Quantities {
         let mut sum = Quantities::new();
         for agent in self.agents.values() {
@@ -354,7 +355,7 @@ impl Oracle {
         (largest.0, largest.1, i128::from(weight), count)
     }
 
-    /// All clients that want offers, in order.
+    /// Returns all clients that want offers, in DRF order.
     pub fn client_order(&self) -> Vec<(Role, FrameworkId)> {
         let mut clients = Vec::new();
         for (id, spec) in &self.frameworks {
@@ -371,7 +372,7 @@ impl Oracle {
         order
     }
 
-    /// The clients in the subtree of a role in order.
+    /// Returns the clients in a role's subtree, in DRF order.
     fn subtree_order(
         &self,
         role: Option<&Role>,
@@ -384,7 +385,7 @@ impl Oracle {
                 own.push(client.clone());
                 continue;
             }
-            // The component behind `role`.
+            // Find the child of `role` that contains the client.
             let depth = role.map_or(0, |it| it.components().count());
             let name: Vec<&str> = client.0.components().take(depth + 1).collect();
             let child = Role::from(name.join("/"));
@@ -419,7 +420,7 @@ impl Oracle {
 
     // ------------------------------------------------------------ quota
 
-    /// What counts against the quota of a role.
+    /// Returns the consumption that counts against a role's quota.
     fn consumed(&self, role: &Role) -> Quantities {
         let mut consumed = Quantities::new();
         for agent in self.agents.values() {
@@ -443,14 +444,16 @@ impl Oracle {
         missing
     }
 
-    /// What the guarantees right below a role require together; of all roots for none.
+    /// Returns the summed requirements of the quotas directly below `role`, or of all root quotas
+    /// for `None`.
     fn required_by_children(&self, role: Option<&Role>) -> Quantities {
         let below = |it: &&Role| role.is_none_or(|role| it.is_strict_subrole_of(role));
         let below: Vec<&Role> = self.quotas.keys().filter(below).collect();
         let is_child = |it: &&&Role| !below.iter().any(|other| it.is_strict_subrole_of(other));
         let mut sum = Quantities::new();
         for child in below.iter().filter(is_child) {
-            // What it lacks itself, or what those below it require if that is more.
+            // A child requires its own shortfall or its children's requirements, whichever is
+            // larger.
             let (own, mut required) = (
                 self.shortfall(child),
                 self.required_by_children(Some(child)),
@@ -463,8 +466,8 @@ impl Oracle {
         sum
     }
 
-    /// What of that a client in the role may take: what each role around it lacks beyond what the
-    /// guarantees below that one require.
+    /// Returns how much of the withheld headroom a client in `role` may claim: the shortfall of the
+    /// role and of each ancestor beyond the requirements of that role's children.
     fn claimable(&self, role: &Role) -> Quantities {
         let mut claims = Quantities::new();
         for ancestor in self.quotas.keys().filter(|it| role.is_within(it)) {
@@ -475,8 +478,8 @@ impl Oracle {
         claims
     }
 
-    /// What of `resources` quotas leave to the role; nothing when it is of no use for a guarantee
-    /// in the stage of guarantees.
+    /// Returns the part of `resources` that quotas allow for the role. In the guarantee stage,
+    /// returns nothing if the resources satisfy no guarantee.
     fn apply_quota(
         &self,
         resources: Resources,
@@ -520,7 +523,7 @@ impl Oracle {
 
     // ------------------------------------------------------------ cycles
 
-    /// A cycle, or the part of one that came as far as `progress`.
+    /// Runs a whole cycle, or the slice of one that ends at `progress`.
     pub fn allocate(
         &mut self,
         now: Instant,
@@ -560,7 +563,8 @@ impl Oracle {
         }
     }
 
-    /// FNV-1a of the id, mixed with seed, round and stage by SplitMix64.
+    /// Returns the agent's sort key: the FNV-1a hash of its ID, mixed with the seed, round and
+    /// stage by SplitMix64.
     fn sort_key(&self, is_guarantee_stage: bool, agent: &AgentId) -> AgentSortKey {
         if self.options.agent_order == AgentOrder::Id {
             return AgentSortKey::Id(agent.clone());
@@ -625,8 +629,8 @@ impl Oracle {
         }
     }
 
-    /// Whether one of these frameworks, awake and wanting offers, would take something if what
-    /// another holds of an agent were free.
+    /// Returns whether a non-dormant framework in `starved` would be offered resources if the
+    /// holder's allocation on the agent were recovered.
     pub fn has_starved_recipient(
         &self,
         now: Instant,
@@ -659,7 +663,7 @@ impl Oracle {
         })
     }
 
-    /// What the framework takes of the agent in the role.
+    /// Returns the resources that the framework would be offered on the agent in `role`.
     fn select_offer(
         &self,
         id: &AgentId,
@@ -733,7 +737,7 @@ fn is_headroom_resource(it: &Resource) -> bool {
 }
 
 fn compare_shares(one: OracleShare, other: OracleShare) -> Ordering {
-    // Worlds in tests are small: 128 bits hold the products.
+    // Test clusters are small, so the products fit in 128 bits.
     let left = one.0 * other.1 * other.2;
     let right = other.0 * one.1 * one.2;
     left.cmp(&right).then(one.3.cmp(&other.3))
@@ -741,7 +745,7 @@ fn compare_shares(one: OracleShare, other: OracleShare) -> Ordering {
 
 fn is_satisfied(constraint: &AttributeConstraint, agent: &AgentSpec) -> bool {
     let domain = agent.domain.as_ref();
-    // The text that the selector finds; an inner none for what is not text.
+    // The selected value. The inner `None` stands for a non-text attribute.
     let found: Option<Option<String>> = match constraint.selector.selector.as_ref().unwrap() {
         Selector::AttributeName(name) => agent.attributes.get(name).map(|it| match &it.value {
             AttributeValue::Text(it) => Some(it.to_string()),

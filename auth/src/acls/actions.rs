@@ -1,74 +1,74 @@
-//! Every action that a rule can be about: one row each.
+//! The table of all actions that ACLs can authorize.
 
-/// What the objects of an action are.
+/// The kind of object that the rules of an action name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObjectKind {
     /// Principals of frameworks, reservations or volumes.
     Principals,
-    /// Users of the operating system.
+    /// Operating system users.
     Users,
-    /// Roles; `a/%` stands for all below `a`.
+    /// Roles; `a/%` matches all descendants of `a`.
     Roles,
-    /// These paths of endpoints, and no others.
+    /// Endpoint paths, which must be in [`ENDPOINTS`](super::ENDPOINTS).
     Paths,
-    /// All or nothing: a rule names none of them.
+    /// Objects cannot be named: a rule must use `ANY` or `NONE`.
     AnyOrNone,
 }
 
-/// Who asks for the action.
+/// The daemons that authorize an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EnforcedBy {
-    /// Masters.
+    /// Masters only.
     Master,
-    /// Agents.
+    /// Agents only.
     Agent,
-    /// Both.
+    /// Masters and agents.
     Both,
 }
 
-/// What holds where no rule says anything.
+/// The policy for a request that no rule matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefaultPolicy {
-    /// As in Mesos: `permissive` decides, and without rules everybody may.
+    /// As in Mesos: `permissive` decides, and without `--acls` everything is allowed.
     Permissive,
-    /// The same, but without any rules accounts do it to their own, and operators to all: it ends
-    /// what others run.
+    /// With `--acls`, `permissive` decides. Without it, a principal may act only on its own objects
+    /// and operators on all, because the action can stop the workloads of other principals.
     OwnerOrOperator,
-    /// Operators alone, whatever `permissive` says: it is not of Mesos, so no rules that were written
-    /// for Mesos can have thought of it.
+    /// Only operators are allowed, regardless of `permissive`. The action is Tepui-specific, so
+    /// ACLs written for Mesos do not cover it.
     OperatorsOnly,
 }
 
-/// A row of the table.
+/// The static properties of an [`Action`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ActionInfo {
-    /// The key of its rules in the JSON.
+    /// The JSON key of the action's rules.
     pub key: &'static str,
-    /// The field of a rule that names the objects, beside `principals`.
+    /// The rule field, next to `principals`, that names the objects.
     pub field: &'static str,
-    /// What they are.
+    /// The kind of those objects.
     pub objects: ObjectKind,
-    /// Who asks.
+    /// The daemons that authorize the action.
     pub enforced_by: EnforcedBy,
-    /// What holds without a rule.
+    /// The policy if no rule matches.
     pub default_policy: DefaultPolicy,
-    /// What needs it.
+    /// The calls and endpoints that require the action.
     pub description: &'static str,
 }
 
 macro_rules! actions {
     ($($name:ident: $key:literal, $field:literal $objects:ident, $side:ident, $unruled:ident, $about:literal;)*) => {
-        /// What somebody may do or see.
+        /// An action that ACLs can allow or deny.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Action {
             $(#[doc = $about] $name,)*
         }
 
         impl Action {
-            /// All of them.
+            /// All actions.
             pub const ALL: &[Action] = &[$(Action::$name),*];
 
-            /// What is to be known of it.
+            /// Returns the static properties of the action.
             pub const fn row(self) -> ActionInfo {
                 match self {
                     $(Action::$name => ActionInfo {

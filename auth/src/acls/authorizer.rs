@@ -1,10 +1,11 @@
-//! What holds in a process: its rules, its operators, and what is right where neither says anything.
+//! The authorizer of a process: its ACLs, its operators, and the defaults that apply if no rule
+//! matches.
 
 use super::{Acls, Action, DefaultPolicy, ObjectKind};
 use crate::Principal;
 use std::collections::BTreeSet;
 
-/// Somebody may not do something; the text names the key of the rules that would allow it.
+/// An authorization failure. The message names the ACL key that would allow the request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Forbidden(String);
@@ -55,13 +56,13 @@ impl AuthzDecision {
     }
 }
 
-/// Whose accounts are operators'.
+/// The principals that count as operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum OperatorSet {
-    /// All: neither frameworks nor agents have accounts.
+    /// Every principal, because neither frameworks nor agents have credentials.
     #[default]
     All,
-    /// These principals.
+    /// Only the listed principals.
     Named(BTreeSet<String>),
 }
 
@@ -74,8 +75,8 @@ impl OperatorSet {
     }
 }
 
-/// Who may do what, as a snapshot that is replaced as a whole. The default permits everything, as
-/// Mesos does without rules.
+/// Decides whether a principal may perform an action. A reload replaces the whole value. The
+/// default allows everything, as Mesos does without ACLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Authorizer {
     acls: Option<Acls>,
@@ -83,23 +84,23 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// The rules of `--acls`, if it is given, and those who may do what is left to operators where
-    /// no rule is about it ([`Unruled`]).
+    /// Creates an authorizer from `--acls`, if given, and the operators. Some actions are
+    /// restricted to operators when no rule matches: see [`DefaultPolicy`].
     pub fn new(acls: Option<Acls>, operators: OperatorSet) -> Authorizer {
         Authorizer { acls, operators }
     }
 
-    /// Whether nobody is shown less than others: then nothing has to be asked for each of a hundred
-    /// thousand tasks.
+    /// Returns whether all principals may view everything. Callers can then skip per-object checks,
+    /// which matters with 100,000 tasks.
     pub fn allows_all_reads(&self) -> bool {
         self.acls.is_none()
     }
 
-    /// Whether somebody may do something to an object; `None` stands for nobody, or nothing, in
-    /// particular.
+    /// Authorizes an action on an object. `None` stands for an unauthenticated client or an
+    /// unspecified object.
     ///
     /// # Errors
-    /// He may not.
+    /// Fails if the action is denied.
     pub fn authorize(
         &self,
         principal: Option<&Principal>,
@@ -110,7 +111,7 @@ impl Authorizer {
         decision.into_result(principal, action, object)
     }
 
-    /// The same as a plain answer, for what is left out in silence.
+    /// Like [`authorize`](Self::authorize), but returns a `bool`, for silently filtering responses.
     pub fn is_authorized(
         &self,
         principal: Option<&Principal>,
@@ -120,11 +121,11 @@ impl Authorizer {
         self.evaluate(principal, action, object) == AuthzDecision::Allowed
     }
 
-    /// Whether somebody may do something to whatever there is. One rule that keeps him from an object is enough
-    /// where nobody knows which it is.
+    /// Authorizes an action on all objects, for requests whose object is unknown. A rule that
+    /// denies a single object denies the request.
     ///
     /// # Errors
-    /// He may not, at least to some.
+    /// Fails if the action is denied on at least one object.
     pub fn authorize_all(
         &self,
         principal: Option<&Principal>,
@@ -137,13 +138,14 @@ impl Authorizer {
         decision.into_result(principal, action, None)
     }
 
-    /// Whether there may be something to which somebody may do it: what is worth offering.
+    /// Returns whether the action may be allowed on at least one object, and so is worth offering
+    /// to the user.
     pub fn is_authorized_for_any(&self, principal: Option<&Principal>, action: Action) -> bool {
         let name = principal.map(Principal::as_str);
         let acls = self.acls.as_ref();
         let acl_decision = acls.and_then(|it| it.decide_for_some(name, action));
         acl_decision.unwrap_or_else(|| {
-            // Its own is what everybody has most rights to.
+            // A principal has the most rights over its own objects.
             let own_object = name.filter(|_| action.row().objects == ObjectKind::Principals);
             self.default_decision(name, action, own_object) == AuthzDecision::Allowed
         })
@@ -161,7 +163,7 @@ impl Authorizer {
         self.decision_or_default(acl_decision, principal, action, object)
     }
 
-    /// What the rules have decided, or what is right without one.
+    /// Returns the decision of the ACLs, or the default if they made none.
     fn decision_or_default(
         &self,
         acl_decision: Option<bool>,
@@ -192,7 +194,7 @@ impl Authorizer {
             {
                 AuthzDecision::RequiresOperator
             }
-            // Who needs no account cannot be told from an operator.
+            // An unauthenticated client cannot be distinguished from an operator.
             (_, _, Some(acls)) if !acls.permissive => AuthzDecision::Denied,
             _ => AuthzDecision::Allowed,
         }

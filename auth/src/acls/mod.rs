@@ -1,11 +1,11 @@
-//! Who may do what: the access rules of Mesos' `--acls`.
+//! Authorization with Mesos ACLs (`--acls`).
 //!
-//! A rule is about one [`Action`] and says whose principals may do it to which objects. The first
-//! rule of the action that fits a request decides; when none does, `permissive`.
+//! A rule belongs to one [`Action`] and says which principals may perform it on which objects. The
+//! first rule of the action that matches a request decides. If none matches, `permissive` decides.
 //!
 //! # Invariants
-//! - What a rule cannot mean is refused when it is read, never when somebody asks.
-//! - Nobody in particular, and nothing in particular, fit only rules about all or none.
+//! - Invalid rules are rejected when they are parsed, never when a request is authorized.
+//! - A missing principal or object matches only `ANY` and `NONE`.
 
 mod actions;
 mod authorizer;
@@ -16,7 +16,7 @@ pub use authorizer::{Authorizer, Forbidden, OperatorSet};
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Paths that `get_endpoints` can be about: those with nothing else to ask for.
+/// The paths that `get_endpoints` rules may name: the endpoints that no other action covers.
 pub const ENDPOINTS: [&str; 6] = [
     "/containers",
     "/containerizer/debug",
@@ -26,45 +26,45 @@ pub const ENDPOINTS: [&str; 6] = [
     "/monitor/statistics",
 ];
 
-/// Why a text holds no rules.
+/// An error in the `--acls` JSON.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AclError {
-    /// It is not JSON.
+    /// The input is not valid JSON.
     #[error("line {line}, column {column}: invalid JSON: {reason}")]
     Syntax {
-        /// From 1 on.
+        /// Line number, starting at 1.
         line: usize,
-        /// From 1 on.
+        /// Column number, starting at 1.
         column: usize,
-        /// What the parser found.
+        /// The parser's error message.
         reason: String,
     },
-    /// A field is not what it has to be.
+    /// A field has an invalid value.
     #[error("{field}: {reason}")]
     Field {
-        /// Where it stands, such as `run_tasks[0].users`.
+        /// Path of the field, such as `run_tasks[0].users`.
         field: String,
-        /// What was found and what would be right.
+        /// What was found and what was expected.
         reason: String,
     },
 }
 
-/// One side of a rule: principals, or objects.
+/// The principals or the objects of a rule (`ACL.Entity` in Mesos).
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum AclEntity {
-    /// Everybody, everything; also who or what is not known.
+    /// Matches everything, including a missing principal or object, and allows the request.
     Any,
-    /// The same, and they may not.
+    /// Matches everything, including a missing principal or object, and denies the request.
     None,
-    /// These.
+    /// Matches only the listed names.
     Some(NameSet),
 }
 
-/// Names, and roles all of whose descendants are meant.
+/// Exact names, and role prefixes that match all descendants of a role.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct NameSet {
     exact: BTreeSet<String>,
-    /// With a slash at the end: `a/%` is `a/` here.
+    /// Each ends with a slash: `a/%` is stored as `a/`.
     prefixes: Vec<String>,
 }
 
@@ -77,7 +77,7 @@ impl NameSet {
 }
 
 impl AclEntity {
-    /// Whether a rule with this side is about a request that names `name`.
+    /// Returns whether this entity matches the principal or object of a request.
     fn matches(&self, name: Option<&str>) -> bool {
         match (self, name) {
             (AclEntity::Any | AclEntity::None, _) => true,
@@ -93,7 +93,7 @@ struct AclRule {
     objects: AclEntity,
 }
 
-/// The rules of one `--acls`.
+/// The parsed rules of `--acls`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acls {
     permissive: bool,
@@ -101,16 +101,17 @@ pub struct Acls {
 }
 
 impl Acls {
-    /// Reads the JSON of `--acls`. What it has beyond what is known here is left out, and named in
-    /// the second part: Mesos leaves it out, too, and a rule with a misspelt name protects nothing.
+    /// Parses the `--acls` JSON and returns the rules and the unknown keys. Unknown keys are
+    /// ignored, as in Mesos; they are returned because a rule under a misspelled key protects
+    /// nothing.
     ///
     /// # Errors
-    /// It is not JSON, or a rule says what it cannot mean.
+    /// Fails if the input is not JSON or a rule is invalid.
     pub fn parse(text: &str) -> Result<(Acls, Vec<String>), AclError> {
         parse::parse_acls(text)
     }
 
-    /// What the first rule that is about this request says; nothing when there is none.
+    /// Returns whether the first matching rule allows the request, or `None` if no rule matches.
     fn decide(
         &self,
         principal: Option<&str>,
@@ -124,26 +125,27 @@ impl Acls {
         Some(first.principals != AclEntity::None && first.objects != AclEntity::None)
     }
 
-    /// Whether the rules permit it for everything there is; nothing when they leave that open.
+    /// Returns whether the rules allow the action on every object, or `None` if they do not decide.
     fn decide_for_all(&self, principal: Option<&str>, action: Action) -> Option<bool> {
         let rules = self.rules.get(&action)?.iter();
         for rule in rules.filter(|it| it.principals.matches(principal)) {
             match (&rule.principals, &rule.objects) {
                 (AclEntity::None, _) | (_, AclEntity::None) => return Some(false),
                 (_, AclEntity::Any) => return Some(true),
-                // It says nothing of the other objects.
+                // The rule does not cover the remaining objects.
                 (_, AclEntity::Some(_)) => {}
             }
         }
         None
     }
 
-    /// Whether there is something for which the rules permit it; nothing when they leave that open.
+    /// Returns whether the rules allow the action on at least one object, or `None` if they do not
+    /// decide.
     fn decide_for_some(&self, principal: Option<&str>, action: Action) -> Option<bool> {
         let rules = self.rules.get(&action)?.iter();
         for rule in rules.filter(|it| it.principals.matches(principal)) {
             match (&rule.principals, &rule.objects) {
-                // It says nothing of the other objects.
+                // The rule does not cover the remaining objects.
                 (AclEntity::None, AclEntity::Some(_)) => {}
                 (AclEntity::None, _) | (_, AclEntity::None) => return Some(false),
                 _ => return Some(true),

@@ -1,4 +1,4 @@
-//! The JSON of `--acls`: an array of rules for each action, and `permissive`.
+//! Parser for the `--acls` JSON: an array of rules per action, and `permissive`.
 
 use super::{
     AclEntity, AclError, AclRule, Acls, Action, ActionInfo, ENDPOINTS, NameSet, ObjectKind,
@@ -14,7 +14,7 @@ fn field_error(field: impl Into<String>, reason: impl Into<String>) -> AclError 
 }
 
 pub(super) fn parse_acls(text: &str) -> Result<(Acls, Vec<String>), AclError> {
-    // Some editors begin a file with a mark.
+    // Some editors start a file with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     let value: Value = serde_json::from_str(text).map_err(|error| AclError::Syntax {
         line: error.line(),
@@ -110,7 +110,7 @@ fn parse_entity(fields: &Map<String, Value>, path: &str) -> Result<AclEntity, Ac
     Ok(AclEntity::Some(NameSet { exact, prefixes }))
 }
 
-/// Some rules cannot name what they are about.
+/// Rejects a rule that names objects which its action does not support.
 fn validate_objects(objects: &AclEntity, info: &ActionInfo, path: &str) -> Result<(), AclError> {
     let AclEntity::Some(names) = objects else {
         return Ok(());
@@ -134,7 +134,7 @@ fn validate_objects(objects: &AclEntity, info: &ActionInfo, path: &str) -> Resul
     }
 }
 
-/// `a/%` is everything below `a`, and not `a`.
+/// Turns `a/%` wildcards into prefixes. `a/%` matches all descendants of `a`, but not `a` itself.
 fn split_role_wildcards(names: NameSet) -> NameSet {
     let (prefixes, exact) = names
         .exact

@@ -1,4 +1,4 @@
-//! The table action by action, and what rules can and cannot say.
+//! Tests of every action in the table, and of ACL matching and validation.
 
 use super::{
     Acls, Action, Authorizer, DefaultPolicy, ENDPOINTS, EnforcedBy, ObjectKind, OperatorSet,
@@ -24,7 +24,7 @@ fn is_allowed(rules: &Authorizer, principal_name: &str, action: Action, object: 
     result.is_ok()
 }
 
-/// The keys of Mesos 1.11 with their objects' fields, and whether a rule can name objects.
+/// The ACL keys of Mesos 1.11, each with its object field and whether a rule can name objects.
 const MESOS_ACTIONS: &[(&str, &str, bool)] = &[
     ("register_frameworks", "roles", true),
     ("run_tasks", "users", true),
@@ -94,7 +94,7 @@ const MESOS_ACTIONS: &[(&str, &str, bool)] = &[
     ("destroy_raw_disks", "roles", true),
 ];
 
-/// Ours.
+/// Tepui-specific actions.
 const TEPUI_ACTIONS: &[(&str, &str, bool)] = &[
     ("use_variables", "variables", false),
     ("backup_state", "state", false),
@@ -112,7 +112,7 @@ fn every_action_follows_its_rules() {
             ObjectKind::Paths => (ENDPOINTS[0], ENDPOINTS[1]),
             _ => ("one", "other"),
         };
-        // `a` alone may, and of what can be named `one` alone.
+        // Only `a` is allowed, and only on `one` if objects can be named.
         let object = match names_objects {
             true => format!(r#"{{"values": ["{one}"]}}"#),
             false => r#"{"type": "ANY"}"#.to_owned(),
@@ -135,7 +135,7 @@ fn every_action_follows_its_rules() {
             !names_objects,
             "{key}"
         );
-        // All others may not.
+        // A `NONE` rule denies all other principals.
         let deny_others = format!(
             r#"{{"{key}": [
                 {{"principals": {{"values": ["a"]}}, "{field}": {{"type": "ANY"}}}},
@@ -145,7 +145,7 @@ fn every_action_follows_its_rules() {
         assert!(is_allowed(&deny_others, "a", action, one), "{key}");
         assert!(!is_allowed(&deny_others, "b", action, one), "{key}");
         assert!(!is_allowed(&deny_others, "", action, ""), "{key}");
-        // What a rule cannot name is refused when it is read.
+        // Naming objects is a parse error if the action does not support it.
         let named = format!(
             r#"{{"{key}": [{{"principals": {{"type": "ANY"}}, "{field}": {{"values": ["{one}"]}}}}]}}"#
         );
@@ -173,11 +173,11 @@ fn first_matching_rule_decides() {
         ("a", "games", false),
         ("b", "nobody", true),
         ("b", "root", false),
-        // No rule is about it, and `permissive` is the default.
+        // No rule matches, and `permissive` defaults to true.
         ("b", "games", true),
         ("", "root", false),
         ("", "nobody", true),
-        // No user in particular fits only rules about all or none.
+        // An unspecified user matches only `ANY` and `NONE`.
         ("a", "", false),
         ("b", "", true),
     ] {
@@ -261,7 +261,7 @@ fn role_wildcard_matches_only_descendants() {
         let permitted = is_allowed(&rules, "p", Action::RegisterFrameworks, role);
         assert_eq!(permitted, expected, "{role}");
     }
-    // Users are no tree.
+    // User names are not hierarchical.
     let text = r#"{"permissive": false, "run_tasks": [
         {"principals": {"type": "ANY"}, "users": {"values": ["a/%"]}}]}"#;
     assert!(!is_allowed(
@@ -284,7 +284,7 @@ fn without_acls_destructive_actions_need_owner_or_operator() {
         assert!(!is_allowed(rules, "a", Action::MarkAgentsGone, ""));
         assert!(!is_allowed(rules, "a", Action::BackupState, ""));
         assert!(is_allowed(rules, "a", Action::UpdateQuotas, "b"));
-        // Where nobody has an account nobody can be told apart.
+        // Without authentication, clients cannot be told apart.
         assert!(is_allowed(rules, "", Action::TeardownFrameworks, "b"));
         assert!(is_allowed(rules, "", Action::BackupState, ""));
     }
@@ -306,7 +306,7 @@ fn without_acls_destructive_actions_need_owner_or_operator() {
     );
 }
 
-/// Rules that were written for Mesos permit there what they do, and say nothing of what is ours.
+/// ACLs written for Mesos allow the same actions as in Mesos, and none of the Tepui-specific ones.
 #[test]
 fn mesos_acls_do_not_grant_tepui_actions() {
     let rules = authorizer("{}");
@@ -377,7 +377,7 @@ fn errors_name_the_location() {
     }
 }
 
-/// The page has the table.
+/// `docs/authorization.md` must contain the current action table.
 #[test]
 fn docs_list_every_action() {
     let rows = Action::ALL.iter().map(|action| {

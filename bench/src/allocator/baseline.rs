@@ -1,4 +1,4 @@
-//! What the machine can do: the denominators of the ratios.
+//! Host baselines for the allocator workloads, used as the denominators of ratios.
 
 use crate::harness::measurement::{Measurement, time_call};
 use std::{
@@ -7,15 +7,15 @@ use std::{
     hint::black_box,
 };
 
-/// The metric of the bare loop.
+/// Metric name of the minimal DRF loop.
 pub(crate) const BARE_LOOP: &str = "bare loop";
-/// The metric of the copy.
+/// Metric name of the memory copy.
 pub(crate) const MEMCPY: &str = "memcpy";
 
-/// Samples of each: they are short.
+/// Number of samples per baseline metric. Each sample is short.
 const SAMPLES: u64 = 30;
 
-/// A dominant share, ordered.
+/// A dominant share with a total order.
 #[derive(Clone, Copy, PartialEq)]
 struct DominantShare(f64);
 
@@ -33,10 +33,13 @@ impl Ord for DominantShare {
     }
 }
 
-/// Measures the least that dominant resource fairness can take, with cpus, mem and disk in bare
-/// arrays: for each agent the framework with the smallest dominant share is taken from a binary
-/// heap, is given the whole agent, and is put back. No roles, filters, resources with names, order
-/// of agents or answers: nothing that can be right may be faster. Beside it the same arrays copied.
+/// Measures a lower bound for dominant resource fairness (DRF), with cpus, mem and disk in plain
+/// arrays.
+///
+/// For each agent, the framework with the smallest dominant share is popped from a binary heap,
+/// allocated the whole agent, and pushed back. There are no roles, filters, named resources, agent
+/// ordering or responses, so no correct allocator can be faster. Copying the same arrays is
+/// measured as a second baseline.
 pub(crate) fn measure(measure: &mut Measurement, agents: u64, frameworks: u64) {
     measure.begin_phase(BARE_LOOP, SAMPLES);
     let mut random = measure.random(1);
@@ -83,7 +86,7 @@ fn allocate_drf(free: &[[f64; 3]], frameworks: usize) -> u64 {
             allocated[index] += it[index];
             share = f64::max(share, allocated[index] / total[index]);
         }
-        // Sinks to its place when the borrow ends.
+        // The entry sifts down when the `PeekMut` is dropped.
         top.0.0 = DominantShare(share);
         operations += 2;
     }

@@ -1,4 +1,4 @@
-//! `cell`: a whole cell with machines of several kinds and a mix of work like in public traces.
+//! `cell`: a Borg-style cell with several host types and a workload mix modeled on public traces.
 
 use super::{
     baseline,
@@ -22,11 +22,11 @@ const CALLS: &str = "calls between cycles, each";
 const TASKS: &str = "tasks placed in a cycle";
 const FILLING: &str = "cycle while filling";
 
-/// A framework declines what it does not use for so long.
+/// Duration of the filter with which a framework declines unused resources.
 const REFUSE_DURATION: Duration = Duration::from_secs(5);
 
-/// Kinds of machines in parts of a thousand, with cpus and memory in GB: the mix of the public
-/// trace of 2011 (53 % and 31 % of the machines are of two kinds), scaled to 64 cpus and 256 GB.
+/// Host types as (share in parts per thousand, cpus, memory in GB). The mix follows the public 2011
+/// trace, in which two types make up 53 % and 31 % of the hosts, scaled to 64 cpus and 256 GB.
 const HOST_TYPES: [(u64, i64, i64); 6] = [
     (530, 32, 128),
     (310, 32, 64),
@@ -36,8 +36,8 @@ const HOST_TYPES: [(u64, i64, i64); 6] = [
     (10, 32, 32),
 ];
 
-/// Tiers of work: role, weight in millionths, part of all cpus in percent, frameworks in percent,
-/// typical cpus (thousandths), memory (MB) and seconds of a task.
+/// Workload tiers as (role, weight in millionths, percent of all cpus, percent of frameworks,
+/// median task cpus in thousandths, median task memory in MB, median task duration in seconds).
 const TIERS: [(&str, u64, u64, u64, f64, f64, f64); 3] = [
     ("production", 8_000_000, 50, 20, 1_500.0, 6_000.0, 20_000.0),
     ("batch", 2_000_000, 35, 50, 800.0, 2_000.0, 300.0),
@@ -71,7 +71,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     repeats: 60,
     goals: &[],
     estimate_memory: |values| {
-        // About forty tasks a machine, each an entry of the harness.
+        // About 40 tasks per host, each tracked by the harness.
         let agents = values.number("agents");
         agents * (AGENT_BYTES + 40 * 64 + values.number("frameworks") * 16)
             + values.number("frameworks") * FRAMEWORK_BYTES
@@ -79,7 +79,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     run,
 };
 
-/// A task that runs.
+/// A running task, ordered by end time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RunningTask {
     ends_at: u64,
@@ -93,7 +93,7 @@ struct CellFramework {
     id: FrameworkId,
     role: Role,
     tier: usize,
-    /// Thousandths of cpus that it wants and has not.
+    /// Unmet cpu demand, in thousandths of a cpu.
     pending_millicpus: i64,
 }
 
@@ -106,7 +106,7 @@ struct CellSimulation {
 }
 
 fn host_size(index: u64) -> (i64, i64) {
-    // Spread evenly, whatever the number of machines.
+    // Spread the host types evenly for any number of hosts.
     let mut permille = index * 389 % 1_000;
     for (share, cpus, mem) in HOST_TYPES {
         match permille.checked_sub(share) {
@@ -148,7 +148,7 @@ fn build_cell(measure: &Measurement) -> CellSimulation {
     }
     let mut cell_frameworks: Vec<CellFramework> = Vec::new();
     for index in 0..frameworks {
-        // Of each hundred, as many as the tier has, at least one of the first.
+        // Assign frameworks to tiers by percentage. The first tier always gets at least one.
         let percentile = index * 100 / frameworks;
         let production_percent = TIERS[0].3;
         let tier = match percentile {
@@ -191,7 +191,7 @@ fn build_cell(measure: &Measurement) -> CellSimulation {
 }
 
 impl CellSimulation {
-    /// Ends what is over: how many tasks.
+    /// Releases the resources of tasks whose end time has passed. Returns the number of such tasks.
     fn finish_due_tasks(&mut self) -> u64 {
         let now = self.fixture.now.as_nanos();
         let mut ended = 0;
@@ -215,7 +215,7 @@ impl CellSimulation {
         ended
     }
 
-    /// Fills an offer with tasks while the framework wants any: how many.
+    /// Places tasks on an offer while the framework has unmet demand. Returns the number placed.
     fn place_tasks(&mut self, offer: &tepui_allocator::OfferAllocation) -> u64 {
         let index = fixture::index_from_id(offer.framework.as_str()) as usize;
         let framework = &mut self.frameworks[index];

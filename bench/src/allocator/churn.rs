@@ -1,4 +1,4 @@
-//! `churn`: agents come to a full cluster and go.
+//! `churn`: adds agents to a fully allocated cluster and removes them again.
 
 use super::{
     baseline,
@@ -79,7 +79,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
             let make_agent = |index| (fixture::agent_id(index), fixture::agent_spec(index, &total));
             (first..first + batch).map(make_agent).collect()
         };
-        // Once without anything being given away.
+        // Add and remove a batch without allocating it.
         let new_agents = make_batch(next_index);
         let ids: Vec<_> = new_agents.iter().map(|it| it.0.clone()).collect();
         let (cost, ()) = time_call(|| {
@@ -91,7 +91,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
         let (cost, ()) = time_call(|| ids.iter().for_each(|it| fixture.allocator.remove_agent(it)));
         measure.record_per_call(REMOVE, cost, batch);
         next_index += batch;
-        // Once with a cycle in between.
+        // Add a batch, allocate it in a cycle, then remove it.
         let new_agents = make_batch(next_index);
         let ids: Vec<_> = new_agents.iter().map(|it| it.0.clone()).collect();
         for (id, spec) in new_agents {

@@ -1,4 +1,4 @@
-//! `picky`: frameworks that can use few of the agents, and say so by offer constraints.
+//! `picky`: frameworks use offer constraints to select a small subset of the agents.
 
 use super::{
     baseline,
@@ -62,8 +62,8 @@ pub(super) static WORKLOAD: Workload = Workload {
     }],
     estimate_memory: |values| {
         let (agents, frameworks) = (values.number("agents"), values.number("frameworks"));
-        // Two bits an agent and client say who need not be asked; an expression takes some
-        // thousands of bytes, and so does what each class is known to satisfy.
+        // Two bits per agent and client mark clients to skip. A compiled regex takes several
+        // thousand bytes, as do the cached match results per class.
         agents * (AGENT_BYTES + frameworks / 4)
             + frameworks * (FRAMEWORK_BYTES + 40_000 + values.number("classes"))
     },

@@ -1,4 +1,5 @@
-//! `decline`: everything is offered, and declined for ever, until nobody is left to offer to.
+//! `decline`: offers all resources and declines them permanently, until every framework has a
+//! filter on every agent.
 
 use super::{
     baseline,
@@ -22,10 +23,10 @@ const EMPTY_CYCLE: &str = "offers nothing";
 const DECLINE: &str = "decline";
 const BYTES_PER_FILTER: &str = "bytes a filter";
 
-/// Rounds that count as the middle, and as the last.
+/// Number of rounds sampled for the "middle rounds" and "last rounds" metrics.
 const WINDOW_ROUNDS: u64 = 5;
 
-/// Bytes of a filter, for the estimate; measured with some hundred of them an agent and rounded up.
+/// Estimated bytes per filter. Measured with a few hundred filters per agent and rounded up.
 const FILTER_BYTES: u64 = 32;
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -79,7 +80,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     ],
     estimate_memory: |values| {
         let (agents, frameworks) = (values.number("agents"), values.number("frameworks"));
-        // A filter, and two bits a client that say who need not be asked.
+        // One filter per round, plus two bits per client that mark clients to skip.
         agents * (AGENT_BYTES + round_count(values) * FILTER_BYTES + frameworks / 4)
             + frameworks * FRAMEWORK_BYTES
     },
@@ -93,7 +94,7 @@ fn round_count(values: &ParameterValues) -> u64 {
     }
 }
 
-/// Sixteen ranges that do not touch, other ones on each agent.
+/// Returns 16 non-adjacent port ranges, which differ for each agent.
 fn used_ports(random: &mut WorkloadRng) -> Resource {
     let range = |it: u64| {
         let begin = 31_000 + it * 62 + random.below(30);
@@ -141,7 +142,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// Declines what was given, again and again.
+/// Declines every offer, round after round, so that filters accumulate.
 fn accumulate_filters(
     measure: &mut Measurement,
     mut fixture: AllocatorFixture,
@@ -157,11 +158,11 @@ fn accumulate_filters(
         let cost = fixture.recover_all(&cycle.allocations, Some(FOREVER));
         measure.record_per_call(DECLINE, cost, declined);
         filters += declined;
-        // What it gave is not a filter's.
+        // Free the cycle's output so that it is not counted as filter memory.
         drop(cycle);
         let live_bytes = memory::thread_counts().live_bytes;
         if round == 1 {
-            // What each agent keeps for its first filter is not the others'.
+            // Exclude the one-time memory that each agent allocates for its first filter.
             after_first_round = (live_bytes, filters);
         }
         if round == rounds && filters > after_first_round.1 {

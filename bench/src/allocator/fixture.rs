@@ -1,4 +1,4 @@
-//! Agents and frameworks to measure with.
+//! Allocator fixture with synthetic agents and frameworks.
 
 use crate::harness::{
     measurement::{CallCost, Measurement, time_call},
@@ -14,17 +14,17 @@ use tepui_model::{
     time::Instant,
 };
 
-/// Most agents of a workload.
+/// Maximum number of agents in a workload.
 pub(crate) const MAX_AGENTS: u64 = 1_000_000;
-/// Most frameworks of a workload.
+/// Maximum number of frameworks in a workload.
 pub(crate) const MAX_FRAMEWORKS: u64 = 10_000;
 
-/// The parameter of most workloads.
+/// Returns the `agents` parameter, which most workloads have.
 pub(crate) const fn agents_parameter(default: u64) -> WorkloadParameter {
     number("agents", default, 1, MAX_AGENTS, "agents")
 }
 
-/// The other one.
+/// Returns the `frameworks` parameter.
 pub(crate) const fn frameworks_parameter(default: u64) -> WorkloadParameter {
     number(
         "frameworks",
@@ -35,7 +35,7 @@ pub(crate) const fn frameworks_parameter(default: u64) -> WorkloadParameter {
     )
 }
 
-/// How many roles the frameworks are in.
+/// Returns the `roles` parameter: the number of roles that the frameworks are spread over.
 pub(crate) const fn roles_parameter(default: u64) -> WorkloadParameter {
     number(
         "roles",
@@ -46,26 +46,26 @@ pub(crate) const fn roles_parameter(default: u64) -> WorkloadParameter {
     )
 }
 
-/// Between two cycles.
+/// Time between allocation cycles.
 pub(crate) const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Longer than any run.
+/// A filter duration longer than any run.
 pub(crate) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Bytes of an agent with what it says, what it holds and its part in a cycle's answer, about;
-/// measured at 10,000 agents and rounded up.
+/// Approximate bytes per agent, including its spec, its allocations and its share of a cycle's
+/// output. Measured at 10,000 agents and rounded up.
 pub(crate) const AGENT_BYTES: u64 = 4_000;
 
-/// Bytes of a framework and its client, about.
+/// Approximate bytes per framework, including its allocator client.
 pub(crate) const FRAMEWORK_BYTES: u64 = 3_000;
 
-/// An allocator with a clock of its own.
+/// An allocator with a simulated clock.
 pub(crate) struct AllocatorFixture {
     pub(crate) allocator: Allocator,
     pub(crate) now: Instant,
 }
 
-/// What a cycle gave and took.
+/// The output and cost of one allocation cycle.
 pub(crate) struct TimedCycle {
     pub(crate) cost: CallCost,
     pub(crate) allocations: Vec<OfferAllocation>,
@@ -74,7 +74,7 @@ pub(crate) struct TimedCycle {
 }
 
 impl AllocatorFixture {
-    /// An empty one.
+    /// Creates a fixture without agents or frameworks.
     pub(crate) fn new(seed: u64) -> AllocatorFixture {
         AllocatorFixture {
             allocator: Allocator::new(AllocatorOptions::default(), seed),
@@ -82,7 +82,8 @@ impl AllocatorFixture {
         }
     }
 
-    /// Adds frameworks `0..count`, by turns in roles `role-0..roles`, or all in `*` for one role.
+    /// Adds frameworks `0..count`, assigned round robin to `roles` roles. With one role, all use
+    /// `*`.
     pub(crate) fn add_frameworks(&mut self, count: u64, roles: u64) {
         for index in 0..count {
             let spec = FrameworkSpec {
@@ -94,7 +95,7 @@ impl AllocatorFixture {
         }
     }
 
-    /// Adds agents `0..count`, all alike.
+    /// Adds identical agents `0..count`.
     pub(crate) fn add_agents(&mut self, count: u64, total: &Resources) {
         for index in 0..count {
             self.allocator
@@ -102,13 +103,13 @@ impl AllocatorFixture {
         }
     }
 
-    /// A cycle, one interval later.
+    /// Advances the clock by one allocation interval and runs a cycle.
     pub(crate) fn run_next_cycle(&mut self) -> TimedCycle {
         self.now = self.now + ALLOCATION_INTERVAL;
         self.run_cycle_now()
     }
 
-    /// A cycle, now.
+    /// Runs a cycle without advancing the clock.
     pub(crate) fn run_cycle_now(&mut self) -> TimedCycle {
         let now = self.now;
         let stats_before = self.allocator.stats();
@@ -121,7 +122,7 @@ impl AllocatorFixture {
         }
     }
 
-    /// Gives an allotment back.
+    /// Returns an allocation to the allocator, optionally with a decline filter.
     pub(crate) fn recover(&mut self, allocation: &OfferAllocation, refuse: Option<Duration>) {
         self.allocator.recover_allocation(
             self.now,
@@ -132,7 +133,7 @@ impl AllocatorFixture {
         );
     }
 
-    /// Gives all of them back.
+    /// Recovers all of the allocations and returns the cost of doing so.
     pub(crate) fn recover_all(
         &mut self,
         allocations: &[OfferAllocation],
@@ -148,7 +149,7 @@ impl AllocatorFixture {
 }
 
 impl TimedCycle {
-    /// Adds it to a metric.
+    /// Records the cycle's cost and counters as a sample of `metric`.
     pub(crate) fn record(&self, measure: &mut Measurement, metric: &str) {
         measure.record_per_call(metric, self.cost, 1);
         let (before, after) = (&self.stats_before, &self.stats_after);
@@ -176,17 +177,17 @@ impl TimedCycle {
     }
 }
 
-/// What Mesos' own agents look like in its benchmarks, larger.
+/// Returns the resources of a typical agent: a larger version of those in the Mesos benchmarks.
 pub(crate) fn default_agent_resources() -> Resources {
     parse_resources("cpus:16;mem:65536;disk:500000;ports:[31000-32000]")
 }
 
-/// Resources from a text of this file's callers.
+/// Parses a hard-coded resource string.
 pub(crate) fn parse_resources(spec: &str) -> Resources {
     Resources::parse(spec, "*").expect("hard-coded resource string is valid")
 }
 
-/// An agent that understands everything.
+/// Returns the spec of an agent with all capabilities.
 pub(crate) fn agent_spec(index: u64, total: &Resources) -> AgentSpec {
     AgentSpec {
         hostname: format!("host-{index}").into(),
@@ -197,17 +198,17 @@ pub(crate) fn agent_spec(index: u64, total: &Resources) -> AgentSpec {
     }
 }
 
-/// Ids are as long as those that masters give.
+/// Returns an agent ID of the same length as those that masters assign.
 pub(crate) fn agent_id(index: u64) -> AgentId {
     AgentId::from(format!("00000000-0000-0000-0000-000000000000-S{index}"))
 }
 
-/// As [`agent_id`].
+/// Returns a framework ID of the same length as those that masters assign.
 pub(crate) fn framework_id(index: u64) -> FrameworkId {
     FrameworkId::from(format!("00000000-0000-0000-0000-000000000000-{index:04}"))
 }
 
-/// The role that a framework is in.
+/// Returns the role of the framework with the given index.
 pub(crate) fn role(framework: u64, roles: u64) -> Role {
     match roles {
         1 => Role::star(),
@@ -215,17 +216,18 @@ pub(crate) fn role(framework: u64, roles: u64) -> Role {
     }
 }
 
-/// The number in an id that this file made.
+/// Extracts the index from an ID created by [`agent_id`] or [`framework_id`].
 pub(crate) fn index_from_id(id: &str) -> u64 {
     let digits = id.rsplit('-').next().unwrap_or_default();
     let digits = digits.strip_prefix('S').unwrap_or(digits);
     digits.parse().unwrap_or(0)
 }
 
-/// A workload whose cycle gave another number of allotments than it must measures nothing.
+/// Checks that a cycle produced the expected number of allocations; otherwise the measurement is
+/// invalid.
 ///
 /// # Errors
-/// The numbers differ.
+/// Fails if the numbers differ.
 pub(crate) fn check_allocation_count(label: &str, actual: usize, expected: u64) -> Result<()> {
     if actual as u64 != expected {
         bail!("{label}: {actual} allocations, expected {expected}");

@@ -1,8 +1,10 @@
-//! `hoarders`: frameworks that neither accept nor decline, and one that would use what it gets.
+//! `hoarders`: frameworks hold offers without accepting or declining them, while a new framework
+//! waits for resources.
 //!
-//! Offers are taken back by the rule of masters: when somebody who has none waits for what an
-//! offer holds, that offer ends once it has lain for a while, and its framework is served last from
-//! then on. Masters look up to fifty times in an allocation interval; what is counted is intervals.
+//! Offers are rescinded by the master's rule: if a framework without offers is waiting for the
+//! resources of an offer, that offer is rescinded after an idle timeout, and its framework is
+//! served last from then on. The master scans up to 50 times per allocation interval. The wait is
+//! reported in intervals.
 
 use super::{
     baseline,
@@ -97,7 +99,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
             served = cycle.allocations.iter().any(|it| it.framework == newcomer);
             hold_offers(fixture.now, cycle.allocations, &mut outstanding);
         }
-        // One more than it waited when it went away with nothing.
+        // If the newcomer received no offer, record one interval more than it waited.
         let waited = scans as f64 / f64::from(MAX_SCANS_PER_INTERVAL);
         measure.record_sample(
             NEWCOMER_WAIT,
@@ -116,12 +118,12 @@ fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// As a master does: how many offers were taken back.
+/// Rescinds idle offers the way the master does. Returns the number rescinded.
 fn rescind_idle_offers(
     fixture: &mut AllocatorFixture,
     outstanding: &mut Vec<(Instant, OfferAllocation)>,
 ) -> usize {
-    /// Clients that are asked in one look.
+    /// Maximum number of clients evaluated per scan.
     const SCAN_BUDGET: usize = 2_048;
     let offered: BTreeSet<&FrameworkId> = outstanding
         .iter()

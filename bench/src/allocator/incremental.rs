@@ -1,4 +1,5 @@
-//! `incremental`: a few agents of a full cluster become free; only they should cost anything.
+//! `incremental`: frees a few agents in a fully allocated cluster. The cost should depend only on
+//! the freed agents.
 
 use super::{
     baseline,
@@ -47,7 +48,8 @@ pub(super) static WORKLOAD: Workload = Workload {
     run,
 };
 
-/// A cluster that is given away whole: who holds each agent.
+/// Builds a fully allocated cluster. Also returns, for each agent, the index of the framework that
+/// holds it.
 pub(super) fn fully_allocated_cluster(
     measure: &Measurement,
 ) -> Result<(AllocatorFixture, Vec<u32>)> {
@@ -65,10 +67,11 @@ pub(super) fn fully_allocated_cluster(
     Ok((fixture, owners))
 }
 
-/// Ids and parts are made once: they are the caller's work.
+/// Framework IDs and resources, built in advance because building them is not part of the
+/// allocator's cost.
 pub(super) struct PrecomputedInputs {
     frameworks: Vec<FrameworkId>,
-    /// A whole agent, by role.
+    /// The resources of one whole agent, allocated to each role.
     resources_by_role: Vec<Resources>,
 }
 
@@ -82,7 +85,7 @@ impl PrecomputedInputs {
         }
     }
 
-    /// A framework, and an agent that is given to it.
+    /// Returns the framework's ID and the resources of one agent allocated to its role.
     pub(super) fn framework_and_resources(&self, framework: u32) -> (&FrameworkId, &Resources) {
         let index = framework as usize;
         (

@@ -1,7 +1,7 @@
-//! Workloads of the allocator alone: calls and cycles in this process, no sockets, no disk.
+//! Allocator microbenchmarks: in-process calls and allocation cycles, without sockets or disk.
 //!
-//! Each measures [`bare`] in the same run: the loop that every allocator of this kind contains,
-//! and nothing else.
+//! Each workload also measures the [`baseline`] in the same run: the minimal loop that every DRF
+//! allocator contains.
 
 mod baseline;
 mod cell;
@@ -19,7 +19,7 @@ mod trace_allocator;
 
 use crate::harness::workload::Workload;
 
-/// All of them.
+/// All allocator workloads.
 pub(crate) static ALL: &[&Workload] = &[
     &decline::WORKLOAD,
     &incremental::WORKLOAD,

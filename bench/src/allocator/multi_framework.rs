@@ -1,4 +1,5 @@
-//! `multi-framework`: services, builds and analytics together, until every task has a place.
+//! `multi-framework`: runs service, build and analytics frameworks together until every task is
+//! placed.
 
 use super::{
     baseline,
@@ -18,9 +19,9 @@ use tepui_model::{Resources, Role};
 const CYCLE: &str = "cycle";
 const ROUNDS: &str = "rounds until all is placed";
 const TOTAL_ALLOCATOR_TIME: &str = "allocator until all is placed";
-/// With so many rounds something is stuck.
+/// Round limit; reaching it means that placement is stuck.
 const MAX_ROUNDS: u64 = 10_000;
-/// What Mesos' frameworks use when they say nothing.
+/// The default `refuse_seconds` in Mesos.
 const REFUSE_DURATION: Duration = Duration::from_secs(5);
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -86,7 +87,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     run,
 };
 
-/// One framework and what it still has to place.
+/// The tasks that one framework still has to place.
 struct FrameworkDemand {
     pending_tasks: u64,
     task: Resources,
@@ -165,7 +166,8 @@ fn place_all(measure: &mut Measurement) -> Result<()> {
             add_cost(&mut total_cost, cost);
             pending -= used;
         }
-        // Filters end by and by: a round without a task is no proof that all are stuck.
+        // Filters expire over time, so one round without a placement does not prove that placement
+        // is stuck.
         idle_rounds = if pending_before == pending {
             idle_rounds + 1
         } else {
@@ -184,7 +186,8 @@ fn place_all(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// Those with the most tasks come last, so that nobody is first by the order of arrival alone.
+/// Returns the frameworks with the most tasks last, so that they gain no advantage from
+/// subscription order.
 fn demands_in_subscription_order(measure: &Measurement) -> Vec<(Role, FrameworkDemand)> {
     let mut demands = framework_demands(measure);
     demands.reverse();
@@ -196,7 +199,8 @@ fn add_cost(sum: &mut CallCost, cost: CallCost) {
     sum.memory.bytes += cost.memory.bytes;
 }
 
-/// Keeps what as many tasks need as fit, and declines the rest: how many tasks.
+/// Uses an offer for as many tasks as fit and declines the rest. Returns the number of tasks
+/// placed.
 fn use_offer(
     fixture: &mut AllocatorFixture,
     demand: &mut FrameworkDemand,

@@ -1,4 +1,4 @@
-//! `quota`: what quotas cost a cycle, against the same cycle without any.
+//! `quota`: compares the cost of an allocation cycle with and without quotas.
 
 use super::{
     baseline,
@@ -66,7 +66,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     run,
 };
 
-/// An amount of cpus and memory, as large as so many agents.
+/// Returns the cpus and memory of the given (fractional) number of agents.
 fn agent_quantities(agents: f64) -> Quantities {
     let mut quantities = Quantities::new();
     let millis = |per_agent: f64| Scalar::from_millis((per_agent * agents * 1000.0) as i64);

@@ -1,4 +1,4 @@
-//! `reservations`: one agent with thousands of reservations that are all different.
+//! `reservations`: a single agent with thousands of distinct reservations.
 
 use super::{
     baseline,
@@ -64,7 +64,8 @@ pub(super) static WORKLOAD: Workload = Workload {
         },
     ],
     estimate_memory: |values| {
-        // Each is in the total, in what is available, in an allotment and in views of both.
+        // Each reservation is stored in the total, the available resources, an allocation, and
+        // views of both.
         values.number("reservations") * 6_000
             + values.number("frameworks") * fixture::FRAMEWORK_BYTES
             + (64 << 20)
@@ -76,7 +77,7 @@ fn framework_role(framework: u64) -> Role {
     Role::from(format!("role-{framework}"))
 }
 
-/// A tenth of a cpu, reserved to a framework's role under a label of its own.
+/// Returns 0.1 cpus reserved for a framework's role, with a unique label.
 fn reserved_cpu(index: u64, frameworks: u64, generation: u64) -> Resource {
     let label = wire::Label {
         key: "slot".into(),
@@ -104,7 +105,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
             roles: [framework_role(index as u64)].into(),
             capabilities: [Capability::ReservationRefinement].into_iter().collect(),
             active: true,
-            // What is reserved is small, and still wanted.
+            // Disable the minimum offer size, because the reservations are small.
             offer_filters: [(framework_role(index as u64), Vec::new())].into(),
             ..FrameworkSpec::default()
         };
@@ -128,7 +129,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
     let mut random = measure.random(4);
     measure.begin_phase(UPDATE_TOTAL, measure.repeats);
     for _ in 0..measure.repeats {
-        // An operator's change: one reservation of those that nobody holds.
+        // Operator change: replace one reservation while it is not allocated.
         let index = random.below(reservations);
         let holder = &ids[(index % frameworks) as usize];
         let held_position = outstanding
@@ -146,7 +147,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
         let cycle = fixture.run_next_cycle();
         cycle.record(measure, CYCLE);
         outstanding.allocations.extend(cycle.allocations);
-        // A framework's change: it makes a new reservation of what it holds.
+        // Framework change: convert allocated resources into a new reservation.
         let Some(allocation) = outstanding
             .allocations
             .iter_mut()

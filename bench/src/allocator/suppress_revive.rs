@@ -1,4 +1,4 @@
-//! `suppress-revive`: frameworks that want nothing for a while, and then something again.
+//! `suppress-revive`: frameworks suppress offers and later revive them.
 
 use super::{
     baseline,
@@ -68,7 +68,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
     fixture.add_agents(agents, &fixture::default_agent_resources());
     let ids: Vec<_> = (0..frameworks).map(fixture::framework_id).collect();
     let suppressed_ids = &ids[..suppressed as usize];
-    // The last one is never among those.
+    // The last framework is never in the suppressed group.
     let last = &ids[frameworks as usize - 1];
     measure.begin_phase("suppressing and reviving", measure.repeats);
     for _ in 0..measure.repeats {
@@ -92,7 +92,7 @@ fn run(measure: &mut Measurement) -> Result<()> {
         });
         measure.record_per_call(REVIVE, cost, suppressed);
         fixture.recover_all(&cycle.allocations, None);
-        // One framework alone declines everything for ever, and changes its mind.
+        // A single framework declines all offers permanently, then revives.
         for it in &ids[..frameworks as usize - 1] {
             fixture.allocator.suppress(it, &[]);
         }

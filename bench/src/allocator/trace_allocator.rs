@@ -1,10 +1,10 @@
-//! `trace-allocator`: jobs of a trace, placed by offers, against a scheduler that sees everything.
+//! `trace-allocator`: places the jobs of a trace through offers and compares the result with an
+//! omniscient scheduler.
 //!
-//! Time is the trace's: nothing waits for a clock. Users are frameworks in the roles of their
-//! tiers; each places what it has in the order of arrival, declines what it does not use for 5 s,
-//! and suppresses when it has nothing. Beside it the same jobs are placed at every moment, at
-//! once, by somebody who knows every machine and every job: what is lost to offers is the
-//! difference.
+//! The run uses the trace's simulated time and never sleeps. Each user is a framework in the role
+//! of its tier. It places its jobs in arrival order, declines unused resources for 5 s, and
+//! suppresses offers when it has no pending tasks. For comparison, a scheduler that sees every host
+//! and job places the same jobs without delay. The difference is the overhead of the offer model.
 
 use super::{
     baseline,
@@ -37,7 +37,7 @@ const WAIT_TIME: &str = "wait of a job, by offers";
 const CYCLE: &str = "cycle";
 
 const REFUSE_DURATION: Duration = Duration::from_secs(5);
-/// Seconds of the trace's time after the last arrival in which all must have ended.
+/// Simulated seconds after the last arrival within which all tasks must be placed.
 const MAX_DRAIN_SECONDS: f64 = 30.0 * 24.0 * 3600.0;
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -77,7 +77,7 @@ pub(super) static WORKLOAD: Workload = Workload {
         sizes: ALL_SIZES,
     }],
     estimate_memory: |values| {
-        // Some tens of tasks a job at a time; the longest jobs have thousands.
+        // A job has a few dozen tasks at a time; the largest jobs have thousands.
         values.number("agents") * (fixture::AGENT_BYTES + values.number("users") * 64)
             + values.number("jobs") * 4_000
     },
@@ -127,7 +127,7 @@ fn resources(task_size: ResourceSize, count: u64) -> Resources {
 struct SimulatedFramework {
     id: FrameworkId,
     role: Role,
-    /// Jobs with tasks that have no place, and how many.
+    /// Jobs with unplaced tasks, as (job index, number of tasks).
     pending: VecDeque<(u32, u64)>,
 }
 
@@ -135,7 +135,7 @@ struct OfferSimulation<'a> {
     jobs: &'a [TraceJob],
     fixture: AllocatorFixture,
     frameworks: Vec<SimulatedFramework>,
-    /// Which framework a job is of.
+    /// Index of the framework that owns each job.
     owners: Vec<u32>,
     running: BinaryHeap<TaskGroupEnd>,
     job_times: Vec<JobTiming>,
@@ -187,7 +187,7 @@ impl<'a> OfferSimulation<'a> {
         }
     }
 
-    /// None when it was interrupted.
+    /// Runs the trace to completion. Returns `None` if interrupted.
     fn run(mut self, measure: &mut Measurement) -> Result<Option<Vec<JobTiming>>> {
         let interval = measure.number("interval_ms") as f64 / 1e3;
         measure.begin_phase("trace jobs", self.jobs.len() as u64);
@@ -227,7 +227,7 @@ impl<'a> OfferSimulation<'a> {
                 );
             }
             now += interval;
-            // Nobody waits: on to the next arrival.
+            // No tasks are pending: skip ahead to the next arrival.
             if unplaced == 0
                 && let Some(next) = self.jobs.get(arrived)
             {
@@ -250,7 +250,7 @@ impl<'a> OfferSimulation<'a> {
         }
     }
 
-    /// Uses an offer for what is missing, in the order of arrival: how many tasks.
+    /// Places pending tasks on an offer in arrival order. Returns the number placed.
     fn place_tasks(&mut self, offer: &OfferAllocation, now: f64) -> u64 {
         let index = fixture::index_from_id(offer.framework.as_str()) as usize;
         let agent = fixture::index_from_id(offer.agent.as_str()) as u32;

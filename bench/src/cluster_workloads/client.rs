@@ -1,4 +1,4 @@
-//! A framework's connection, in any of the protocols that a master speaks.
+//! Framework client for each scheduler API transport that the master supports.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures_util::StreamExt;
@@ -12,31 +12,31 @@ use tepui_cli::Context;
 use tepui_proto::{json, mesos::v1::scheduler, recordio};
 use tepui_scheduler_api::{Credentials, Driver, Event, Events, Session, Transport, call, task, v1};
 
-/// The protocols by their names among the parameters.
+/// Values of the `transport` parameter.
 pub(super) const TRANSPORTS: &[&str] = &["grpc", "http", "json"];
 
-/// Larger events are refused; offers of 40,000 agents in JSON are about 80 MB.
+/// Maximum size of one event. Offers for 40,000 agents are about 80 MB in JSON.
 const MAX_RECORD_BYTES: usize = 512 << 20;
 
-/// Masters have so long to elect a leader.
+/// How long to wait for the masters to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a framework hears.
+/// A scheduler event that a framework received.
 pub(super) enum FrameworkEvent {
     Offers(Vec<v1::Offer>),
     Rescind(v1::OfferId),
-    /// Already acknowledged.
+    /// A status update, already acknowledged.
     Update(Box<v1::TaskStatus>),
     Other,
 }
 
-/// One framework's subscription.
+/// One framework's subscription: its event stream and its call sender.
 pub(super) struct FrameworkClient {
     pub(super) calls: FrameworkCalls,
     events: EventSource,
 }
 
-/// Makes calls; cheap to clone.
+/// Sends scheduler calls. Cheap to clone.
 #[derive(Clone)]
 pub(super) enum FrameworkCalls {
     Session(Driver),
@@ -48,7 +48,7 @@ enum EventSource {
     Json(JsonEventStream),
 }
 
-/// Posts calls in JSON.
+/// Sends scheduler calls as JSON over HTTP.
 pub(super) struct JsonFrameworkCalls {
     http: JsonHttpClient,
     url: String,
@@ -56,7 +56,7 @@ pub(super) struct JsonFrameworkCalls {
     framework_id: OnceLock<v1::FrameworkId>,
 }
 
-/// How a master is posted to.
+/// HTTP client with the scheme and credentials for the masters.
 struct JsonHttpClient {
     client: reqwest::Client,
     scheme: &'static str,
@@ -68,13 +68,14 @@ type BodyStream = Pin<Box<dyn futures_util::Stream<Item = reqwest::Result<bytes:
 struct JsonEventStream {
     body: BodyStream,
     decoder: recordio::Decoder,
-    /// To be acknowledged and handed out: who waits may stop waiting in between.
+    /// The update that is being acknowledged. Stored here so that it survives if the caller drops
+    /// the future in the meantime.
     pending_update: Option<Box<v1::TaskStatus>>,
     calls: Arc<JsonFrameworkCalls>,
 }
 
 impl FrameworkClient {
-    /// Subscribes a framework of this name in this role.
+    /// Subscribes a framework named `name` with the single role `role`.
     pub(super) async fn subscribe(
         masters: &Context,
         transport: &str,
@@ -99,8 +100,7 @@ impl FrameworkClient {
         })
     }
 
-    /// The next thing that it hears; an error when there will be nothing any more. Nothing is
-    /// lost when the future is dropped.
+    /// Returns the next event, or an error once the subscription has ended. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<FrameworkEvent> {
         let event = match &mut self.events {
             EventSource::Session(events) => events.next().await.context("the session ended")??,
@@ -124,14 +124,14 @@ impl FrameworkCalls {
         }
     }
 
-    /// Launches tasks on an offer; what is left of it may be offered again at once.
+    /// Launches tasks on an offer. The remainder may be re-offered immediately.
     pub(super) async fn launch(&self, offer: &v1::Offer, tasks: Vec<v1::TaskInfo>) -> Result<()> {
         let offers = vec![offer.id.clone()];
         let accept = call::accept(offers, vec![call::launch(tasks)], Some(refuse_filter(0.0)));
         self.call(accept).await.context("launching")
     }
 
-    /// Declines offers for so many seconds.
+    /// Declines offers with a filter of `seconds`.
     pub(super) async fn decline(&self, offers: Vec<v1::OfferId>, seconds: f64) -> Result<()> {
         let decline = call::decline(offers, Some(refuse_filter(seconds)));
         self.call(decline).await.context("declining")
@@ -168,7 +168,7 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Fr
         .next()
         .context("no master address given")?;
     let mut url = format!("{scheme}://{master}/api/v1/scheduler");
-    // One that follows names the leader; a second redirection would be a change of leader.
+    // A follower redirects to the leader. A second redirect means that the leader changed.
     for _ in 0..3 {
         let response = http.post_to_leader(&url, &subscribe).await?;
         if response.status().is_redirection() {
@@ -205,7 +205,7 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Fr
 }
 
 impl JsonHttpClient {
-    /// Where a redirection leads, in the language that we speak.
+    /// Returns the target of a redirect, adding this client's scheme to a scheme-relative URL.
     fn redirect_url(&self, response: &Response) -> Option<String> {
         let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
         match location.strip_prefix("//") {
@@ -214,7 +214,7 @@ impl JsonHttpClient {
         }
     }
 
-    /// Posts again while no master leads: they may have just been started.
+    /// Posts a call and retries while there is no leader, since the masters may have just started.
     async fn post_to_leader(&self, url: &str, call: &scheduler::Call) -> reqwest::Result<Response> {
         let started_at = Instant::now();
         loop {

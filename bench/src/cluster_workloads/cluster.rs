@@ -1,4 +1,4 @@
-//! Masters and agents of a run, or those that are there already.
+//! The cluster under test: either masters and agents started for the run, or an existing cluster.
 
 use super::client::TRANSPORTS;
 use crate::{
@@ -24,14 +24,14 @@ use tepui_cli::Context;
 use tepui_scheduler_api::v1;
 use tokio::task::JoinSet;
 
-/// How long agents may take to register.
+/// Timeout for all agents to register.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(180);
-/// Bytes of a no-op agent with its links and tasks, and of its rows in masters, about.
+/// Approximate memory per no-op agent: its links and tasks, plus its records in the masters.
 const AGENT_BYTES: u64 = 60_000;
-/// Bytes of a task in three copies of the state of each master, about.
+/// Approximate memory per task, given that each master holds three copies of the state.
 const TASK_BYTES: u64 = 6_000;
 
-/// The metric of the round trip.
+/// Name of the loopback round-trip metric.
 pub(super) const ROUND_TRIP_METRIC: &str = "loopback round trip";
 
 pub(super) const MASTER: WorkloadParameter = text(
@@ -46,10 +46,10 @@ pub(super) const MASTERS: WorkloadParameter = number(
     "number of masters to start (logs are fsynced)",
 );
 
-/// How frameworks speak to masters.
+/// The scheduler API transport that frameworks use.
 pub(super) const TRANSPORT: WorkloadParameter = transport(TRANSPORTS);
 
-/// The same from a list of its own.
+/// Returns a `transport` parameter with custom choices.
 pub(super) const fn transport(choices: &'static [&'static str]) -> WorkloadParameter {
     choice(
         "transport",
@@ -58,7 +58,7 @@ pub(super) const fn transport(choices: &'static [&'static str]) -> WorkloadParam
     )
 }
 
-/// How many tasks frameworks launch at once; `help` says whose.
+/// Returns the `tasks_per_accept` parameter. `help` should name the framework that it applies to.
 pub(super) const fn tasks_per_accept(help: &'static str) -> WorkloadParameter {
     number("tasks_per_accept", 10, 1, 240, help)
 }
@@ -67,26 +67,27 @@ pub(super) const fn agents(default: u64) -> WorkloadParameter {
     number("agents", default, 1, 100_000, "number of no-op agents")
 }
 
-/// About what a run with so many tasks takes.
+/// Estimates the memory, in bytes, of a run with `tasks` tasks.
 pub(super) fn estimate_memory(values: &ParameterValues, tasks: u64) -> u64 {
     let masters = values.number("masters");
     (200 << 20) + values.number("agents") * AGENT_BYTES + tasks * TASK_BYTES * (masters + 1) / 2
 }
 
-/// A cluster; what was started ends with it.
+/// The cluster under test. Dropping it stops the masters and agents that it started.
 pub(super) struct BenchCluster {
-    /// Its masters, and how they are spoken to.
+    /// Addresses, TLS settings and credentials for the masters.
     pub(super) context: Context,
-    // Agents end before masters do, whose end is no news to them then.
+    // Declared before the masters, so that the agents are dropped first and do not see them exit.
     agents: JoinSet<()>,
     local_masters: Option<LocalMasters>,
-    /// What the agents that were started count.
+    /// Counters of the no-op agents.
     counters: Arc<NoopAgentCounters>,
     _temp_dir: TempDir,
 }
 
 impl BenchCluster {
-    /// Starts what the parameters say; `kind` says what the agent of a number is like. Measures a loopback round trip meanwhile.
+    /// Starts or connects to the cluster that the parameters describe, and measures the loopback
+    /// round trip. `kind` returns the behavior of the agent with a given index.
     pub(super) async fn start(
         measure: &mut Measurement,
         kind: impl Fn(u64) -> AgentProfile,
@@ -157,18 +158,18 @@ impl BenchCluster {
         }
     }
 
-    /// The first task that was launched on agents that were started here.
+    /// Returns the first task that was launched on a no-op agent.
     pub(super) fn example_task(&self) -> Option<&v1::TaskInfo> {
         self.counters.example_task.get()
     }
 
-    /// Processor time of each master so far; empty when they are somebody else's.
+    /// Returns each master's CPU time so far. Empty for external masters.
     pub(super) fn master_cpu_times(&self) -> Result<Vec<Duration>> {
         let pids = self.local_masters.iter().flat_map(LocalMasters::ids);
         pids.map(cpu::process_cpu_time).collect()
     }
 
-    /// Notes what the largest master keeps.
+    /// Records the private memory of the largest master as the metric `name`.
     pub(super) fn measure_memory(&self, measure: &mut Measurement, name: &str) -> Result<()> {
         let mut largest = None;
         for pid in self.local_masters.iter().flat_map(LocalMasters::ids) {
@@ -181,19 +182,19 @@ impl BenchCluster {
     }
 }
 
-/// Masters that were started here.
+/// Returns a client context for masters that the benchmark started.
 pub(super) fn local_context(masters: &[SocketAddr]) -> Context {
     let masters: Vec<String> = masters.iter().map(SocketAddr::to_string).collect();
     Context::insecure(&masters)
 }
 
-/// Runs a workload on threads of its own.
+/// Runs a workload on its own multi-threaded runtime.
 pub(super) fn block_on(run: impl Future<Output = Result<()>>) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
     let result = runtime.block_on(run);
-    // What still runs is not waited for.
+    // Do not wait for tasks that are still running.
     runtime.shutdown_background();
     result
 }

@@ -1,4 +1,4 @@
-//! `hostile`: what one client without special rights can do to the others.
+//! `hostile`: measures how much one unprivileged client can slow down the others.
 
 use super::{
     client::{FrameworkClient, FrameworkEvent},
@@ -26,21 +26,21 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Launches and refusals of one sample, of which the slowest counts.
+/// Launches and declines per sample. The slowest of each is recorded.
 const LAUNCHES_PER_ROUND: usize = 30;
-/// Tasks of one ACCEPT, and ports of a task.
+/// Number of tasks in an oversized ACCEPT, and of ports in an oversized task.
 const OVERSIZED_COUNT: usize = 10_000;
-/// Of one framework: as many as it may have.
+/// The maximum number of roles that one framework may have.
 const MANY_ROLES: usize = 2_000;
-/// Before each round.
+/// Pause before each round.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// Connections of a client that says nothing.
+/// Number of idle connections that the hostile client holds.
 const IDLE_CONNECTIONS: usize = 2_000;
 
 type Attack = fn(MasterEndpoint) -> Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-/// What is done beside the probe: its word among the parameters, the metrics of launches and offers, and who
-/// does it.
+/// The attacks that run alongside the probe: the value of the `beside` parameter, the launch and
+/// offer metrics, and the function that runs the attack.
 static ATTACKS: &[(&str, [&str; 2], Option<Attack>)] = &[
     ("nothing", BASELINE_METRICS, None),
     (
@@ -74,7 +74,7 @@ static ATTACKS: &[(&str, [&str; 2], Option<Attack>)] = &[
         Some(|it| Box::pin(idle_connections(it))),
     ),
 ];
-/// All of them, or one.
+/// Values of the `beside` parameter: all attacks, or a single one.
 const ATTACK_CHOICES: &[&str] = &[
     "all",
     "roles",
@@ -85,7 +85,7 @@ const ATTACK_CHOICES: &[&str] = &[
     "connections",
 ];
 
-/// The two metrics beside something.
+/// Builds the names of the launch and offer metrics for one attack.
 macro_rules! metric_names {
     ($what:literal) => {
         [
@@ -149,11 +149,12 @@ pub(super) static WORKLOAD: Workload = Workload {
     run: |measure| cluster::block_on(run(measure)),
 };
 
-/// Threads of the other client, behind everything else: it has a machine of its own elsewhere, and what it costs
-/// itself is no harm that a master could prevent.
+/// Builds the hostile client's runtime, at the lowest CPU priority. A real attacker runs on another
+/// host, and the master cannot prevent slowdowns caused by the client's own CPU use.
 fn low_priority_runtime() -> Result<Runtime> {
     let lower_priority = || {
-        // To Linux "this process" is the calling thread. Without it the others are measured as slower.
+        // On Linux this affects only the calling thread. If it fails, the probe measures higher
+        // latencies.
         let _ = rustix::process::setpriority_process(None, 19);
     };
     let mut builder = runtime::Builder::new_multi_thread();
@@ -180,21 +181,21 @@ async fn run_rounds(measure: &mut Measurement, attacker_runtime: &Handle) -> Res
     let client = FrameworkClient::subscribe(&cluster.context, &transport, "probe", "probe").await?;
     let mut probe = LatencyProbe::new(client);
     let leader = MasterEndpoint::find_leader(&cluster.context).await?;
-    // What others rightly get is no harm that they do.
+    // Prioritize the probe: offers that fairly go to the other client must not count as harm.
     prioritize_role(&cluster.context, "probe").await?;
     let chosen = measure.values.text("beside").to_owned();
     let is_chosen = |name: &str| name == "nothing" || chosen == "all" || chosen == name;
     let attacks: Vec<_> = ATTACKS.iter().filter(|it| is_chosen(it.0)).collect();
     let rounds = measure.repeats * attacks.len() as u64;
     measure.begin_phase("launches and offers", rounds);
-    // In turns: whatever else the machine does meanwhile happens to all of them.
+    // Interleave the attacks, so that background noise on the host affects them equally.
     for _ in 0..measure.repeats {
         for (_, metrics, attack) in &attacks {
             let mut attackers = JoinSet::new();
             if let Some(attack) = attack {
                 attackers.spawn_on(attack(leader.clone()), attacker_runtime);
             }
-            // It has begun, and the one before is over.
+            // Let this attack start and the previous one drain.
             probe.idle(SETTLE_TIME).await?;
             let slowest = measure_round(&mut probe).await?;
             for (metric, latency) in metrics.iter().zip(slowest) {
@@ -212,7 +213,7 @@ async fn run_rounds(measure: &mut Measurement, attacker_runtime: &Handle) -> Res
     Ok(())
 }
 
-/// The slowest launch and the slowest offer of a round.
+/// Runs one round and returns its slowest launch and its slowest re-offer.
 async fn measure_round(probe: &mut LatencyProbe) -> Result<[Duration; 2]> {
     let mut slowest = [Duration::ZERO; 2];
     for _ in 0..LAUNCHES_PER_ROUND {
@@ -224,7 +225,7 @@ async fn measure_round(probe: &mut LatencyProbe) -> Result<[Duration; 2]> {
     Ok(slowest)
 }
 
-/// A framework of very many roles comes and goes.
+/// Repeatedly subscribes and disconnects a framework with very many roles.
 async fn many_roles(endpoint: MasterEndpoint) -> Result<()> {
     let roles: Vec<String> = (0..MANY_ROLES).map(|it| format!("\"r{it}/x\"")).collect();
     let body = format!(
@@ -234,19 +235,20 @@ async fn many_roles(endpoint: MasterEndpoint) -> Result<()> {
     );
     loop {
         let mut stream = post(&endpoint, "/api/v1/scheduler", &body, body.len()).await?;
-        // The first event, or a refusal; then it goes, and everything of it.
+        // Wait for the first event or a rejection, then disconnect, which removes the framework and
+        // its roles.
         if stream.read(&mut [0; 4096]).await? == 0 {
             bail!("no response to a SUBSCRIBE with {MANY_ROLES} roles");
         }
     }
 }
 
-/// Launches thousands of tasks at once, again and again.
+/// Repeatedly launches thousands of tasks in one ACCEPT.
 async fn many_tasks(endpoint: MasterEndpoint) -> Result<()> {
     launch_with_reconnect(endpoint, OVERSIZED_COUNT, &[]).await
 }
 
-/// Launches tasks with thousands of single ports each.
+/// Launches tasks that each request thousands of single-port ranges.
 async fn many_ports(endpoint: MasterEndpoint) -> Result<()> {
     let port = |it: u64| v1::value::Range {
         begin: it * 2,
@@ -269,7 +271,7 @@ async fn launch_with_reconnect(
     extra_resources: &[v1::Resource],
 ) -> Result<()> {
     loop {
-        // It is cut off when it reads too little of what it has caused, and comes again.
+        // The master disconnects the framework when it falls behind on its events. Resubscribe.
         let _ = launch_on_offers(&endpoint, count, extra_resources).await;
     }
 }
@@ -304,7 +306,7 @@ async fn launch_on_offers(
     }
 }
 
-/// Asks for everything, on a few connections, and reads nothing of it.
+/// Requests `/state` on several connections and never reads the responses.
 async fn unread_responses(endpoint: MasterEndpoint) -> Result<()> {
     let mut connections = Vec::new();
     for _ in 0..20 {
@@ -317,7 +319,7 @@ async fn unread_responses(endpoint: MasterEndpoint) -> Result<()> {
     std::future::pending().await
 }
 
-/// Sends large bodies byte by byte.
+/// Sends large request bodies one byte at a time.
 async fn slow_bodies(endpoint: MasterEndpoint) -> Result<()> {
     let mut connections = Vec::new();
     for _ in 0..20 {
@@ -326,7 +328,7 @@ async fn slow_bodies(endpoint: MasterEndpoint) -> Result<()> {
     loop {
         tokio::time::sleep(Duration::from_millis(100)).await;
         for stream in &mut connections {
-            // Those that were cut off are replaced.
+            // Replace connections that the master has closed.
             if stream.write_all(b" ").await.is_err() {
                 *stream = post(&endpoint, "/api/v1", "{", 32 << 20).await?;
             }
@@ -334,13 +336,13 @@ async fn slow_bodies(endpoint: MasterEndpoint) -> Result<()> {
     }
 }
 
-/// Holds connections open and says nothing.
+/// Holds connections open without sending anything.
 async fn idle_connections(endpoint: MasterEndpoint) -> Result<()> {
     let mut connections = Vec::new();
     loop {
         match TcpStream::connect(&endpoint.master).await {
             Ok(stream) if connections.len() < IDLE_CONNECTIONS => connections.push(stream),
-            // As many as it may have, or more than it is given.
+            // The target number is reached, or the connection was refused.
             _ => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -358,7 +360,7 @@ async fn post(
     let head = endpoint.request_head(&format!("POST {path}"), &headers);
     stream.write_all(head.as_bytes()).await?;
     stream.write_all(body.as_bytes()).await?;
-    // What TLS has encrypted waits for that.
+    // TLS buffers encrypted data until it is flushed.
     stream.flush().await?;
     Ok(stream)
 }

@@ -1,5 +1,5 @@
-//! `jobs`: many jobs in `tepui-chronos`, of which some are due in the same millisecond, and a leader that dies while
-//! others are due.
+//! `jobs`: loads `tepui-chronos` with many jobs, some due in the same millisecond, and then kills
+//! the leader while others come due.
 
 use super::{
     client::FrameworkClient as Framework,
@@ -37,15 +37,15 @@ const BASELINE_START_DELAY: &str = "the same tasks by a bare framework";
 const START_RATE: &str = "runs begun, of those due at once";
 const FAILOVER_START_DELAY: &str = "the same when the leader has died";
 
-/// POSTs that are timed one after the other.
+/// Number of POSTs that are sent and timed sequentially.
 const SEQUENTIAL_POSTS: u64 = 200;
-/// POSTs at a time, of the others.
+/// Concurrency of all other requests.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
-/// Between two due times while a leader dies.
+/// Interval between due times in the failover phase.
 const FAILOVER_JOB_INTERVAL: Duration = Duration::from_millis(50);
-/// Jobs that are due meanwhile.
+/// Number of jobs that come due in the failover phase.
 const FAILOVER_JOBS: u64 = 200;
-/// Nothing takes longer.
+/// Timeout for every wait in this workload.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -87,7 +87,7 @@ pub(super) static WORKLOAD: Workload = Workload {
         PerformanceGoal {
             metric: START_DELAY,
             statistic: GoalStatistic::MedianRatio(BASELINE_START_DELAY),
-            // Each run is written down before it is launched.
+            // Each run is persisted before it is launched.
             must: 3.0,
             aim: 1.2,
             sizes: ALL_SIZES,
@@ -138,7 +138,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     let due = measure.number("due");
     measure.begin_phase(START_DELAY, measure.repeats);
     for _ in 0..measure.repeats {
-        // Until then all of them are to be there.
+        // Leave enough time to post all jobs before they are due.
         let due_at = now_millis()? + 3_000 + 4 * due;
         let jobs = (0..due).map(|it| one_shot_job(format!("due-{it}"), due_at));
         leader.post_all(jobs).await?;
@@ -195,8 +195,8 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// What the cluster gives: a framework that does nothing else launches as many of the same tasks, and each is timed
-/// until it hears that it runs.
+/// Measures the baseline: a minimal framework launches the same number of identical tasks, each
+/// timed until its TASK_RUNNING arrives.
 async fn measure_baseline(
     measure: &mut Measurement,
     cluster: &BenchCluster,
@@ -205,7 +205,7 @@ async fn measure_baseline(
     let transport = measure.values.text("transport");
     let framework = Framework::subscribe(&cluster.context, transport, "bare", "*").await?;
     let agents = measure.number("agents");
-    // Of somebody else's agents nothing is known.
+    // External agents provide no example task.
     let task = cluster
         .example_task()
         .cloned()
@@ -218,7 +218,7 @@ async fn measure_baseline(
     Ok(())
 }
 
-/// Times of what began together, and the one within which 99 of a hundred were done.
+/// Records the latencies of operations that started together, and their 99th percentile.
 fn record_latencies(measure: &mut Measurement, metric: &'static str, mut times: Vec<Duration>) {
     times.sort_unstable();
     let p99 = times.get(times.len() * 99 / 100).or(times.last());
@@ -233,19 +233,19 @@ fn job(name: String, schedule: &str) -> Value {
     json!({ "name": name, "command": "true", "schedule": schedule, "cpus": 0.01, "mem": 1, "disk": 1 })
 }
 
-/// One that runs once, at a moment in milliseconds since the epoch.
+/// Returns a job that runs once, at `due_at` milliseconds since the epoch.
 fn one_shot_job(name: String, due_at: u64) -> Value {
-    // Nobody measures in the year 10000.
+    // The conversion fails only after the year 9999.
     let due_at = jiff::Timestamp::from_millisecond(due_at as i64).unwrap_or_default();
     job(name, &format!("R1/{due_at}/PT1H"))
 }
 
-/// Milliseconds since the epoch.
+/// Returns the current time in milliseconds since the epoch.
 fn now_millis() -> Result<u64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64)
 }
 
-/// Two processes, of which the first one leads while it lives.
+/// Two `tepui-chronos` processes. The first is the leader until it is killed.
 struct ChronosPair {
     processes: Vec<ChildProcess>,
     client: reqwest::Client,
@@ -280,7 +280,7 @@ impl ChronosPair {
     }
 }
 
-/// Speaks to a scheduler.
+/// HTTP client for one `tepui-chronos` process.
 struct ChronosBenchClient {
     http: reqwest::Client,
     address: SocketAddr,
@@ -310,7 +310,7 @@ impl ChronosBenchClient {
         ))
     }
 
-    /// Waits until somebody leads.
+    /// Waits until a leader is elected.
     async fn wait_for_leader(&self) -> Result<()> {
         let started_at = Instant::now();
         while started_at.elapsed() < WAIT_TIMEOUT {
@@ -344,14 +344,15 @@ impl ChronosBenchClient {
             .await
     }
 
-    /// From when each job was due until its task ran. The last one is due last.
+    /// Returns each job's delay from its due time until its task was running. The last of `jobs`
+    /// must have the latest due time.
     async fn start_delays(
         &self,
         jobs: impl Iterator<Item = (String, u64)>,
     ) -> Result<Vec<Duration>> {
         let jobs: Vec<(String, u64)> = jobs.collect();
         let last_due = jobs.last().map_or(0, |it| it.1);
-        // Nobody asks for anything until most of them run.
+        // Do not poll until most tasks are running.
         let wait = (last_due + 1_000).saturating_sub(now_millis()?);
         tokio::time::sleep(Duration::from_millis(wait)).await;
         let delays = jobs.into_iter().map(|(name, due)| async move {
@@ -370,13 +371,13 @@ impl ChronosBenchClient {
             .await
     }
 
-    /// When the task of the run that was due then has begun to run.
+    /// Returns when the task of the run scheduled for `due_at` started, or `None` if it has not.
     async fn task_start_time(&self, name: &str, due_at: u64) -> Result<Option<u64>> {
         let Ok((StatusCode::OK, runs)) = self
             .request(Method::GET, &format!("job/{name}/runs"), None)
             .await
         else {
-            // Nobody leads for a moment.
+            // There is briefly no leader during a failover.
             return Ok(None);
         };
         let time = |it: &Value| -> Option<u64> {

@@ -1,4 +1,5 @@
-//! `latency`: from an offer in hand to RUNNING, and from free resources to a new offer.
+//! `latency`: measures the time from ACCEPT to TASK_RUNNING, and from freeing resources to their
+//! next offer.
 
 use super::{
     client::{FrameworkClient, FrameworkEvent},
@@ -27,10 +28,10 @@ const REOFFER_AFTER_DECLINE: &str = "declined to offered again";
 const REOFFER_AFTER_FINISH: &str = "end of a task to a new offer";
 const PEAK_RATE: &str = "launches at the peak";
 
-/// Of a task of the probe.
+/// CPUs per probe task.
 const CPUS: f64 = 0.1;
 
-/// Nothing takes longer while all is well.
+/// Timeout for an expected event. A healthy cluster never reaches it.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -82,7 +83,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         Arc::new(LaunchRateLimit::default()),
         Arc::new(LoadCounters::default()),
     );
-    // What the probe holds would be missing.
+    // Release the probe's offers, which would otherwise be unavailable to the load framework.
     probe.release_surplus_offers().await?;
     let mut load_framework = JoinSet::new();
     let client = FrameworkClient::subscribe(&cluster.context, &transport, "load", "load").await?;
@@ -100,7 +101,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     let mut peak = 0;
     for _ in 0..seconds {
         let before = counts.running.load(Ordering::Relaxed);
-        // The probe's events are read, so that it is not behind.
+        // Keep reading the probe's events, so that it does not fall behind.
         probe.idle(Duration::from_secs(1)).await?;
         let count = counts.running.load(Ordering::Relaxed) - before;
         measure.record_sample(PEAK_RATE, MetricUnit::PerSecond, count as f64);
@@ -134,22 +135,22 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// A framework that measures.
+/// A framework that measures launch and offer latency.
 pub(super) struct LatencyProbe {
     client: FrameworkClient,
     offers: VecDeque<v1::Offer>,
-    /// Agents of which something was declined for long. What is left there later may be covered by that, and
-    /// then it would not come back.
+    /// Agents with a long decline filter. The probe avoids them: the filter could also match
+    /// resources that are freed there later, which would then not be re-offered.
     filtered_agents: BTreeSet<String>,
     last_task_id: u64,
 }
 
-/// What one launch took.
+/// Latencies of one launch.
 #[derive(Default)]
 pub(super) struct LaunchLatency {
-    /// From the call to the update.
+    /// From the ACCEPT call to the TASK_RUNNING update.
     pub(super) running: Duration,
-    /// From the last update to an offer of the agent.
+    /// From the terminal update to the next offer of the task's resources.
     offered: Duration,
 }
 
@@ -163,7 +164,7 @@ impl LatencyProbe {
         }
     }
 
-    /// What comes next; none when nothing did for a moment.
+    /// Returns the next event, or `None` if none arrives within 500 ms.
     async fn poll_event(&mut self) -> Result<Option<FrameworkEvent>> {
         const POLL_TIMEOUT: Duration = Duration::from_millis(500);
         if interrupt::is_requested() {
@@ -193,13 +194,13 @@ impl LatencyProbe {
                 if fits(&it) && !self.filtered_agents.contains(&it.agent_id.value) {
                     return Ok(it);
                 }
-                // With nothing that a task needs it would come back at once.
+                // Without a filter, this unusable offer would come back immediately.
                 self.decline_indefinitely(vec![it]).await?;
                 continue;
             }
             match self.poll_event().await? {
                 Some(event) => self.track_offers(event),
-                // It has declined too much.
+                // No offers arrive because too many agents are filtered. Clear the filters.
                 None => {
                     self.filtered_agents.clear();
                     self.client.calls.call(call::revive(Vec::new())).await?;
@@ -217,15 +218,16 @@ impl LatencyProbe {
         }
     }
 
-    /// Launches one task, and waits until it has ended; with `until_offered` also until what it
-    /// used is offered again, which beside a busy framework may be to that one.
+    /// Launches one task and waits until it finishes. With `until_offered`, also waits until its
+    /// resources are re-offered; under load they may go to the other framework instead.
     pub(super) async fn launch(&mut self, until_offered: bool) -> Result<LaunchLatency> {
         let mut offer = self.next_usable_offer().await?;
         let started_at = Instant::now();
         let mut id = self.send_launch(&offer).await?;
         let mut latency = LaunchLatency::default();
         let (mut ended, mut offered) = (None, None);
-        // The rest of the offer comes back before; what the task used is smaller.
+        // The remainder of the offer is re-offered first. The task's own resources are recognized
+        // by their smaller size.
         let is_freed = |it: &v1::Offer, original: &v1::Offer| {
             it.agent_id == original.agent_id && task::amount(&it.resources, "cpus") < CPUS * 1.5
         };
@@ -235,7 +237,8 @@ impl LatencyProbe {
                     v1::TaskState::TaskRunning => latency.running = started_at.elapsed(),
                     v1::TaskState::TaskStarting | v1::TaskState::TaskStaging => {}
                     v1::TaskState::TaskFinished => ended = Some(Instant::now()),
-                    // Its offer was taken back meanwhile. That costs time, as any framework's.
+                    // The offer was rescinded. The retry counts toward the latency, as it would for
+                    // any framework.
                     _ if it.reason() == v1::task_status::Reason::InvalidOffers => {
                         offer = self.next_usable_offer().await?;
                         id = self.send_launch(&offer).await?;
@@ -259,7 +262,7 @@ impl LatencyProbe {
             match (ended, offered) {
                 (Some(_), _) if !until_offered => return Ok(latency),
                 (Some(ended), Some(offered)) => {
-                    // The offer may overtake the update.
+                    // The offer may arrive before the update.
                     latency.offered = offered.saturating_duration_since(ended);
                     return Ok(latency);
                 }
@@ -268,7 +271,7 @@ impl LatencyProbe {
         }
     }
 
-    /// Sends a task on its way: its id.
+    /// Sends an ACCEPT for one task and returns the task ID.
     async fn send_launch(&mut self, offer: &v1::Offer) -> Result<String> {
         self.last_task_id += 1;
         let id = format!("probe-{}", self.last_task_id);
@@ -277,7 +280,7 @@ impl LatencyProbe {
         Ok(id)
     }
 
-    /// Declines one offer without a filter, and waits until its agent is offered again.
+    /// Declines one offer with a zero filter and returns the time until its agent is offered again.
     pub(super) async fn decline(&mut self) -> Result<Duration> {
         let offer = self.next_usable_offer().await?;
         let started_at = Instant::now();
@@ -301,7 +304,7 @@ impl LatencyProbe {
         }
     }
 
-    /// Keeps what a few agents offer and gives the rest back for long.
+    /// Holds the offers of a few agents and declines the rest with a long filter.
     pub(super) async fn release_surplus_offers(&mut self) -> Result<()> {
         const MAX_HELD_AGENTS: usize = 5;
         let mut held_agents = BTreeSet::new();
@@ -318,7 +321,7 @@ impl LatencyProbe {
         self.decline_indefinitely(rest.into()).await
     }
 
-    /// Declines for long.
+    /// Declines offers with a filter that outlasts the run.
     async fn decline_indefinitely(&mut self, offers: Vec<v1::Offer>) -> Result<()> {
         if offers.is_empty() {
             return Ok(());
@@ -329,7 +332,7 @@ impl LatencyProbe {
         self.client.calls.decline(ids, 1e6).await
     }
 
-    /// Listens for a time.
+    /// Processes events for `duration` without launching anything.
     pub(super) async fn idle(&mut self, duration: Duration) -> Result<()> {
         let deadline = tokio::time::Instant::now() + duration;
         loop {

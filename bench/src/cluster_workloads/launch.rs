@@ -1,4 +1,4 @@
-//! `launch`: accepted launches to acknowledged RUNNING, sustained.
+//! `launch`: sustained launch throughput, from ACCEPT to acknowledged TASK_RUNNING.
 
 use super::{
     client::FrameworkClient,
@@ -30,7 +30,7 @@ const SYNCED_APPEND: &str = "synced append of an ACCEPT";
 const BASELINE_RATE: &str = "launches by synced appends";
 const MASTER_MEMORY: &str = "private memory of the largest master";
 
-/// Seconds before the first that counts.
+/// Seconds of warm-up before the first sample.
 const WARM_UP_SECS: u64 = 3;
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -134,7 +134,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// Metrics of [`sustain`].
+/// Selects the metrics that [`sample_throughput`] records.
 pub(super) struct ThroughputMetrics {
     pub(super) rate: String,
     pub(super) record_cpu: bool,
@@ -149,7 +149,7 @@ impl Default for ThroughputMetrics {
     }
 }
 
-/// Counts what runs, second by second; whether the run goes on.
+/// Samples the launch rate once per second. Returns whether the run should continue.
 pub(super) async fn sample_throughput(
     measure: &mut Measurement,
     cluster: &BenchCluster,

@@ -1,4 +1,4 @@
-//! `flatness`: whether launches are as fast in a full cluster as in an empty one.
+//! `flatness`: checks that launch throughput in a full cluster matches that in an empty one.
 
 use super::{
     client::FrameworkClient,
@@ -109,7 +109,8 @@ async fn measure_at_fill_level(
     Ok(should_continue)
 }
 
-/// A cluster of which the first `full` agents are full, and the framework that fills them.
+/// Starts a cluster and fills its first `full_agents` agents. Also returns the framework that owns
+/// those tasks.
 pub(super) async fn start_filled_cluster(
     measure: &mut Measurement,
     full_agents: u64,
@@ -123,7 +124,7 @@ pub(super) async fn start_filled_cluster(
     let client = FrameworkClient::subscribe(&cluster.context, "grpc", "filler", "filler").await?;
     measure.begin_phase("filling agents", full_agents * per_agent);
     let started_at = Instant::now();
-    // A rate for each tenth, to be told which of them was slow.
+    // Record a rate for each tenth of the tasks, to show which part was slow.
     let intervals = Mutex::new((Vec::new(), Instant::now()));
     let tenth = (full_agents * per_agent / 10).max(1);
     let progress = |running: u64| {

@@ -1,4 +1,5 @@
-//! A framework that launches as fast as it can, or at a given rate, and one that fills agents.
+//! Load generators: a framework that launches at full speed or at a given rate, and one that fills
+//! agents.
 
 use super::client::{FrameworkClient, FrameworkEvent};
 use crate::harness::{interrupt, parameters::ParameterValues};
@@ -14,53 +15,53 @@ use std::{
 };
 use tepui_scheduler_api::{call, task, v1};
 
-/// Resources of one task of the load.
+/// Resources per load task.
 const CPUS: f64 = 0.1;
 const MEM_MB: f64 = 32.0;
 
-/// What frameworks of a run count together.
+/// Counters shared by all frameworks of a run.
 #[derive(Debug, Default)]
 pub(super) struct LoadCounters {
-    /// Tasks in ACCEPT calls.
+    /// Tasks sent in ACCEPT calls.
     pub(super) launched: AtomicU64,
-    /// ACCEPT calls.
+    /// ACCEPT calls sent.
     pub(super) accepts: AtomicU64,
-    /// Tasks whose RUNNING was received and acknowledged.
+    /// Tasks whose TASK_RUNNING was received and acknowledged.
     pub(super) running: AtomicU64,
-    /// Updates that say that a task never ran.
+    /// Status updates with a state other than TASK_RUNNING or TASK_FINISHED.
     pub(super) failed: AtomicU64,
 }
 
-/// Tasks a second that a framework may launch; none for as many as it can.
+/// Launch rate limit in tasks per second. Zero means unlimited.
 #[derive(Debug, Default)]
 pub(super) struct LaunchRateLimit(AtomicU64);
 
 impl LaunchRateLimit {
-    /// At most so many a second from now on; zero for no bound.
+    /// Changes the limit. Zero removes it.
     pub(super) fn set(&self, tasks_per_second: u64) {
         self.0.store(tasks_per_second, Ordering::Relaxed);
     }
 }
 
-/// ACCEPT calls that wait for their answers: events are read meanwhile, and offers do not wait for
-/// each other's.
+/// Maximum number of concurrent ACCEPT calls. Pipelining keeps events flowing, and one offer does
+/// not wait for another's response.
 const MAX_CALLS_IN_FLIGHT: usize = 16;
 
-/// What a framework does at most.
+/// Limits of a load framework.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoadLimits {
-    /// Tasks of one ACCEPT.
+    /// Maximum number of tasks per ACCEPT.
     pub(super) tasks_per_accept: u64,
-    /// Tasks that have been launched and have not ended: a framework that launches faster than its
-    /// tasks end has ever more of them, until every agent is full.
+    /// Maximum number of non-terminal tasks. Without it, a framework that launches faster than its
+    /// tasks finish would eventually fill every agent.
     pub(super) max_active_tasks: u64,
 }
 
 impl LoadLimits {
-    /// Tasks that have not ended, when nothing else is said.
+    /// Default limit on non-terminal tasks.
     pub(super) const DEFAULT_MAX_ACTIVE_TASKS: u64 = 1_000;
 
-    /// Those of a run that says how many tasks an ACCEPT has.
+    /// Builds the limits from the run's `tasks_per_accept` parameter.
     pub(super) fn from_parameters(values: &ParameterValues) -> LoadLimits {
         LoadLimits {
             tasks_per_accept: values.number("tasks_per_accept"),
@@ -69,7 +70,7 @@ impl LoadLimits {
     }
 }
 
-/// Takes every offer for tasks that end by themselves, for ever.
+/// Launches short-lived tasks on every offer. Returns only on error.
 pub(super) async fn run_load_framework(
     mut client: FrameworkClient,
     name: String,
@@ -86,7 +87,7 @@ pub(super) async fn run_load_framework(
         let max_rate = rate_limit.0.load(Ordering::Relaxed);
         tokens = match max_rate {
             0 => max_tasks as f64,
-            // No more than a tenth of a second's at once.
+            // Token bucket with a burst of 100 ms worth of launches.
             _ => (tokens + last_refill.elapsed().as_secs_f64() * max_rate as f64)
                 .min((max_rate as f64 / 10.0).max(1.0)),
         };
@@ -108,7 +109,7 @@ pub(super) async fn run_load_framework(
                 tokens -= count as f64;
             }
         }
-        // With offers in hand it looks again when there is something to launch.
+        // While offers are held back by the rate limit, wake up regularly to refill the tokens.
         let wake_after = match offers.is_empty() || max_rate == 0 {
             true => Duration::from_secs(3600),
             false => Duration::from_millis(2),
@@ -139,7 +140,7 @@ pub(super) async fn run_load_framework(
     }
 }
 
-/// Tasks that fill an offer.
+/// Builds as many tasks as fit in the offer, up to `max_tasks`.
 fn tasks_for_offer(
     offer: &v1::Offer,
     name: &str,
@@ -161,7 +162,7 @@ fn tasks_for_offer(
     tasks
 }
 
-/// Bytes of one task of the load.
+/// Returns the encoded size of one load task.
 pub(super) fn task_bytes() -> usize {
     let offer = v1::Offer {
         agent_id: v1::AgentId {
@@ -173,10 +174,10 @@ pub(super) fn task_bytes() -> usize {
     prost::Message::encoded_len(&task)
 }
 
-/// Tasks that may have been launched and not been heard of.
+/// Maximum number of launched tasks whose TASK_RUNNING has not been read yet.
 const MAX_PENDING_TASKS: u64 = 10_000;
 
-/// A task that stays.
+/// Returns the template of a task that outlives the run.
 pub(super) fn long_running_task() -> v1::TaskInfo {
     v1::TaskInfo {
         command: Some(task::shell("sleep 1000000")),
@@ -184,8 +185,8 @@ pub(super) fn long_running_task() -> v1::TaskInfo {
     }
 }
 
-/// Launches tasks described as one of them, so many on each of the first agents, which are full then; returns the
-/// subscription, which keeps them, when all of them have run.
+/// Fills each of the first `agents` agents with `tasks_per_agent` copies of `template`. Returns the
+/// subscription that owns the tasks once all have reached TASK_RUNNING.
 pub(super) async fn fill_agents(
     mut client: FrameworkClient,
     agents: u64,
@@ -199,7 +200,8 @@ pub(super) async fn fill_agents(
     let mut pending_offers: VecDeque<v1::Offer> = VecDeque::new();
     let started_at = Instant::now();
     while running < target {
-        // Who launches everything before he reads on is cut off, as one that has stopped.
+        // A framework that launches everything before reading its events is disconnected as
+        // stalled.
         if launched < running + MAX_PENDING_TASKS
             && let Some(offer) = pending_offers.pop_front()
         {
@@ -247,7 +249,7 @@ pub(super) async fn fill_agents(
                     running += 1;
                     progress(running);
                 }
-                // It ends by itself, and has run.
+                // A short-lived task, already counted as running.
                 v1::TaskState::TaskFinished => {}
                 other => bail!(
                     "a filler task reached the unexpected state {}",
@@ -260,7 +262,7 @@ pub(super) async fn fill_agents(
     Ok(client)
 }
 
-/// Whether the offer is of one of the agents with the smallest numbers.
+/// Returns whether the index in the offer's host name is below `agents`.
 fn is_from_first_agents(offer: &v1::Offer, agents: u64) -> bool {
     let number = offer
         .hostname
@@ -270,7 +272,7 @@ fn is_from_first_agents(offer: &v1::Offer, agents: u64) -> bool {
     number.is_some_and(|it| it < agents)
 }
 
-/// Reads a subscription so that its master does not think it is stuck.
+/// Reads events and declines offers, so that the master does not treat the subscription as stalled.
 pub(super) async fn drain_events(mut client: FrameworkClient) -> Result<()> {
     loop {
         match client.next().await? {

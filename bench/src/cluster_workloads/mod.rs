@@ -1,9 +1,9 @@
-//! Workloads of a whole cluster, over real sockets.
+//! Workloads that run a whole cluster over real sockets.
 //!
-//! Masters are the binaries beside this one, agents are [`crate::noop_agent`]s, but for `tasks`: they run nothing,
-//! so what is left is the cost of masters, links and frameworks. Frameworks speak the public v1
-//! API and nothing else, so that `-p master=HOST:PORT` measures any Mesos v1 master with the
-//! agents that it has.
+//! The masters are the binaries in this executable's directory. Except in the `tasks` workload, the
+//! agents are [`crate::noop_agent`]s, which start no processes, so only the cost of masters, agent
+//! links and frameworks is measured. Frameworks use only the public v1 API, so
+//! `-p master=HOST:PORT` can measure any Mesos v1 master with its own agents.
 
 mod client;
 mod cluster;
@@ -23,7 +23,7 @@ mod trace;
 
 use crate::harness::workload::Workload;
 
-/// All of them.
+/// All cluster workloads.
 pub(crate) static ALL: &[&Workload] = &[
     &offers::WORKLOAD,
     &launch::WORKLOAD,

@@ -1,4 +1,4 @@
-//! `offers`: how many offers a second reach frameworks that decline each of them.
+//! `offers`: offer throughput to frameworks that decline every offer.
 
 use super::{
     client::{FrameworkClient, FrameworkEvent, TRANSPORTS},
@@ -85,7 +85,7 @@ async fn measure_transport(
             cluster.master_cpu_times()?,
             cpu::process_cpu_time(std::process::id())?,
         );
-        // The first second is for getting there.
+        // The first second is warm-up.
         if second > 0 {
             let count = now.0 - before.0;
             measure.record_sample(&metric, MetricUnit::PerSecond, count as f64);

@@ -1,24 +1,24 @@
-//! Requests to a master that are written byte by byte, as no library would.
+//! Raw HTTP requests to a master, for behavior that an HTTP library does not allow.
 
 use anyhow::{Context as _, Result, bail};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use tepui_cli::Context;
 use tepui_tls::stream::{self, Io};
 
-/// A master, and how it is spoken to.
+/// One master's address and connection settings.
 #[derive(Clone, Debug)]
 pub(super) struct MasterEndpoint {
     /// `HOST:PORT`.
     pub(super) master: String,
-    /// With the others of its cluster.
+    /// Client context for the whole cluster.
     pub(super) context: Context,
 }
 
 impl MasterEndpoint {
-    /// That of the master that leads.
+    /// Returns the endpoint of the leading master.
     pub(super) async fn find_leader(context: &Context) -> Result<MasterEndpoint> {
         for master in context.masters() {
-            // Each speaks for itself here; nobody is sent on.
+            // Each master serves its own metrics; this endpoint does not redirect.
             let master_api = context.api_for(vec![master.clone()])?;
             let metrics = master_api.master("/metrics/snapshot", &[]).await?;
             if metrics["master/elected"].as_f64() == Some(1.0) {
@@ -29,7 +29,7 @@ impl MasterEndpoint {
         bail!("none of the masters is the leader")
     }
 
-    /// A connection on which nothing was said yet.
+    /// Opens a connection without sending a request.
     pub(super) async fn connect(&self) -> Result<Box<dyn Io>> {
         let (host, port) = self
             .master
@@ -40,7 +40,8 @@ impl MasterEndpoint {
         connection.with_context(|| self.master.clone())
     }
 
-    /// A request's first lines, with `more` of them, up to the body.
+    /// Builds a request head: the request line, `Host`, `Authorization` if configured, and
+    /// `extra_headers`.
     pub(super) fn request_head(&self, request_line: &str, extra_headers: &str) -> String {
         let authorization = self.context.credentials.as_ref().map(|it| {
             let pair = BASE64_STANDARD.encode(format!("{}:{}", it.principal, it.secret));

@@ -1,4 +1,4 @@
-//! `readers`: what those who only look cost those who work.
+//! `readers`: measures how much read-only clients slow down launches and offers.
 
 use super::{
     client::FrameworkClient,
@@ -34,7 +34,8 @@ use tokio::{
 const STATE_RESPONSE_RATE: &str = "answers to /state";
 const PAGE_EVENT_RATE: &str = "changes of pages";
 
-/// The times of the probe: from an offer in hand to RUNNING, and from declined to offered again.
+/// Builds the names of the probe's two latency metrics: ACCEPT to TASK_RUNNING, and decline to
+/// re-offer.
 macro_rules! latency_metrics {
     ($beside:literal) => {
         [
@@ -47,7 +48,8 @@ macro_rules! latency_metrics {
 const BASELINE_METRICS: [&str; 2] = latency_metrics!("alone");
 const VIEWER_METRICS: [&str; 2] = latency_metrics!("beside viewers");
 
-/// Who reads meanwhile, the rate of launches of the load, and the times of the probe.
+/// For each phase: the kind of concurrent reader, the load's launch rate metric, and the probe's
+/// latency metrics.
 static PHASES: [(Option<ReaderKind>, &str, [&str; 2]); 4] = [
     (None, "launches, alone", BASELINE_METRICS),
     (
@@ -67,7 +69,7 @@ static PHASES: [(Option<ReaderKind>, &str, [&str; 2]); 4] = [
     ),
 ];
 
-/// Lists, and how long the first page of each takes whom nobody was before for a while.
+/// Each list, with the metric for the latency of its first page after a period without readers.
 static LISTS: [(&str, &str); 5] = [
     ("tasks", FIRST_PAGE_METRICS[0]),
     ("agents", FIRST_PAGE_METRICS[1]),
@@ -83,9 +85,9 @@ const FIRST_PAGE_METRICS: [&str; 5] = [
     "first page of offers",
 ];
 
-/// Before a phase is measured: those who read have begun, and the ones before are gone.
+/// Pause before a phase, so that its readers have started and the previous ones are gone.
 const SETTLE_TIME: Duration = Duration::from_millis(1500);
-/// How long one is measured at a time.
+/// Duration of one measurement of a phase.
 const PHASE_DURATION: Duration = Duration::from_millis(2500);
 
 const fn tail_latency_goal(index: usize) -> PerformanceGoal {
@@ -169,25 +171,25 @@ pub(super) static WORKLOAD: Workload = Workload {
     ],
     estimate_memory: |values| {
         let tasks = values.number("agents") * values.number("tasks_per_agent");
-        // An answer is about 700 bytes a task; a few are made at a time.
+        // A `/state` response takes about 700 bytes per task, and a few are built concurrently.
         cluster::estimate_memory(values, tasks + 50_000) + tasks * 700 * 4
     },
     run: |measure| cluster::block_on(run(measure)),
 };
 
-/// Who looks.
+/// The kind of read-only client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReaderKind {
-    /// Has a page open, which shows what changes.
+    /// Keeps a web UI page open and receives its live updates.
     Viewer,
-    /// Asks for everything again and again.
+    /// Polls `/state` continuously.
     Poller,
-    /// Reads nothing of what it has subscribed to.
+    /// Subscribes to the event stream and never reads it.
     Stalled,
 }
 
 impl ReaderKind {
-    /// How many there are.
+    /// Returns the configured number of readers of this kind.
     fn count(self, measure: &Measurement) -> u64 {
         measure.number(match self {
             ReaderKind::Viewer => "viewers",
@@ -197,7 +199,7 @@ impl ReaderKind {
     }
 }
 
-/// What readers got.
+/// Responses and bytes that the readers have received.
 #[derive(Debug, Default)]
 struct ReaderCounters {
     responses: AtomicU64,
@@ -205,7 +207,7 @@ struct ReaderCounters {
 }
 
 impl ReaderCounters {
-    /// Tasks of the load that have run, answers and bytes so far.
+    /// Returns the current totals: load tasks that reached TASK_RUNNING, responses, and bytes.
     fn snapshot(&self, load: &LoadCounters) -> [u64; 3] {
         [&load.running, &self.responses, &self.bytes].map(|it| it.load(Ordering::Relaxed))
     }
@@ -241,7 +243,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     let phases = phases.filter(|(kind, ..)| kind.is_none_or(|it| it.count(measure) > 0));
     let phases: Vec<_> = phases.collect();
     measure.begin_phase("readers", measure.repeats * phases.len() as u64);
-    // In turns: whatever else the machine does meanwhile happens to all of them.
+    // Interleave the phases, so that background noise on the host affects them equally.
     for _ in 0..measure.repeats {
         for (kind, rate, latency_names) in &phases {
             let mut readers = JoinSet::new();
@@ -304,7 +306,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// Asks for the first page of each list, as who opens the web interface does.
+/// Times the first page of each list, as the web UI requests it on opening.
 async fn measure_first_pages(measure: &mut Measurement, leader: SocketAddr) -> Result<()> {
     for (list, metric) in LISTS {
         let started_at = Instant::now();
@@ -318,13 +320,13 @@ async fn measure_first_pages(measure: &mut Measurement, leader: SocketAddr) -> R
     Ok(())
 }
 
-/// Gives a role so much weight that it is always the next to be served: what it gives back comes
-/// back, whatever others want.
+/// Gives a role so high a weight that DRF always serves it first. Resources that it releases are
+/// then re-offered to it, regardless of other demand.
 pub(super) async fn prioritize_role(masters: &Context, role: &str) -> Result<()> {
     update_weights(masters, json!([{ "role": role, "weight": 1_000_000 }])).await
 }
 
-/// Gives roles their weights, as an operator would.
+/// Sets role weights through the operator API.
 pub(super) async fn update_weights(masters: &Context, weights: Value) -> Result<()> {
     let weights = json!({ "weight_infos": weights });
     let result = masters.api()?.call("UPDATE_WEIGHTS", weights).await;
@@ -338,7 +340,7 @@ async fn leader_addr(cluster: &BenchCluster) -> Result<SocketAddr> {
         .parse()?)
 }
 
-/// Watches a page of the tasks, sorted and filtered as nobody else's.
+/// Watches a page of the task list, with a query that no other viewer shares.
 async fn run_viewer(
     master: SocketAddr,
     number: u64,
@@ -357,7 +359,7 @@ async fn run_viewer(
         if count == 0 {
             bail!("the master closed the task list stream");
         }
-        // An event is written at once.
+        // Each event is written in one piece, so its prefix is not split across reads.
         let event_starts = buffer[..count].windows(7).filter(|it| it == b"event: ");
         reader_counters
             .responses
@@ -368,7 +370,7 @@ async fn run_viewer(
     }
 }
 
-/// Asks for the state, and throws the answer away, again and again.
+/// Requests `/state` in a loop and discards the responses.
 async fn run_poller(master: SocketAddr, reader_counters: Arc<ReaderCounters>) -> Result<()> {
     let request = format!("GET /state HTTP/1.0\r\nHost: {master}\r\n\r\n");
     let mut buffer = vec![0; 256 << 10];
@@ -399,7 +401,7 @@ async fn run_poller(master: SocketAddr, reader_counters: Arc<ReaderCounters>) ->
     }
 }
 
-/// Subscribes to all events, and reads none of them.
+/// Subscribes to the operator event stream and never reads it.
 async fn run_stalled_subscriber(master: SocketAddr) -> Result<()> {
     let body = r#"{"type":"SUBSCRIBE"}"#;
     let request = format!(

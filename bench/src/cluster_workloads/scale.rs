@@ -1,4 +1,5 @@
-//! `scale`: a million agents and tasks in one process, as a master keeps them.
+//! `scale`: time and memory that a master's state needs for up to millions of agents and tasks, in
+//! one process.
 
 use crate::harness::{
     measurement::{Measurement, time_call},
@@ -21,7 +22,7 @@ const STATE_HASH_TIME: &str = "hash of all rows";
 const RECOVERY_TIME: &str = "birth of a leader's machine";
 const RECOVERY_BYTES: &str = "memory that the machine adds";
 
-/// Rows between two samples: what one call takes would be the stopwatch's.
+/// Records per sample. Timing single calls would mostly measure the timer.
 const BATCH_SIZE: u64 = 1_000;
 const FRAMEWORKS: u64 = 10;
 

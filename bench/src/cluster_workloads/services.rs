@@ -1,4 +1,5 @@
-//! `services`: apps of `tepui-marathon` from the request to the last running instance.
+//! `services`: measures `tepui-marathon` from the request that creates apps until the last instance
+//! is running.
 
 use super::{
     client::FrameworkClient,
@@ -33,11 +34,11 @@ const FAILOVER_TIME: &str = "death of the leader to the next change";
 const APP_MEMORY: &str = "memory an app";
 const INSTANCE_MEMORY: &str = "memory an instance";
 
-/// How long anything may take.
+/// Timeout for every wait in this workload.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
-/// Apps come in so many groups, a request each.
+/// Number of app groups. Each is created with one request.
 const GROUPS: u64 = 10;
-/// Lists that are read, and changes that are made, to time one.
+/// Number of list requests, and of update requests, that are timed.
 const REQUESTS: u64 = 100;
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -100,7 +101,8 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-/// A framework that launches as many of the same tasks as fast as it can.
+/// Measures the baseline: a minimal framework launches the same number of identical tasks at full
+/// speed.
 async fn measure_baseline(measure: &mut Measurement, task: &v1::TaskInfo) -> Result<()> {
     let cluster = BenchCluster::start(measure, |_| {
         AgentProfile::with_task_lifetime(TaskLifetime::Unlimited)
@@ -123,7 +125,8 @@ async fn measure_baseline(measure: &mut Measurement, task: &v1::TaskInfo) -> Res
     Ok(())
 }
 
-/// Returns one of the tasks, as `tepui-marathon` has described it.
+/// Measures `tepui-marathon`. Returns one of the tasks that it launched, as a template for the
+/// baseline.
 async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
     let (apps, instances) = (measure.number("apps"), measure.number("instances"));
     let cluster = BenchCluster::start(measure, |_| {
@@ -195,14 +198,14 @@ async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     measure.record_duration(FAILOVER_TIME, start.elapsed());
-    // Of somebody else's agents nothing is known.
+    // External agents provide no example task.
     Ok(cluster
         .example_task()
         .cloned()
         .unwrap_or_else(load::long_running_task))
 }
 
-/// A client of one process.
+/// HTTP client for one `tepui-marathon` process.
 struct MarathonBenchClient {
     http: reqwest::Client,
     url: String,
@@ -235,7 +238,7 @@ impl MarathonBenchClient {
         Ok(bytes)
     }
 
-    /// Sends apps in ten groups.
+    /// Creates `apps` apps in [`GROUPS`] groups.
     async fn create_apps(&self, name: &str, apps: u64, instances: u64) -> Result<()> {
         for group in 0..GROUPS {
             let id = format!("/{name}{group}");
@@ -290,11 +293,11 @@ impl MarathonBenchClient {
     }
 }
 
-/// What happens.
+/// The server-sent event stream of `/v2/events`.
 struct MarathonEventStream(reqwest::Response);
 
 impl MarathonEventStream {
-    /// Reads until so many tasks have run; how many events there were by then.
+    /// Reads until `tasks` tasks have reached TASK_RUNNING. Returns the number of events read.
     async fn wait_for_running(self, tasks: u64) -> Result<u64> {
         let mut stream = self.0.bytes_stream();
         let (mut count, mut running, mut buffer) = (0, 0, Vec::new());

@@ -1,4 +1,4 @@
-//! `tasks`: real agents run real tasks, from the first ACCEPT to the last end.
+//! `tasks`: runs real tasks on real agents, from the first ACCEPT until the last task finishes.
 
 use super::{
     client::{FrameworkClient, FrameworkEvent, TRANSPORTS},
@@ -38,12 +38,12 @@ const FRAMEWORK_CPU: &str = "framework's CPU a task";
 const HOST_CPU: &str = "CPU of the whole machine a task";
 const SYSCALLS_PER_TASK: &str = "system calls a task";
 
-/// Of one task.
+/// Resources per task.
 const CPUS: f64 = 0.1;
 const MEM_MB: f64 = 32.0;
-/// What each agent offers: room for 640 tasks.
+/// Resources of each agent, enough for 640 tasks.
 const RESOURCES: &str = "--resources=cpus:64;mem:65536;disk:65536;ports:[31000-32000]";
-/// Nothing takes longer while all is well.
+/// Timeout for an expected event. A healthy cluster never reaches it.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const KINDS: &[&str] = &["true", "sleep", "docker"];
@@ -156,7 +156,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         max_active_tasks,
         tasks_per_accept: measure.number("tasks_per_accept"),
     };
-    // Users are looked up, and a shim waits ready, from the first task on.
+    // Warm-up: the first task triggers the user lookup and starts a spare shim.
     framework.run(max_active_tasks.min(tasks)).await?;
     measure.begin_phase(TASK_RATE, measure.repeats);
     for _ in 0..measure.repeats {
@@ -173,7 +173,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
             return Ok(());
         }
     }
-    // By itself, for it slows down what it counts.
+    // Count system calls in a separate run, because tracing slows the agents down.
     let pids: Vec<u32> = agents.iter().map(ChildProcess::id).collect();
     if let Some(tracer) = SyscallCounter::start(&pids, dir.path())? {
         framework.run(tasks).await?;
@@ -228,7 +228,7 @@ async fn measure_launch_latency(
     Ok(())
 }
 
-/// Processor time so far.
+/// Cumulative CPU time of each component.
 struct ComponentCpuTimes {
     master: Duration,
     agents: Duration,
@@ -261,7 +261,7 @@ impl ComponentCpuTimes {
     }
 }
 
-/// Has tasks run, and keeps the offers that it does not need.
+/// A framework that runs batches of tasks and holds the offers that it does not use.
 struct TaskBatchFramework {
     client: FrameworkClient,
     kind: SpawnKind,
@@ -272,7 +272,7 @@ struct TaskBatchFramework {
 }
 
 impl TaskBatchFramework {
-    /// Runs so many tasks: the time from the first ACCEPT to the last end.
+    /// Runs `tasks` tasks. Returns the time from the first ACCEPT until the last task finishes.
     async fn run(&mut self, tasks: u64) -> Result<Duration> {
         let (mut launched, mut ended) = (0, 0);
         let mut first_accept_at = None;
@@ -321,7 +321,7 @@ impl TaskBatchFramework {
             .context("no task was launched")
     }
 
-    /// As many tasks as the offer has room for.
+    /// Builds as many tasks as fit in the offer, up to `max_tasks`.
     fn tasks_for_offer(&mut self, offer: &v1::Offer, max_tasks: u64) -> Vec<v1::TaskInfo> {
         let capacity =
             |name: &str, per_task: f64| (task::amount(&offer.resources, name) / per_task) as u64;

@@ -1,8 +1,9 @@
-//! `trace`: jobs of a trace on a cluster, against a scheduler that sees everything.
+//! `trace`: replays a job trace on a cluster and compares it with an omniscient scheduler.
 //!
-//! The trace's time runs faster than the clock. Each user in a tier is a framework in the tier's
-//! role, on a connection of its own: it launches what it has in the order of arrival as commands
-//! `sleep N`, refuses for a second what it cannot use, and suppresses when it has nothing.
+//! Trace time runs faster than wall-clock time. Each user in a tier is a framework in that tier's
+//! role, with its own connection. It launches its jobs in arrival order as `sleep N` commands,
+//! declines unusable offers with a one-second filter, and suppresses offers while it has nothing
+//! pending.
 
 use super::{
     client::{FrameworkClient, FrameworkEvent},
@@ -35,11 +36,11 @@ use tokio::{sync::mpsc, task::JoinSet};
 const WAIT_TIME: &str = "wait of a job, on the cluster";
 const RESPONSE_TIME: &str = "response of a job, on the cluster";
 
-/// Seconds for which a framework refuses what it cannot use.
+/// Filter duration for offers that a framework cannot use.
 const REFUSE_SECONDS: f64 = 1.0;
-/// Jobs that wait for their framework to look, and news for the clock.
+/// Capacity of each framework's job queue, and of the channel for task events.
 const CHANNEL_CAPACITY: usize = 4096;
-/// Longest time, beside that of the longest task, in which nothing ends.
+/// The run fails if no task starts or ends for this long plus the duration of the longest task.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) static WORKLOAD: Workload = Workload {
@@ -116,7 +117,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     )
     .await?;
     let ideal = simulate_omniscient(&jobs, host_size, agents as usize);
-    // An interrupted run is held against the same jobs.
+    // If the run was interrupted, compare only the jobs that finished.
     let ideal: Vec<JobTiming> = ideal.iter().zip(&timings).map(ideal_if_finished).collect();
     trace::record_response_times(measure, &jobs, (WAIT_TIME, RESPONSE_TIME), &timings);
     trace::record_response_times(measure, &jobs, OMNISCIENT_METRICS, &ideal);
@@ -136,14 +137,14 @@ fn ideal_if_finished((ideal, actual): (&JobTiming, &JobTiming)) -> JobTiming {
     }
 }
 
-/// The tiers' weights.
+/// Returns the role weights of the tiers as JSON.
 fn tier_weights() -> serde_json::Value {
     let weight =
         |it: &Tier| serde_json::json!({ "role": it.name, "weight": it.weight as f64 / 1e6 });
     TIERS.iter().map(weight).collect()
 }
 
-/// What a framework says of a job's tasks.
+/// A framework's report that one of a job's tasks started or ended.
 struct JobTaskEvent {
     job: u32,
     kind: JobTaskEventKind,
@@ -155,7 +156,7 @@ enum JobTaskEventKind {
     Ended,
 }
 
-/// Subscribes a framework for every user in a tier; returns where each job is to be sent.
+/// Subscribes one framework per tier and user. Returns, for each job, the queue of its framework.
 async fn subscribe_frameworks(
     measure: &Measurement,
     cluster: &BenchCluster,
@@ -192,7 +193,8 @@ async fn subscribe_frameworks(
     Ok(job_queues)
 }
 
-/// Submits each job when it is time, until all have ended or the run is interrupted.
+/// Submits each job at its arrival time and waits until all have finished or the run is
+/// interrupted.
 async fn replay_trace(
     measure: &Measurement,
     jobs: &[TraceJob],
@@ -222,7 +224,7 @@ async fn replay_trace(
             }
         };
         tokio::select! {
-            // One that has ended says below why.
+            // If the framework has exited, the `join_next` branch reports its error.
             Ok(permit) = arrival => {
                 permit.send(submitted as u32);
                 submitted += 1;
@@ -264,21 +266,21 @@ async fn replay_trace(
     Ok(timings)
 }
 
-/// A user in a tier.
+/// The framework of one user in one tier.
 struct TraceFramework {
     client: FrameworkClient,
     jobs: Arc<[TraceJob]>,
     speed: f64,
-    /// Jobs with tasks that were not launched, and how many.
+    /// Index and number of unlaunched tasks of each pending job.
     pending: VecDeque<(u32, u64)>,
-    /// Tasks that were.
+    /// Number of tasks launched so far.
     tasks_launched: u64,
     events: mpsc::Sender<JobTaskEvent>,
 }
 
 impl TraceFramework {
     async fn run(mut self, mut submitted: mpsc::Receiver<u32>) -> Result<()> {
-        // SUBSCRIBED comes first; before it there is nobody to call.
+        // Wait for SUBSCRIBED; calls cannot be sent before it.
         let first = self.client.next().await?;
         self.client.calls.call(call::suppress(Vec::new())).await?;
         self.handle_event(first).await?;
@@ -327,7 +329,7 @@ impl TraceFramework {
         Ok(())
     }
 
-    /// The missing tasks that fit into an offer, in the order of arrival.
+    /// Takes the pending tasks that fit in an offer, in arrival order.
     fn tasks_for_offer(&mut self, offer: &v1::Offer) -> Vec<v1::TaskInfo> {
         let amount = |name: &str, unit: f64| {
             let amount = task::amount(&offer.resources, name) * unit;
@@ -371,7 +373,7 @@ impl TraceFramework {
         let job = id.split('-').next().and_then(|it| it.parse().ok());
         let job = job.with_context(|| format!("status update for unknown task {id}"))?;
         let at = Instant::now();
-        // Who listens has ended when this cannot be sent.
+        // Sending fails only after the replay has ended.
         let _ = self.events.send(JobTaskEvent { job, kind, at }).await;
         Ok(())
     }

@@ -1,10 +1,10 @@
-//! `compare`: whether two results, or two binaries, differ by more than noise.
+//! `compare`: tests whether two result files, or two binaries, differ by more than noise.
 //!
-//! Two files hold samples of two runs: they are compared by ranks, and since a machine is not the
-//! same at two times, differences under [`APART`] are not claimed, nor such as the denominators,
-//! which are the same code on both sides, show too. Two binaries are run in
-//! turn, so that whatever else the machine does concerns both: each round is a pair, and
-//! differences down to [`PAIRED`] count.
+//! Two files hold samples from separate runs and are compared with a rank test. Host performance
+//! drifts between runs, so a difference is not reported if it is below [`MIN_UNPAIRED_DIFFERENCE`]
+//! or if the baselines, which run the same code on both sides, differ as much. Two binaries are run
+//! alternately, so that background load affects both. Each round is then a pair, and differences
+//! down to [`MIN_PAIRED_DIFFERENCE`] are reported.
 
 use super::{
     format, interrupt,
@@ -20,15 +20,15 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// How unlikely what is seen must be if nothing differed.
+/// Significance level: a difference is reported only if its p-value is below this.
 const SIGNIFICANCE_LEVEL: f64 = 0.01;
-/// The least difference that is claimed between runs at two times.
+/// Smallest relative difference reported between separate runs.
 const MIN_UNPAIRED_DIFFERENCE: f64 = 0.05;
-/// The least that is claimed between runs in turn.
+/// Smallest relative difference reported between interleaved runs.
 const MIN_PAIRED_DIFFERENCE: f64 = 0.01;
-/// With fewer samples on a side ranks cannot be uneven enough for [`LEVEL`].
+/// Minimum samples per side for the rank test to be able to reach [`SIGNIFICANCE_LEVEL`].
 const MIN_SAMPLES: usize = 5;
-/// With fewer rounds the same holds for pairs.
+/// Minimum rounds for the paired test to be able to reach [`SIGNIFICANCE_LEVEL`].
 const MIN_ROUNDS: usize = 8;
 
 /// Options of `tepui-bench compare`.
@@ -63,58 +63,58 @@ pub(crate) struct CompareOptions {
     json: bool,
 }
 
-/// What is to be said of a metric.
+/// The outcome of comparing one metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ComparisonOutcome {
-    /// B needs less, or does more.
+    /// B has a lower cost or a higher rate.
     Better,
-    /// B needs more, or does less.
+    /// B has a higher cost or a lower rate.
     Worse,
-    /// Nothing beyond noise.
+    /// No difference beyond noise.
     NoneSeen,
-    /// Too few samples to say anything.
+    /// Too few samples for a conclusion.
     TooFew,
 }
 
-/// One metric of both sides.
+/// The comparison of one metric between the two sides.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct MetricComparison {
-    /// Which.
+    /// Metric name.
     pub(crate) metric: String,
-    /// At which size.
+    /// Size at which the metric was measured.
     pub(crate) size: Option<u64>,
     pub(crate) unit: MetricUnit,
     pub(crate) is_denominator: bool,
-    /// Medians.
+    /// Median of side A; `b` is that of side B.
     pub(crate) a: f64,
     pub(crate) b: f64,
     /// `b / a`.
     pub(crate) ratio: f64,
-    /// Where the ratio is in 95 % of cases.
+    /// Lower bound of the ratio's 95 % confidence interval; `high` is the upper bound.
     pub(crate) low: f64,
     pub(crate) high: f64,
-    /// How likely as much would be seen if nothing differed.
+    /// The p-value: the probability of a difference at least this large if the sides were equal.
     pub(crate) probability: f64,
     pub(crate) finding: ComparisonOutcome,
 }
 
-/// Everything that both sides measured.
+/// The comparisons of all metrics that both sides measured.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ComparisonReport {
-    /// Names of the sides.
+    /// Name of side A; `b` is that of side B.
     pub(crate) a: String,
     pub(crate) b: String,
     pub(crate) workload: String,
     pub(crate) comparisons: Vec<MetricComparison>,
-    /// What speaks against comparing them.
+    /// Reasons why the two sides may not be comparable.
     pub(crate) warnings: Vec<String>,
 }
 
-/// Compares.
+/// Runs the `compare` command and returns the exit status.
 ///
 /// # Errors
-/// The two have nothing in common, or a binary failed.
+/// Fails if the sides have no metric in common or a binary fails.
 pub(crate) fn run(options: &CompareOptions) -> Result<i32> {
     let report = match (&options.a, &options.b, options.what.as_slice()) {
         (Some(a), Some(b), [name]) => compare_binaries(a, b, name, options)?,
@@ -139,10 +139,10 @@ pub(crate) fn run(options: &CompareOptions) -> Result<i32> {
     })
 }
 
-/// Compares two results.
+/// Compares the results of two separate runs.
 ///
 /// # Errors
-/// They are of different workloads, or share no metric at any size.
+/// Fails if they are from different workloads or share no metric at any size.
 pub(crate) fn compare_results(
     a: &RunResults,
     b: &RunResults,
@@ -244,13 +244,13 @@ pub(crate) fn compare_results(
     ))
 }
 
-/// How far two values in this ratio are apart, whichever is larger.
+/// Converts a ratio to the relative difference of the larger value over the smaller.
 fn relative_difference(ratio: f64) -> f64 {
     ratio.ln().abs().exp() - 1.0
 }
 
-/// How far the machine's own speed moved between two runs: what the denominators that are long
-/// enough to be timed well differ by at most.
+/// Returns the drift in host performance between two runs: the largest significant difference among
+/// baselines that take long enough to time reliably.
 fn baseline_drift(comparisons: &[MetricComparison]) -> f64 {
     const MIN_SECONDS: f64 = 1e-5;
     let differs = |it: &&MetricComparison| {
@@ -301,7 +301,7 @@ fn compare_unpaired(a: &MetricSamples, b: &MetricSamples, size: Option<u64>) -> 
     )
 }
 
-/// Medians of the rounds, in pairs.
+/// Compares per-round medians as paired samples.
 fn compare_paired(a: &MetricSamples, b: &MetricSamples, size: Option<u64>) -> MetricComparison {
     let pairs = a.samples.iter().zip(&b.samples);
     let ratios: Vec<f64> = pairs
@@ -362,7 +362,7 @@ fn build_comparison(
     }
 }
 
-/// Runs both binaries in turn, in alternating order.
+/// Runs both binaries in each round, alternating which goes first, and compares them.
 fn compare_binaries(
     a: &Path,
     b: &Path,
@@ -414,7 +414,7 @@ fn compare_binaries(
     ))
 }
 
-/// Adds the medians of one run.
+/// Appends the median of each metric in one run to `medians`.
 fn collect_medians(medians: &mut Vec<(Option<u64>, MetricSamples)>, results: &RunResults) {
     for point in &results.points {
         for metric in &point.metrics {
@@ -488,7 +488,7 @@ fn format_report(report: &ComparisonReport) -> String {
     output
 }
 
-/// The finding as a sentence.
+/// Returns a short description of the comparison's outcome.
 pub(crate) fn describe_outcome(comparison: &MetricComparison) -> String {
     let percent = (comparison.ratio - 1.0).abs() * 100.0;
     let (less, more) = match comparison.unit {
@@ -587,7 +587,7 @@ mod tests {
 
     #[test]
     fn paired_comparison_detects_difference_despite_drift() {
-        // The machine gets twice as slow meanwhile; b is 5 % faster throughout.
+        // The host slows down by a factor of two during the run; b is 5 % faster throughout.
         let metric = |scale: f64| MetricSamples {
             samples: (0..12)
                 .map(|it| scale * (1.0 + f64::from(it) / 12.0))

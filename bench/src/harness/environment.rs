@@ -1,28 +1,29 @@
-//! On what and with what a result was measured.
+//! Describes the host and the build with which a result was measured.
 
 use super::memory;
 use procfs::Current;
 use serde::{Deserialize, Serialize};
 
-/// The machine of a result.
+/// The host on which a result was measured.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BenchHost {
-    /// The processor, as it names itself.
+    /// CPU model name.
     pub(crate) cpu: String,
-    /// Processors that this process may use.
+    /// Number of CPUs available to this process.
     pub(crate) cores: u64,
-    /// Bytes of memory.
+    /// Total memory, in bytes.
     pub(crate) memory_bytes: u64,
-    /// Bytes of memory that were free for use when the run began.
+    /// Available memory at the start of the run, in bytes.
     pub(crate) available_bytes: u64,
-    /// Version of the kernel.
+    /// Kernel version.
     pub(crate) kernel: String,
-    /// Load of the last minute when the run began: above zero somebody else was computing.
+    /// One-minute load average at the start of the run. A value above zero indicates other activity
+    /// on the host.
     pub(crate) load: f32,
 }
 
 impl BenchHost {
-    /// This one, now.
+    /// Returns the current state of this host.
     pub(crate) fn current() -> BenchHost {
         let cpu = procfs::CpuInfo::current().ok();
         let cpu = cpu.and_then(|it| it.model_name(0).map(str::to_owned));
@@ -38,19 +39,19 @@ impl BenchHost {
     }
 }
 
-/// The versions of a result.
+/// The build with which a result was measured.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BuildInfo {
-    /// Of the harness and all that it links.
+    /// Version of the harness and the Tepui crates that it links.
     pub(crate) tepui: String,
-    /// The commit, where it was built from a repository.
+    /// Git commit; empty if not built from a repository.
     pub(crate) commit: String,
     /// `release` or `debug`.
     pub(crate) profile: String,
 }
 
 impl BuildInfo {
-    /// This build's.
+    /// Returns the version information of this build.
     pub(crate) fn current() -> BuildInfo {
         let profile = if cfg!(debug_assertions) {
             "debug"

@@ -1,8 +1,8 @@
-//! Numbers as people read them.
+//! Human-readable number formatting.
 
 use super::result::MetricUnit;
 
-/// A value of a unit, with three digits and a fitting prefix.
+/// Formats a value with about three significant digits and a suitable unit prefix.
 pub(crate) fn value(value: f64, unit: MetricUnit) -> String {
     if !value.is_finite() {
         return "-".to_owned();
@@ -26,7 +26,7 @@ fn seconds(seconds: f64) -> String {
     format!("{} {suffix}", significant_digits(seconds * scale))
 }
 
-/// Bytes in units of 1000.
+/// Formats a byte count with decimal prefixes (kB, MB, GB).
 pub(crate) fn bytes(bytes: f64) -> String {
     let (scale, suffix) = match bytes.abs() {
         bytes if bytes < 1e3 => (1.0, "B"),
@@ -37,7 +37,7 @@ pub(crate) fn bytes(bytes: f64) -> String {
     format!("{} {suffix}", significant_digits(bytes * scale))
 }
 
-/// A number; thousands are set apart.
+/// Formats a number with thousands separators.
 pub(crate) fn number(value: f64) -> String {
     if value.abs() < 1000.0 {
         return significant_digits(value);
@@ -60,7 +60,7 @@ pub(crate) fn number(value: f64) -> String {
     }
 }
 
-/// Three digits that count, no zeros behind.
+/// Formats a number with about three significant digits and no trailing zeros.
 pub(crate) fn significant_digits(value: f64) -> String {
     if value == 0.0 {
         return "0".to_owned();

@@ -1,4 +1,5 @@
-//! Ctrl-C: the first asks a run to end with what it has, the second ends the process.
+//! Ctrl-C handling: the first signal stops the run and keeps its results, and the second exits
+//! immediately.
 
 use std::sync::{
     Once,
@@ -8,10 +9,10 @@ use std::sync::{
 static REQUESTED: AtomicBool = AtomicBool::new(false);
 static INSTALL_HANDLER: Once = Once::new();
 
-/// The code that shells give for a process that Ctrl-C ended.
+/// The exit status that shells report for a process terminated by SIGINT.
 pub(crate) const EXIT_INTERRUPTED: i32 = 130;
 
-/// From now on the first Ctrl-C is noted, see [`asked`].
+/// Installs the Ctrl-C handler; see [`is_requested`].
 pub(crate) fn install_handler() {
     INSTALL_HANDLER.call_once(|| {
         std::thread::spawn(|| {
@@ -36,7 +37,7 @@ pub(crate) fn install_handler() {
     });
 }
 
-/// Whether the run is asked to end.
+/// Returns whether Ctrl-C was pressed and the run should stop.
 pub(crate) fn is_requested() -> bool {
     REQUESTED.load(Ordering::Relaxed)
 }

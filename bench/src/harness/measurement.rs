@@ -1,4 +1,4 @@
-//! Where a workload puts what it measures.
+//! Timing of calls and collection of a workload's samples.
 
 use super::{
     interrupt, memory,
@@ -15,34 +15,34 @@ use std::{
 };
 use tepui_cli::ConnectionOptions;
 
-/// One size of one run.
+/// The inputs and collected samples of a workload run at one size.
 pub(crate) struct Measurement {
-    /// What is set.
+    /// Parameter values.
     pub(crate) values: ParameterValues,
-    /// What is drawn is drawn from it.
+    /// Seed for all random numbers.
     pub(crate) seed: u64,
-    /// Samples of each metric that does not say otherwise.
+    /// Default number of samples per metric.
     pub(crate) repeats: u64,
-    /// Who we are to masters that are there already, and how they are known.
+    /// Credentials and TLS settings for connecting to an existing cluster.
     pub(crate) access: ConnectionOptions,
     point: SizeResult,
     progress: ProgressBar,
 }
 
-/// What one call took.
+/// The time and memory cost of one call.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CallCost {
-    /// Time.
+    /// CPU time, capped at the wall-clock time.
     pub(crate) time: Duration,
-    /// Memory, on this thread.
+    /// Allocations on the calling thread.
     pub(crate) memory: memory::AllocationCounts,
 }
 
-/// Runs it with a stopwatch and a counter of what it allocates.
+/// Runs a closure and measures its time and allocations.
 ///
-/// It waits for nothing, so that its time is the processor time of this thread: what others do on
-/// the machine meanwhile does not count (but for caches that they empty). Where the clock on the
-/// wall shows less, that is taken: asking for processor time costs a part of a microsecond.
+/// The closure is expected not to block, so its time is the thread's CPU time. This excludes other
+/// activity on the host, except for cache effects. The wall-clock time is used if it is lower,
+/// because reading the CPU clock itself takes a fraction of a microsecond.
 pub(crate) fn time_call<T>(run: impl FnOnce() -> T) -> (CallCost, T) {
     let before = memory::thread_counts();
     let cpu_time = thread_cpu_time();
@@ -55,7 +55,7 @@ pub(crate) fn time_call<T>(run: impl FnOnce() -> T) -> (CallCost, T) {
     (CallCost { time, memory }, result)
 }
 
-/// Processor time of this thread so far.
+/// Returns the CPU time used by the current thread.
 fn thread_cpu_time() -> Duration {
     let now = clock_gettime(ClockId::ThreadCPUTime);
     let nanos = u32::try_from(now.tv_nsec).unwrap_or(0);
@@ -63,7 +63,7 @@ fn thread_cpu_time() -> Duration {
 }
 
 impl Measurement {
-    /// Nothing measured yet.
+    /// Creates a measurement without samples.
     pub(crate) fn new(
         values: ParameterValues,
         size: Option<u64>,
@@ -89,17 +89,17 @@ impl Measurement {
         }
     }
 
-    /// The number among the parameters.
+    /// Returns the value of an integer parameter.
     pub(crate) fn number(&self, name: &str) -> u64 {
         self.values.number(name)
     }
 
-    /// Random numbers of this run, for one purpose.
+    /// Returns an independent random number generator for `stream`, derived from the run's seed.
     pub(crate) fn random(&self, stream: u64) -> WorkloadRng {
         WorkloadRng::new(self.seed, stream)
     }
 
-    /// Adds a sample to a metric, which is new if need be.
+    /// Adds a sample to a metric, creating the metric if necessary.
     pub(crate) fn record_sample(&mut self, name: &str, unit: MetricUnit, value: f64) {
         match self.point.metrics.iter_mut().find(|it| it.name == name) {
             Some(metric) => metric.samples.push(value),
@@ -113,13 +113,13 @@ impl Measurement {
         }
     }
 
-    /// Adds a time.
+    /// Adds a duration sample to a metric.
     pub(crate) fn record_duration(&mut self, name: &str, duration: Duration) {
         self.record_sample(name, MetricUnit::Seconds, duration.as_secs_f64());
     }
 
-    /// Adds the time of one of `calls` that took so long together, and the bytes that one asked
-    /// for; nothing for none.
+    /// Records the mean time and allocated bytes per call, given the total cost of `calls` calls.
+    /// Does nothing if `calls` is zero.
     pub(crate) fn record_per_call(&mut self, name: &str, cost: CallCost, calls: u64) {
         if calls > 0 {
             self.record_sample(
@@ -135,26 +135,26 @@ impl Measurement {
         }
     }
 
-    /// Says what a sample of the metric counts beside its value; the last one stays.
+    /// Sets a counter that accompanies the metric's samples. The last value wins.
     pub(crate) fn record_count(&mut self, name: &str, counter: &str, value: f64) {
         if let Some(metric) = self.point.metrics.iter_mut().find(|it| it.name == name) {
             metric.counts.insert(counter.to_owned(), value);
         }
     }
 
-    /// The metric is what the machine can do.
+    /// Marks the metric as a host baseline.
     pub(crate) fn mark_as_baseline(&mut self, name: &str) {
         if let Some(metric) = self.point.metrics.iter_mut().find(|it| it.name == name) {
             metric.is_denominator = true;
         }
     }
 
-    /// Says something that is no number.
+    /// Adds a free-form note to the results.
     pub(crate) fn add_note(&mut self, text: String) {
         self.point.notes.push(text);
     }
 
-    /// Begins a part of the run of so many steps.
+    /// Starts a new phase of `steps` steps on the progress bar.
     pub(crate) fn begin_phase(&self, name: &str, steps: u64) {
         let style = ProgressStyle::with_template(
             "{msg:30} {bar:30} {pos}/{len} {per_sec:12} {eta} remaining",
@@ -167,18 +167,19 @@ impl Measurement {
         self.progress.set_message(name.to_owned());
     }
 
-    /// So many steps are done.
+    /// Sets the number of completed steps.
     pub(crate) fn set_progress(&self, steps: u64) {
         self.progress.set_position(steps);
     }
 
-    /// One step is done: whether to go on with the next. It is not when the run was interrupted.
+    /// Advances the progress bar by one step. Returns `false` if the run was interrupted and should
+    /// stop.
     pub(crate) fn finish_step(&self) -> bool {
         self.progress.inc(1);
         !interrupt::is_requested()
     }
 
-    /// What was measured.
+    /// Clears the progress bar and returns the collected samples.
     pub(crate) fn finish(self) -> SizeResult {
         self.progress.finish_and_clear();
         self.point

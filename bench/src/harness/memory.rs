@@ -1,7 +1,8 @@
-//! What a thread allocates, counted; what the machine has left.
+//! Per-thread allocation counters and host memory statistics.
 //!
-//! Counts do not depend on the clock nor on who else runs: they stand beside each time. They are
-//! kept a thread, since a shared counter would cost more than what it counts.
+//! Allocation counts are independent of timing and background load, so they are reported next to
+//! each time. They are kept per thread, because a shared counter would cost more than the
+//! allocation itself.
 
 #![allow(unsafe_code)]
 
@@ -12,18 +13,18 @@ use core::{
 use mimalloc::MiMalloc;
 use procfs::Current;
 
-/// The allocator that masters run with, which counts what passes through it.
+/// Global allocator that wraps mimalloc, which masters also use, and counts allocations.
 pub(crate) struct CountingAllocator;
 
-/// What a thread asked for since it began.
+/// A thread's allocation totals since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AllocationCounts {
-    /// Bytes that were asked for.
+    /// Total bytes allocated.
     pub(crate) bytes: u64,
-    /// How often.
+    /// Number of allocations.
     pub(crate) allocations: u64,
-    /// Bytes that were asked for and not given back; negative when this thread gave back what
-    /// another one asked for.
+    /// Bytes allocated and not yet freed. Negative if this thread freed memory allocated by
+    /// another.
     pub(crate) live_bytes: i64,
 }
 
@@ -34,12 +35,13 @@ const ZERO_COUNTS: AllocationCounts = AllocationCounts {
 };
 
 thread_local! {
-    // Neither made at first use nor dropped, so that it is there whenever the allocator runs.
+    // Const-initialized and without a destructor, so that it is accessible whenever the allocator
+    // runs.
     static COUNTS: Cell<AllocationCounts> = const { Cell::new(ZERO_COUNTS) };
 }
 
 fn record_allocation(allocated: usize, freed: usize) {
-    // A thread that ends counts no longer.
+    // Allocations during thread teardown may go uncounted.
     let _ = COUNTS.try_with(|cell| {
         let mut counts = cell.get();
         counts.bytes += allocated as u64;
@@ -49,41 +51,41 @@ fn record_allocation(allocated: usize, freed: usize) {
     });
 }
 
-// SAFETY: every call is handed on to an allocator that keeps the contract; counting touches
-// nothing but numbers of this thread and allocates nothing.
+// SAFETY: every call is forwarded to an allocator that upholds the contract. Counting only updates
+// thread-local integers and does not allocate.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         record_allocation(layout.size(), 0);
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         record_allocation(layout.size(), 0);
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
         record_allocation(0, layout.size());
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.dealloc(ptr, layout) }
     }
 
     unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         record_allocation(size, layout.size());
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.realloc(ptr, layout, size) }
     }
 }
 
-/// What this thread asked for so far.
+/// Returns the current thread's allocation totals.
 pub(crate) fn thread_counts() -> AllocationCounts {
     COUNTS.with(Cell::get)
 }
 
 impl AllocationCounts {
-    /// What came since `before`.
+    /// Returns the change since `before`.
     pub(crate) fn since(self, before: AllocationCounts) -> AllocationCounts {
         AllocationCounts {
             bytes: self.bytes - before.bytes,
@@ -93,12 +95,13 @@ impl AllocationCounts {
     }
 }
 
-/// Bytes that can be had without swapping: `MemAvailable`; none where the kernel does not say.
+/// Returns the bytes available without swapping (`MemAvailable`), or `None` if the kernel does not
+/// report it.
 pub(crate) fn available_bytes() -> Option<u64> {
     procfs::Meminfo::current().ok()?.mem_available
 }
 
-/// Bytes of memory that the machine has.
+/// Returns the host's total memory, in bytes.
 pub(crate) fn total_bytes() -> Option<u64> {
     procfs::Meminfo::current().ok().map(|it| it.mem_total)
 }

@@ -1,9 +1,10 @@
-//! The harness: workloads with parameters and bounds, measurements with what they are worth,
-//! results as JSON, comparison that knows noise, plots.
+//! The benchmark harness: parameterized workloads, measurements, JSON results, statistical
+//! comparison and plots.
 //!
-//! A [`workload::Workload`] is a row of a table. [`runner`] checks its parameters, refuses what
-//! does not fit the memory, runs it once a size and writes a [`result::Results`] after each;
-//! [`compare`], [`plot`] and the report read nothing but such files.
+//! Each [`workload::Workload`] is a static description. The [`runner`] validates its parameters,
+//! rejects runs that would not fit in memory, runs it once per size, and writes the
+//! [`result::RunResults`] after each size. [`compare`], [`plot`] and the report read only these
+//! files.
 
 pub(crate) mod compare;
 pub(crate) mod environment;

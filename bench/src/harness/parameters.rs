@@ -1,41 +1,41 @@
-//! Parameters of workloads: names, bounds, and what was given for them.
+//! Workload parameters: definitions, limits and parsing.
 
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 
-/// What a parameter may be.
+/// The type and allowed values of a parameter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ParameterKind {
-    /// A whole number.
+    /// A non-negative integer.
     Number {
-        /// When it is not given.
+        /// Default value.
         default: u64,
-        /// The least that makes sense.
+        /// Smallest meaningful value.
         min: u64,
-        /// The most that this harness can do.
+        /// Largest value that the harness supports.
         max: u64,
     },
-    /// One of some words.
+    /// One of a fixed set of keywords.
     Choice {
-        /// All of them, the default first.
+        /// The allowed keywords; the first is the default.
         choices: &'static [&'static str],
     },
-    /// Any text; empty for none.
+    /// Any string; empty means unset.
     Text,
 }
 
-/// One parameter of a workload.
+/// The definition of one workload parameter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WorkloadParameter {
-    /// As in `--param name=value`.
+    /// The name used in `--param name=value`.
     pub(crate) name: &'static str,
-    /// What it may be.
+    /// Type and allowed values.
     pub(crate) kind: ParameterKind,
-    /// What it means.
+    /// Description shown by `list`.
     pub(crate) help: &'static str,
 }
 
-/// A number from `min` to `max`.
+/// Defines an integer parameter in the range `min..=max`.
 pub(crate) const fn number(
     name: &'static str,
     default: u64,
@@ -47,7 +47,7 @@ pub(crate) const fn number(
     WorkloadParameter { name, kind, help }
 }
 
-/// One of some words, the default first.
+/// Defines a keyword parameter. The first choice is the default.
 pub(crate) const fn choice(
     name: &'static str,
     choices: &'static [&'static str],
@@ -57,13 +57,13 @@ pub(crate) const fn choice(
     WorkloadParameter { name, kind, help }
 }
 
-/// Any text, empty by default.
+/// Defines a string parameter that is empty by default.
 pub(crate) const fn text(name: &'static str, help: &'static str) -> WorkloadParameter {
     let kind = ParameterKind::Text;
     WorkloadParameter { name, kind, help }
 }
 
-/// Why parameters are refused.
+/// An invalid `--param` argument.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ParameterError {
     #[error("invalid parameter {0:?}: expected name=value")]
@@ -93,15 +93,16 @@ enum ParameterValue {
     Text(String),
 }
 
-/// A value for each parameter of a workload, within bounds.
+/// A validated value for each parameter of a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ParameterValues(BTreeMap<&'static str, ParameterValue>);
 
 impl ParameterValues {
-    /// What `given` (texts of the form `name=value`) says, defaults otherwise.
+    /// Parses `name=value` arguments and fills in defaults for the remaining parameters.
     ///
     /// # Errors
-    /// What cannot be read or is out of bounds, with the bounds.
+    /// Fails if an argument is malformed, unknown, repeated or out of range. A range error states
+    /// the allowed values.
     pub(crate) fn parse(
         parameters: &[WorkloadParameter],
         args: &[String],
@@ -132,10 +133,10 @@ impl ParameterValues {
         Ok(ParameterValues(values))
     }
 
-    /// The same with another value for a number, within its bounds.
+    /// Returns a copy with one integer parameter replaced.
     ///
     /// # Errors
-    /// It is out of bounds.
+    /// Fails if `value` is out of range.
     pub(crate) fn with_number(
         &self,
         parameter: &WorkloadParameter,
@@ -147,10 +148,10 @@ impl ParameterValues {
         Ok(values)
     }
 
-    /// The number of this name.
+    /// Returns the value of an integer parameter.
     ///
     /// # Panics
-    /// The workload has no such number.
+    /// Panics if the workload has no integer parameter of this name.
     pub(crate) fn number(&self, name: &str) -> u64 {
         match self.0.get(name) {
             Some(ParameterValue::Number(it)) => *it,
@@ -158,10 +159,10 @@ impl ParameterValues {
         }
     }
 
-    /// The text or the word of this name.
+    /// Returns the value of a string or keyword parameter.
     ///
     /// # Panics
-    /// The workload has no such text.
+    /// Panics if the workload has no such parameter of this name.
     pub(crate) fn text(&self, name: &str) -> &str {
         match self.0.get(name) {
             Some(ParameterValue::Text(it)) => it,
@@ -169,7 +170,7 @@ impl ParameterValues {
         }
     }
 
-    /// For a result.
+    /// Returns the values as a JSON object for the result file.
     pub(crate) fn to_json(&self) -> Map<String, Json> {
         let json = |it: &ParameterValue| match it {
             ParameterValue::Number(it) => Json::from(*it),
@@ -215,7 +216,7 @@ impl WorkloadParameter {
         }
     }
 
-    /// What it may be, in words.
+    /// Describes the default and the allowed values, for `list`.
     pub(crate) fn describe_allowed_values(&self) -> String {
         match self.kind {
             ParameterKind::Number { default, min, max } => format!("{default} ({min} to {max})"),
@@ -225,7 +226,8 @@ impl WorkloadParameter {
     }
 }
 
-/// A whole number; `k` and `M` behind it for thousands and millions, `_` anywhere.
+/// Parses a non-negative integer. Accepts the suffixes `k` (thousand) and `M` (million) and ignores
+/// `_`.
 pub(crate) fn parse_integer(text: &str) -> Option<u64> {
     let text: String = text.chars().filter(|it| *it != '_').collect();
     let (text, scale) = match text.strip_suffix(['k', 'M']) {

@@ -1,13 +1,14 @@
-//! Random numbers from a seed, the same on every machine and in every version.
+//! Seeded random numbers that are reproducible across hosts and versions.
 
 use tepui_allocator::random::SplitMix64;
 
-/// A generator with the distributions that workloads need.
+/// A random number generator with the distributions that workloads need.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkloadRng(SplitMix64);
 
 impl WorkloadRng {
-    /// A generator for one purpose: `stream` tells those of one seed apart.
+    /// Creates a generator. `stream` selects one of several independent sequences for the same
+    /// seed.
     pub(crate) fn new(seed: u64, stream: u64) -> WorkloadRng {
         let seed = seed ^ stream.wrapping_mul(0xd1b5_4a32_d192_ed03);
         let mut rng = WorkloadRng(SplitMix64::new(seed));
@@ -15,38 +16,39 @@ impl WorkloadRng {
         rng
     }
 
-    /// 64 bits.
+    /// Returns 64 random bits.
     pub(crate) fn next(&mut self) -> u64 {
         self.0.next()
     }
 
-    /// Below `bound`, which is not zero.
+    /// Returns a uniform integer in `0..bound`. `bound` must not be zero.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// From 0 (included) to 1.
+    /// Returns a uniform value in `[0, 1)`.
     pub(crate) fn unit_interval(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Exponentially distributed.
+    /// Samples an exponential distribution.
     pub(crate) fn exponential(&mut self, mean: f64) -> f64 {
         -mean * (1.0 - self.unit_interval()).ln()
     }
 
-    /// Distributed as `exp(N(ln median, sigma))`.
+    /// Samples the log-normal distribution `exp(N(ln median, sigma))`.
     pub(crate) fn log_normal(&mut self, median: f64, sigma: f64) -> f64 {
         let (a, b) = (1.0 - self.unit_interval(), self.unit_interval());
         let normal = (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos();
         median * (sigma * normal).exp()
     }
 
-    /// `count` different numbers below `bound`, in random order; all of them if there are fewer.
+    /// Returns `count` distinct random integers below `bound`, or all of them if `count` exceeds
+    /// `bound`.
     pub(crate) fn distinct(&mut self, count: u64, bound: u64) -> Vec<u64> {
         let mut seen = std::collections::BTreeSet::new();
         let mut order = Vec::new();
-        // Floyd's way: no more draws than numbers.
+        // Floyd's sampling algorithm: one draw per returned number.
         for upper in bound.saturating_sub(count)..bound {
             let drawn = self.below(upper + 1);
             let chosen = if seen.insert(drawn) { drawn } else { upper };

@@ -1,4 +1,4 @@
-//! A page of results: tables and plots in one HTML file that needs nothing else.
+//! `report`: renders results as a self-contained HTML page with tables and plots.
 
 use super::{
     format,
@@ -24,10 +24,10 @@ pub(crate) struct ReportOptions {
     out: PathBuf,
 }
 
-/// Writes a page of results that are there.
+/// Writes a report from existing result files.
 ///
 /// # Errors
-/// A file is no result; the page cannot be written.
+/// Fails if a file is not a result file or the report cannot be written.
 pub(crate) fn run(options: &ReportOptions) -> Result<()> {
     let runs: Vec<RunResults> = options
         .files
@@ -50,11 +50,11 @@ td.missed { color: #b03a00; font-weight: 600 } td.open { color: #777 }
 .scroll { overflow-x: auto } svg { max-width: 100%; height: auto } .quiet { color: #666 }
 ";
 
-/// Writes the page: what is demanded first, then a part for each result. `failures` are workloads
-/// of which there is no result, and why.
+/// Writes the report: a summary of the goals, then one section per result. `failures` lists the
+/// workloads without a result, each with its error.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub(crate) fn write(path: &Path, runs: &[RunResults], failures: &[(String, String)]) -> Result<()> {
     write_atomically(path, &render_page(runs, failures))
 }
@@ -113,7 +113,8 @@ fn render_environment(results: &RunResults) -> String {
     html
 }
 
-/// A table with a header; cells are escaped, the class of the last one is given.
+/// Renders a table with a header row. Cells are escaped, and each row supplies the CSS class of its
+/// last cell.
 fn render_table(
     columns: &[&str],
     rows: impl Iterator<Item = (Vec<String>, &'static str)>,
@@ -271,7 +272,7 @@ mod tests {
         let page = render_page(&[results], &[("x".into(), "a & b".into())]);
         assert!(page.contains("<svg") && page.ends_with("</html>\n"));
         assert!(page.contains("cycle &lt;1&gt;") && page.contains("a &amp; b"));
-        // The only addresses are names of formats.
+        // The only URLs are XML namespaces.
         assert_eq!(
             page.matches("http").count(),
             page.matches("http://www.w3.org/2000/svg").count()

@@ -1,4 +1,4 @@
-//! Results as they are written and read: one JSON file a run.
+//! The result file format: one JSON file per run.
 
 use super::{
     environment::{BenchHost, BuildInfo},
@@ -9,164 +9,164 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path};
 
-/// Changes when older readers would misread newer files.
+/// Version of the file format. Incremented when older readers would misread newer files.
 pub(crate) const FORMAT_VERSION: u32 = 1;
-/// Larger files are no results: a million samples of twenty metrics fit.
+/// Maximum size of a result file. A million samples of twenty metrics fit.
 const MAX_FILE_BYTES: u64 = 512 << 20;
 
-/// What a metric counts.
+/// The unit of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MetricUnit {
-    /// Time; less is better.
+    /// Time; lower is better.
     Seconds,
-    /// Memory; less is better.
+    /// Memory; lower is better.
     Bytes,
-    /// A rate; more is better.
+    /// A rate; higher is better.
     PerSecond,
-    /// How many; less is better.
+    /// A count; lower is better.
     Count,
 }
 
 impl MetricUnit {
-    /// Whether more of it is better.
+    /// Returns whether higher values are better.
     pub(crate) fn higher_is_better(self) -> bool {
         self == MetricUnit::PerSecond
     }
 }
 
-/// One thing that was measured, at one size.
+/// The samples of one metric at one size.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MetricSamples {
-    /// What it is.
+    /// Metric name.
     pub(crate) name: String,
-    /// What its samples count.
+    /// Unit of the samples.
     pub(crate) unit: MetricUnit,
-    /// Whether it is what the machine can do, which others are set in proportion to.
+    /// Whether this is a host baseline, used as the denominator in ratios.
     #[serde(default)]
     pub(crate) is_denominator: bool,
-    /// In the order in which they were taken.
+    /// Samples in measurement order.
     pub(crate) samples: Vec<f64>,
-    /// What does not depend on the clock, for one sample.
+    /// Timing-independent counters for one sample.
     #[serde(default)]
     pub(crate) counts: BTreeMap<String, f64>,
 }
 
 impl MetricSamples {
-    /// The middle of the samples.
+    /// Returns the median of the samples.
     pub(crate) fn median(&self) -> f64 {
         statistics::median(&self.samples)
     }
 }
 
-/// What was measured at one size.
+/// All metrics measured at one size.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SizeResult {
-    /// The value of the parameter that makes the size; none where there is none.
+    /// Value of the size parameter; `None` if the workload has none.
     pub(crate) size: Option<u64>,
-    /// All parameters.
+    /// Values of all parameters.
     pub(crate) parameters: Map<String, Value>,
-    /// In the order in which they were first measured.
+    /// Metrics in the order of their first sample.
     pub(crate) metrics: Vec<MetricSamples>,
-    /// What else is to be said.
+    /// Free-form notes from the workload.
     #[serde(default)]
     pub(crate) notes: Vec<String>,
 }
 
 impl SizeResult {
-    /// The metric of this name.
+    /// Returns the metric with the given name.
     pub(crate) fn metric(&self, name: &str) -> Option<&MetricSamples> {
         self.metrics.iter().find(|it| it.name == name)
     }
 }
 
-/// How a number stands to what is demanded of it.
+/// How a measured value compares with its goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum GoalStatus {
-    /// As good as is aimed at.
+    /// Reaches the target (`aim`).
     Aim,
-    /// As good as it must be.
+    /// Meets the requirement (`must`) but not the target.
     Met,
-    /// Not as good as it must be.
+    /// Misses the requirement.
     Missed,
     /// Not measured in this run.
     Open,
 }
 
-/// A number that is demanded.
+/// The evaluation of one goal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GoalResult {
-    /// What of what.
+    /// Goal name, derived from the metric and the statistic.
     pub(crate) name: String,
-    /// At which size; none for all together.
+    /// Size at which the goal was evaluated; `None` if it covers all sizes.
     pub(crate) size: Option<u64>,
-    /// What the number counts; none for a ratio or an exponent.
+    /// Unit of the value; `None` for a ratio or an exponent.
     #[serde(default)]
     pub(crate) unit: Option<MetricUnit>,
-    /// What was measured.
+    /// Measured value.
     pub(crate) value: Option<f64>,
-    /// What it must be, at most (at least where more is better).
+    /// Required value: an upper limit, or a lower limit if higher is better.
     pub(crate) must: f64,
-    /// What is aimed at.
+    /// Target value.
     pub(crate) aim: f64,
-    /// Whether it is.
+    /// Whether the goal was met.
     pub(crate) standing: GoalStatus,
 }
 
-/// How a metric grows with the size.
+/// A power-law fit of a metric against the size.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MetricGrowth {
-    /// Which metric, or `metric: count` of it.
+    /// Metric name, or `metric: counter` for one of its counters.
     pub(crate) metric: String,
-    /// The exponent: 1 for twice as much at twice the size.
+    /// Growth exponent; 1 means linear.
     pub(crate) exponent: f64,
-    /// Its standard error; none for two sizes only.
+    /// Standard error of the exponent; `None` with only two sizes.
     pub(crate) error: Option<f64>,
-    /// The value at size one, by the fit.
+    /// Fitted value at size 1.
     pub(crate) factor: f64,
 }
 
-/// A whole run.
+/// The results of one workload run, across all sizes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RunResults {
-    /// [`FORMAT`].
+    /// File format version; see [`FORMAT_VERSION`].
     pub(crate) format: u32,
-    /// Which workload.
+    /// Workload name.
     pub(crate) workload: String,
-    /// What it does.
+    /// Workload description.
     pub(crate) about: String,
-    /// What is drawn is drawn from it.
+    /// Seed for all random numbers.
     pub(crate) seed: u64,
-    /// Samples that were asked for.
+    /// Requested number of samples per metric.
     pub(crate) repeats: u64,
-    /// The parameter that makes the size.
+    /// Name of the size parameter.
     pub(crate) size_parameter: Option<String>,
-    /// Where.
+    /// Host on which the workload ran.
     pub(crate) machine: BenchHost,
-    /// With what.
+    /// Build that ran the workload.
     pub(crate) versions: BuildInfo,
-    /// When it began, in seconds of the Unix epoch.
+    /// Start time, in seconds since the Unix epoch.
     pub(crate) started_at: u64,
-    /// How long it took.
+    /// Duration of the run.
     pub(crate) seconds: f64,
-    /// It was ended before all was measured; what is here is whole.
+    /// Whether the run stopped early. The recorded data is still valid.
     pub(crate) interrupted: bool,
-    /// By rising size.
+    /// Results in ascending order of size.
     pub(crate) points: Vec<SizeResult>,
-    /// Over the sizes.
+    /// Growth of each metric with the size.
     #[serde(default)]
     pub(crate) growth: Vec<MetricGrowth>,
-    /// What is demanded.
+    /// Evaluation of the workload's goals.
     #[serde(default)]
     pub(crate) verdicts: Vec<GoalResult>,
 }
 
 impl RunResults {
-    /// Reads a file.
+    /// Reads a result file.
     ///
     /// # Errors
-    /// It is no result, or one of another format.
+    /// Fails if the file is not a result file or has a different format version.
     pub(crate) fn read(path: &Path) -> Result<RunResults> {
         let name = path.display();
         let metadata = fs::metadata(path).with_context(|| format!("cannot read {name}"))?;
@@ -188,16 +188,16 @@ impl RunResults {
         Ok(results)
     }
 
-    /// Writes a file, whole or not at all.
+    /// Writes the results to a file atomically.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         let contents = serde_json::to_string_pretty(self)?;
         write_atomically(path, &contents)
     }
 
-    /// Fits a power law to each metric that was measured at several sizes, and to its counts.
+    /// Fits a power law to each metric and counter that was measured at several sizes.
     pub(crate) fn fit_growth(&mut self) {
         let mut series: Vec<(String, Vec<(f64, f64)>)> = Vec::new();
         let mut add =
@@ -227,17 +227,17 @@ impl RunResults {
     }
 }
 
-/// Writes a file so that nobody ever sees half of it.
+/// Writes a file atomically, so that readers never see partial contents.
 ///
 /// # Errors
-/// The folder is not there, or may not be written.
+/// Fails if the directory does not exist or is not writable.
 pub(crate) fn write_atomically(path: &Path, contents: &str) -> Result<()> {
     let dir = match path.parent() {
         Some(it) if !it.as_os_str().is_empty() => it,
         _ => Path::new("."),
     };
     let result = (|| -> Result<()> {
-        // As any other new file: temporary ones are for their owner alone.
+        // Use the default permissions for new files; temporary files are otherwise owner-only.
         let mut file = tempfile::Builder::new()
             .permissions(fs::Permissions::from_mode(0o666))
             .tempfile_in(dir)?;

@@ -1,4 +1,4 @@
-//! `run`: checks what is asked for, measures, writes what was measured.
+//! `run`: validates the options, runs a workload and writes the results.
 
 use super::{
     environment::{BenchHost, BuildInfo},
@@ -18,9 +18,10 @@ use std::{
 };
 use tepui_cli::ConnectionOptions;
 
-/// Part of the memory at hand that a run may take: the rest is for what it starts and for others.
+/// Fraction of the available memory that a run may use. The rest is left for its child processes
+/// and other programs.
 const MAX_MEMORY_FRACTION: f64 = 0.85;
-/// More samples tell nothing more and take for ever.
+/// Maximum value of `--repeats`; more samples add time but no information.
 const MAX_REPEATS: u64 = 1_000_000;
 
 /// Options of `tepui-bench run`.
@@ -56,7 +57,7 @@ pub(crate) struct WorkloadRunOptions {
     access: ConnectionOptions,
 }
 
-/// A checked request.
+/// A validated run request.
 struct RunPlan {
     workload: &'static Workload,
     points: Vec<(Option<u64>, ParameterValues)>,
@@ -64,11 +65,10 @@ struct RunPlan {
     access: ConnectionOptions,
 }
 
-/// Runs the workload: the status to end with.
+/// Runs the workload and returns the exit status.
 ///
 /// # Errors
-/// What is asked for makes no sense or does not fit the memory; the workload failed before it
-/// measured anything.
+/// Fails if the options are invalid, the run would not fit in memory, or the workload fails.
 pub(crate) fn run(workloads: &[&'static Workload], options: &WorkloadRunOptions) -> Result<i32> {
     let plan = build_plan(workloads, options, memory::available_bytes())?;
     let out = options.out.as_deref();
@@ -98,10 +98,10 @@ pub(crate) fn run(workloads: &[&'static Workload], options: &WorkloadRunOptions)
     })
 }
 
-/// Runs a workload with defaults but for these parameters and sizes, for a report.
+/// Runs a workload for a report, with the given parameters and sizes and defaults otherwise.
 ///
 /// # Errors
-/// As [`run`].
+/// See [`run`].
 pub(crate) fn run_with(
     workload: &'static Workload,
     parameters: &[&str],
@@ -134,7 +134,7 @@ fn options_for(
     }
 }
 
-/// Whether a workload takes these, on a machine with memory enough.
+/// Checks that a workload accepts these parameters and sizes, ignoring the memory limit.
 #[cfg(test)]
 pub(crate) fn validate_arguments(
     workload: &'static Workload,
@@ -241,7 +241,8 @@ fn resolve_sizes(
     sizes.into_iter().map(point).collect()
 }
 
-/// Refuses what would not fit, with what would.
+/// Rejects a run that would exceed the memory budget. The error suggests the largest size that
+/// fits.
 fn check_memory(
     workload: &Workload,
     size: Option<u64>,
@@ -285,8 +286,8 @@ fn check_memory(
     bail!(message)
 }
 
-/// Measures all points, and tells `keep` of what there is after each. A workload that fails
-/// ends the run; what was measured before is kept, unless it is nothing.
+/// Measures every size and calls `save` with the results so far after each. A workload error ends
+/// the run and is returned together with the earlier results, or as `Err` if there are none.
 fn execute_plan(
     plan: &RunPlan,
     seed: u64,

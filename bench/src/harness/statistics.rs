@@ -1,25 +1,26 @@
-//! What samples say: medians, tests that know noise, exponents of growth.
+//! Statistics: quantiles, significance tests and growth exponents.
 //!
-//! Times of a machine that others use too are skewed and have outliers, so nothing here assumes
-//! a normal distribution: medians, ranks and resampling.
+//! Timings on a shared host are skewed and have outliers, so nothing here assumes a normal
+//! distribution. The methods are based on medians, ranks and resampling.
 
 use super::random::WorkloadRng;
 use std::{cmp::Ordering, time::Duration};
 
-/// Resamples of a bootstrap: its 95 % bounds move by less than their last digit shown.
+/// Number of bootstrap resamples. With this many, the 95 % bounds vary by less than the last digit
+/// displayed.
 const RESAMPLES: usize = 2000;
-/// Samples of each side up to which ranks are counted out exactly.
+/// Maximum number of samples per side for which p-values are computed exactly.
 const MAX_EXACT_SAMPLES: usize = 20;
 
-/// The samples by rising value; what is no number is left out.
+/// Returns the samples in ascending order, without NaNs.
 pub(crate) fn sorted(samples: &[f64]) -> Vec<f64> {
     let mut sorted: Vec<f64> = samples.iter().copied().filter(|it| !it.is_nan()).collect();
     sorted.sort_by(f64::total_cmp);
     sorted
 }
 
-/// The value below which this fraction of the samples lies, between two of them in proportion;
-/// not a number for none.
+/// Returns the quantile at `fraction`, interpolating linearly between samples. Returns NaN if there
+/// are no samples.
 pub(crate) fn quantile(samples: &[f64], fraction: f64) -> f64 {
     quantile_of_sorted(&sorted(samples), fraction)
 }
@@ -36,7 +37,7 @@ fn quantile_of_sorted(sorted: &[f64], fraction: f64) -> f64 {
     below + (above - below) * position.fract()
 }
 
-/// [`quantile`] of times, in seconds; zero for none.
+/// Returns the [`quantile`] of durations in seconds, or zero if there are none.
 pub(crate) fn duration_quantile(times: &[Duration], fraction: f64) -> f64 {
     let seconds: Vec<f64> = times.iter().map(Duration::as_secs_f64).collect();
     match seconds.is_empty() {
@@ -45,34 +46,34 @@ pub(crate) fn duration_quantile(times: &[Duration], fraction: f64) -> f64 {
     }
 }
 
-/// The middle of the samples; not a number for none.
+/// Returns the median, or NaN if there are no samples.
 pub(crate) fn median(samples: &[f64]) -> f64 {
     quantile(samples, 0.5)
 }
 
-/// An interval that holds the true value in 95 % of cases.
+/// A 95 % confidence interval.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ConfidenceInterval {
-    /// Its lower end.
+    /// Lower bound.
     pub(crate) low: f64,
-    /// Its upper end.
+    /// Upper bound.
     pub(crate) high: f64,
 }
 
-/// Bounds for the ratio of medians, `b` to `a`, by resampling both.
+/// Returns a bootstrap confidence interval for `median(b) / median(a)`.
 pub(crate) fn median_ratio_interval(a: &[f64], b: &[f64]) -> ConfidenceInterval {
     let (a, b) = (sorted(a), sorted(b));
     bootstrap(|random| median(&resample(&b, random)) / median(&resample(&a, random)))
 }
 
-/// Bounds for the median of ratios that were measured in pairs.
+/// Returns a bootstrap confidence interval for the median of paired ratios.
 pub(crate) fn median_interval(ratios: &[f64]) -> ConfidenceInterval {
     let ratios = sorted(ratios);
     bootstrap(|random| median(&resample(&ratios, random)))
 }
 
 fn bootstrap(mut draw: impl FnMut(&mut WorkloadRng) -> f64) -> ConfidenceInterval {
-    // Always the same seed: a verdict does not change when it is looked at again.
+    // Use a fixed seed, so that comparing the same data again gives the same outcome.
     let mut random = WorkloadRng::new(1, 95);
     let estimates: Vec<f64> = (0..RESAMPLES).map(|_| draw(&mut random)).collect();
     let estimates = sorted(&estimates);
@@ -88,15 +89,16 @@ fn resample(samples: &[f64], random: &mut WorkloadRng) -> Vec<f64> {
     (0..count).map(draw).collect()
 }
 
-/// Mann and Whitney's test: how likely ranks at least this uneven are if both came from one
-/// distribution. Exact for few samples without ties, by the normal approximation otherwise.
+/// Returns the two-sided p-value of the Mann-Whitney U test, whose null hypothesis is that `a` and
+/// `b` come from the same distribution. Exact for small samples without ties; uses the normal
+/// approximation otherwise.
 pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     let (a, b) = (sorted(a), sorted(b));
     let (m, n) = (a.len(), b.len());
     if m == 0 || n == 0 {
         return 1.0;
     }
-    let mut u_statistic = 0.0; // Pairs in which the one of `a` is larger; half for ties.
+    let mut u_statistic = 0.0; // Pairs in which `a` is larger; a tie counts as half.
     let mut has_ties = false;
     for x in &a {
         for y in &b {
@@ -133,9 +135,9 @@ pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     two_sided_p_value(z_score)
 }
 
-/// In how many orders of `m` and `n` samples each number of pairs is the wrong way round.
+/// Returns, for each value of U, the number of orderings of `m` and `n` samples that produce it.
 fn u_distribution(m: usize, n: usize) -> Vec<f64> {
-    // Choosing places: the Gaussian binomial coefficient, one factor after the other.
+    // Expand the Gaussian binomial coefficient one factor at a time.
     let mut counts = vec![0.0; m * n + 1];
     counts[0] = 1.0;
     for i in 1..=n {
@@ -149,7 +151,7 @@ fn u_distribution(m: usize, n: usize) -> Vec<f64> {
     counts
 }
 
-/// Wilcoxon's test of pairs: how likely differences at least this one-sided are if there is none.
+/// Returns the two-sided p-value of the Wilcoxon signed-rank test for paired differences.
 pub(crate) fn wilcoxon(differences: &[f64]) -> f64 {
     let mut by_magnitude: Vec<f64> = differences
         .iter()
@@ -166,7 +168,7 @@ pub(crate) fn wilcoxon(differences: &[f64]) -> f64 {
     let rank_total = count * (count + 1) / 2;
     let extreme = positive.min(rank_total - positive);
     if count <= MAX_EXACT_SAMPLES {
-        // How many sets of ranks have each sum.
+        // Count the subsets of ranks that have each sum.
         let mut sets = vec![0.0; rank_total + 1];
         sets[0] = 1.0;
         for rank in 1..=count {
@@ -182,9 +184,10 @@ pub(crate) fn wilcoxon(differences: &[f64]) -> f64 {
     two_sided_p_value((rank_total as f64 / 2.0 - extreme as f64 - 0.5).max(0.0) / variance.sqrt())
 }
 
-/// How likely a normal variable is at least so many deviations away from its mean.
+/// Returns the probability that a normal variable is at least `z_score` standard deviations from
+/// its mean.
 fn two_sided_p_value(z_score: f64) -> f64 {
-    // Abramowitz and Stegun 7.1.26: off by less than 1.5e-7.
+    // Abramowitz and Stegun 7.1.26; the error is below 1.5e-7.
     let x = z_score / std::f64::consts::SQRT_2;
     let t = 1.0 / (1.0 + 0.327_591_1 * x);
     let polynomial = t
@@ -194,19 +197,19 @@ fn two_sided_p_value(z_score: f64) -> f64 {
     (polynomial * (-x * x).exp()).clamp(0.0, 1.0)
 }
 
-/// A power law through points: `value = factor * size ^ exponent`.
+/// A fitted power law: `value = factor * size ^ exponent`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct PowerLawFit {
-    /// The slope in a plot with logarithms on both axes.
+    /// The slope on a log-log plot.
     pub(crate) exponent: f64,
-    /// Its standard error; not a number for two points, which a line always meets.
+    /// Standard error of the exponent. Not finite for two points, which a line always fits exactly.
     pub(crate) error: f64,
-    /// The value for size one.
+    /// The value at size 1.
     pub(crate) factor: f64,
 }
 
-/// Fits a power law by least squares of logarithms; none for fewer than two different sizes.
-/// Points that are not positive say nothing.
+/// Fits a power law by least squares on the logarithms, ignoring points that are not positive.
+/// Returns `None` for fewer than two distinct sizes.
 pub(crate) fn fit_power_law(points: &[(f64, f64)]) -> Option<PowerLawFit> {
     let usable = points.iter().filter(|(x, y)| *x > 0.0 && *y > 0.0);
     let logarithms: Vec<(f64, f64)> = usable.map(|(x, y)| (x.ln(), y.ln())).collect();
@@ -243,7 +246,7 @@ mod tests {
 
     #[test]
     fn exact_p_values_match_tables() {
-        // From the tables: of 4 and 4 samples that do not overlap, 2 of 70 orders.
+        // Reference value: two non-overlapping groups of 4 occur in 2 of 70 orderings.
         let low = [1.0, 2.0, 3.0, 4.0];
         let high = [5.0, 6.0, 7.0, 8.0];
         assert!((mann_whitney(&low, &high) - 2.0 / 70.0).abs() < 1e-12);
@@ -255,7 +258,7 @@ mod tests {
             "{}",
             mann_whitney(&a, &b)
         );
-        // Wilcoxon: eight differences of one sign, 2 of 256.
+        // Wilcoxon: eight differences have the same sign in 2 of 256 cases.
         let same_sign = [1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0];
         assert!((wilcoxon(&same_sign) - 2.0 / 256.0).abs() < 1e-12);
         assert_eq!(wilcoxon(&[0.0, 0.0]), 1.0);
@@ -267,7 +270,8 @@ mod tests {
         let a: Vec<f64> = (0..20).map(|_| random.unit_interval()).collect();
         let b: Vec<f64> = (0..20).map(|_| random.unit_interval() + 0.2).collect();
         let exact = mann_whitney(&a, &b);
-        // One more sample each goes over the limit; it changes little.
+        // One more sample per side exceeds the limit for the exact test and should barely change
+        // the result.
         let more = |it: &[f64]| [it, &[median(it)]].concat();
         let approximate = mann_whitney(&more(&a), &more(&b));
         assert!((exact - approximate).abs() < 0.03, "{exact} {approximate}");

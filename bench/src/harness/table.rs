@@ -1,4 +1,4 @@
-//! Tables for terminals.
+//! Formats workloads and results as tables for the terminal.
 
 use super::{
     format,
@@ -8,7 +8,7 @@ use super::{
 };
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets::NOTHING};
 
-/// A table without lines, of these columns.
+/// Creates a borderless table with the given column headings.
 pub(crate) fn new_table(columns: &[&str]) -> Table {
     let mut table = Table::new();
     table
@@ -24,7 +24,7 @@ pub(crate) fn new_table(columns: &[&str]) -> Table {
     table
 }
 
-/// The workloads that there are.
+/// Formats the workloads with their parameters and goals.
 pub(crate) fn format_workloads(workloads: &[&Workload]) -> String {
     let mut output = String::new();
     for workload in workloads {
@@ -53,7 +53,7 @@ pub(crate) fn format_workloads(workloads: &[&Workload]) -> String {
     output
 }
 
-/// What a run measured.
+/// Formats the results of a run.
 pub(crate) fn format_results(results: &RunResults) -> String {
     let size = results.size_parameter.as_deref().unwrap_or("size");
     let mut rows = new_table(&["metric", size, "samples", "p10", "median", "p90", "max"]);
@@ -74,7 +74,7 @@ pub(crate) fn format_results(results: &RunResults) -> String {
     }
     let mut output = format!("{rows}\n");
     output += &format_counts(results);
-    // Counts that stay the same are in the table above.
+    // Omit counters that do not vary with the size; the table above already shows them.
     let is_growing = |it: &&MetricGrowth| !it.metric.contains(": ") || it.exponent.abs() >= 0.02;
     let growing: Vec<&MetricGrowth> = results.growth.iter().filter(is_growing).collect();
     if !growing.is_empty() {
@@ -114,7 +114,7 @@ pub(crate) fn format_results(results: &RunResults) -> String {
     output
 }
 
-/// What is demanded of each, and how it stands; empty when nothing is.
+/// Formats the goals of each run with their status. Returns an empty string if there are no goals.
 pub(crate) fn format_goal_results(runs: &[RunResults]) -> String {
     let mut goals = new_table(&["goal", "workload", "size", "measured", "must", "aim", ""]);
     let goal_results = runs
@@ -150,7 +150,7 @@ fn format_size(size: Option<u64>) -> String {
     size.map_or("-".to_owned(), |it| format::number(it as f64))
 }
 
-/// A number of a goal.
+/// Formats a goal's measured, required or target value.
 pub(crate) fn format_goal_value(value: f64, unit: Option<MetricUnit>) -> String {
     match unit {
         _ if value == NO_LIMIT => "-".to_owned(),
@@ -159,7 +159,8 @@ pub(crate) fn format_goal_value(value: f64, unit: Option<MetricUnit>) -> String 
     }
 }
 
-/// What does not depend on the clock, for one sample of each metric; empty when nothing counts.
+/// Formats the timing-independent counters for one sample of each metric. Returns an empty string
+/// if there are none.
 fn format_counts(results: &RunResults) -> String {
     let mut names: Vec<&str> = Vec::new();
     let metrics = results.points.iter().flat_map(|it| &it.metrics);
@@ -184,7 +185,7 @@ fn format_counts(results: &RunResults) -> String {
     format!("\n{rows}\n")
 }
 
-/// How a verdict reads.
+/// Returns the display label for a goal's status.
 pub(crate) fn status_label(verdict: &GoalResult) -> &'static str {
     match verdict.standing {
         GoalStatus::Aim => "aim reached",

@@ -1,4 +1,4 @@
-//! What a workload is: a row of the table that `list` prints.
+//! Static definitions of workloads and their performance goals.
 
 use super::{
     measurement::Measurement,
@@ -6,70 +6,70 @@ use super::{
 };
 use anyhow::Result;
 
-/// A number that a workload is to reach.
+/// A performance goal of a workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PerformanceGoal {
-    /// Of which metric.
+    /// Name of the metric.
     pub(crate) metric: &'static str,
-    /// As what.
+    /// The statistic of the metric that is evaluated.
     pub(crate) statistic: GoalStatistic,
-    /// What it must be.
+    /// Required value.
     pub(crate) must: f64,
-    /// What is aimed at.
+    /// Target value.
     pub(crate) aim: f64,
-    /// For which sizes; the demand says nothing about others.
+    /// Inclusive range of sizes to which the goal applies.
     pub(crate) sizes: (u64, u64),
 }
 
-/// Which number of a metric is meant.
+/// The statistic of a metric that a goal applies to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum GoalStatistic {
-    /// Its median.
+    /// The median.
     Median,
-    /// Its median over that of another one.
+    /// The median divided by that of the named metric.
     MedianRatio(&'static str),
-    /// The same of what only one sample in a hundred exceeds.
+    /// The 99th percentile divided by that of the named metric.
     P99Ratio(&'static str),
-    /// Its growth over the sizes.
+    /// The exponent of the metric's growth with the size.
     GrowthExponent,
 }
 
-/// For a number that must be nothing in particular.
+/// Value of `must` for a goal that has a target but no requirement.
 pub(crate) const NO_LIMIT: f64 = f64::MAX;
 
-/// Goals without a bound for the size.
+/// Size range of a goal that applies to all sizes.
 pub(crate) const ALL_SIZES: (u64, u64) = (0, u64::MAX);
 
-/// One workload.
+/// The definition of a workload.
 pub(crate) struct Workload {
-    /// As in `run NAME`.
+    /// The name used in `run NAME`.
     pub(crate) name: &'static str,
-    /// What it does, in a sentence.
+    /// One-sentence description.
     pub(crate) description: &'static str,
-    /// What can be set.
+    /// Configurable parameters.
     pub(crate) parameters: &'static [WorkloadParameter],
-    /// The parameter that `--sizes` sets.
+    /// Name of the parameter that `--sizes` sets.
     pub(crate) size: Option<&'static str>,
-    /// Its values when none are given; empty for its default alone.
+    /// Default sizes. If empty, only the size parameter's default value is measured.
     pub(crate) sizes: &'static [u64],
-    /// Samples when no number is given.
+    /// Default number of samples per metric.
     pub(crate) repeats: u64,
-    /// What is demanded.
+    /// Performance goals.
     pub(crate) goals: &'static [PerformanceGoal],
-    /// About how many bytes it takes at most.
+    /// Estimates the peak memory usage, in bytes.
     pub(crate) estimate_memory: fn(&ParameterValues) -> u64,
-    /// Measures one size.
+    /// Runs the workload at one size.
     pub(crate) run: fn(&mut Measurement) -> Result<()>,
 }
 
 impl Workload {
-    /// The parameter that makes the size.
+    /// Returns the parameter that `--sizes` sets.
     pub(crate) fn size_parameter(&self) -> Option<&'static WorkloadParameter> {
         let name = self.size?;
         self.parameters.iter().find(|it| it.name == name)
     }
 
-    /// The sizes that are measured when none are given.
+    /// Returns the sizes to measure when `--sizes` is not given.
     pub(crate) fn default_sizes(&self) -> Vec<u64> {
         match self.size_parameter().map(|it| it.kind) {
             Some(ParameterKind::Number { default, .. }) if self.sizes.is_empty() => vec![default],
@@ -79,7 +79,7 @@ impl Workload {
 }
 
 impl PerformanceGoal {
-    /// What the number is called.
+    /// Returns the goal's display name.
     pub(crate) fn name(&self) -> String {
         match self.statistic {
             GoalStatistic::Median => self.metric.to_owned(),

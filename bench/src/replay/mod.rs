@@ -1,8 +1,9 @@
-//! `replay`: drives the allocator alone from JSON lines, so that implementations can be compared.
+//! `replay`: drives the allocator in isolation from JSON lines, so that implementations can be
+//! compared.
 //!
-//! One line is one operation ([`line`]); a line that cannot be read, or asks for what cannot be,
-//! is answered by `{"error":...,"line":n}` and changes nothing ([`session`]). A cycle is answered
-//! by one line with what it gave, at once, so that a partner on a pipe can decide what to use.
+//! Each line is one operation ([`operation`]). A malformed or invalid line produces
+//! `{"error":...,"line":n}` and has no effect ([`session`]). A `cycle` operation immediately
+//! produces one line with its allocations, so that a client on a pipe can decide which to use.
 
 mod operation;
 mod session;
@@ -17,7 +18,7 @@ use std::{
 };
 use tepui_allocator::AgentOrder;
 
-/// Longer lines are refused: an agent with all the ranges that it may have takes a tenth of it.
+/// Maximum line length. An agent with the maximum number of ranges needs a tenth of it.
 const MAX_LINE_BYTES: u64 = 4 << 20;
 
 /// Options of `tepui-bench replay`.
@@ -42,17 +43,18 @@ enum AgentOrderArg {
     Id,
 }
 
-/// What a bad line is answered by.
+/// The response to a rejected line.
 #[derive(Debug, Serialize)]
 struct ErrorLine<'a> {
     error: &'a str,
     line: u64,
 }
 
-/// Reads operations until their end.
+/// Replays operations until the end of the input.
 ///
 /// # Errors
-/// The file cannot be read; standard output is closed.
+/// Fails if the input cannot be read or the output cannot be written. A broken pipe is not an
+/// error.
 pub(crate) fn run(options: &ReplayOptions) -> Result<()> {
     let order = match options.agent_order {
         AgentOrderArg::Hashed => AgentOrder::Hashed,
@@ -69,7 +71,7 @@ pub(crate) fn run(options: &ReplayOptions) -> Result<()> {
         }
     };
     match result {
-        // Who reads it has enough.
+        // The reader has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result.with_context(|| format!("cannot replay {name}")),
     }
@@ -111,7 +113,7 @@ fn replay(
             )?,
         }
         out.write_all(b"\n")?;
-        // A partner waits for it.
+        // The client may be waiting for this response.
         out.flush()?;
     }
 }
@@ -306,7 +308,7 @@ mod tests {
         assert_eq!(responses[1], r#"{"cycle":1,"allotments":[]}"#);
     }
 
-    /// Lines of which about half are bad in one way or another.
+    /// Generates lines, about half of them invalid.
     fn any_line() -> impl Strategy<Value = String> {
         let agent = select(vec!["a1", "a2", "a3", "a/4"]);
         let framework = select(vec!["f1", "f2", "f3", ""]);

@@ -1,8 +1,8 @@
-//! One line: what it asks for, in the allocator's terms.
+//! Parses one input line into an allocator operation.
 //!
-//! The form is checked here, field by field; whether it can be done is for [`super::session`].
-//! A field that an operation does not have is refused: it would be a mistake of the writer, who
-//! would go on believing that it was heard.
+//! Only the syntax is validated here, field by field; [`super::session`] checks the operation
+//! against the current state. Unknown fields are rejected, because ignoring one would hide the
+//! author's mistake.
 
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use tepui_model::{
     id,
 };
 
-/// Longer than anybody waits.
+/// Upper limit for durations, far above any realistic value.
 const MAX_SECONDS: f64 = 1e9;
-/// Bounds of weights: what the allocator can tell apart, and what nobody needs.
+/// Valid weights: from the allocator's resolution up to more than any real use needs.
 const WEIGHT_RANGE: std::ops::RangeInclusive<f64> = 1e-6..=1e9;
-/// More roles of one framework are a mistake.
+/// Sanity limit on the roles of one framework.
 const MAX_ROLES: usize = 1_000;
-/// Levels of a role; each costs a comparison in every visit.
+/// Maximum nesting depth of a role. Each level costs one comparison per agent visit.
 const MAX_ROLE_DEPTH: usize = 1_000;
-/// More names in one list are a mistake.
+/// Sanity limit on the entries of one list or object.
 const MAX_ENTRIES: usize = 1_000;
 
-/// Whose part of which agent.
+/// Identifies the resources of one framework and role on one agent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct AllocationKey {
     pub(super) agent: AgentId,
@@ -32,7 +32,7 @@ pub(super) struct AllocationKey {
     pub(super) role: Role,
 }
 
-/// What a line asks for.
+/// The operation that one input line requests.
 #[derive(Clone, Debug)]
 pub(super) enum ReplayOperation {
     Agent {
@@ -57,7 +57,7 @@ pub(super) enum ReplayOperation {
         guarantees: Quantities,
         limits: Quantities,
     },
-    /// For one role, or for all.
+    /// Applies to one role, or to all if `None`.
     Suppress(FrameworkId, Option<Role>),
     Revive(FrameworkId, Option<Role>),
     Use {
@@ -82,10 +82,10 @@ pub(super) enum ReplayOperation {
 const OPERATION_NAMES: &str = "agent, remove_agent, framework, remove_framework, weight, quota, \
                           suppress, revive, use, decline, release, cycle";
 
-/// Reads a line.
+/// Parses one line.
 ///
 /// # Errors
-/// What is wrong about it, with the field and what would be right.
+/// Returns a message that names the invalid field and the expected value.
 pub(super) fn parse_operation(text: &str) -> Result<ReplayOperation, String> {
     let value: Value =
         serde_json::from_str(text.trim()).map_err(|error| json_error_message(&error))?;
@@ -155,7 +155,8 @@ pub(super) fn parse_operation(text: &str) -> Result<ReplayOperation, String> {
     Ok(operation)
 }
 
-/// Without the line's number, which would be one of a document.
+/// Formats a JSON syntax error without serde's line number, which is always 1 because each line is
+/// parsed separately.
 fn json_error_message(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let cause = text
@@ -184,10 +185,10 @@ fn parse_quota(fields: &mut LineFieldReader) -> Result<ReplayOperation, String> 
     })
 }
 
-/// The fields that were not read yet.
+/// The fields of a line that have not been read yet.
 struct LineFieldReader(Map<String, Value>);
 
-/// A value as it is shown in an error: the beginning of it.
+/// Formats a value for an error message, truncated to 80 characters.
 fn excerpt(value: &Value) -> String {
     let text = value.to_string();
     match text.char_indices().nth(80) {
@@ -285,7 +286,7 @@ impl LineFieldReader {
             .map(Some)
     }
 
-    /// `*` when there is no such field.
+    /// Reads `roles`, which defaults to `*`.
     fn roles(&mut self) -> Result<Vec<Role>, String> {
         let Some(names) = self.string_list("roles", MAX_ROLES)? else {
             return Ok(vec![Role::star()]);
@@ -326,7 +327,7 @@ impl LineFieldReader {
                 "weight is {weight}; expected a number from {min} to {max}"
             ));
         }
-        // In bounds, so a whole number of 64 bits.
+        // The range check guarantees that the result fits in a `u64`.
         Ok((weight * 1e6).round() as u64)
     }
 
@@ -409,7 +410,7 @@ impl LineFieldReader {
         self.object("attributes")?.into_iter().map(parse).collect()
     }
 
-    /// Every field was read.
+    /// Fails if any field was not read.
     fn reject_unknown_fields(&self, operation: &str) -> Result<(), String> {
         match self.0.keys().next() {
             None => Ok(()),
@@ -440,8 +441,8 @@ fn invalid_name_message(field: &str, name: &str) -> String {
     )
 }
 
-/// A resource from a name, or `name(role)` for a reserved one, and an amount, or a text with
-/// ranges or a set as operators write them.
+/// Parses one resource. The key is `name`, or `name(role)` for a reservation. The value is a
+/// number, or a string with ranges or a set in the `--resources` syntax.
 fn parse_resource(field: &str, key: &str, value: &Value) -> Result<Resource, String> {
     let (name, reserved) = match key.split_once('(') {
         None => (key, None),
@@ -466,7 +467,7 @@ fn parse_resource(field: &str, key: &str, value: &Value) -> Result<Resource, Str
     };
     let resources =
         Resources::parse(&format!("{key}:{text}"), "*").map_err(|error| error.to_string())?;
-    // Nothing of it is no resource.
+    // `Resources::parse` drops empty resources.
     let first = resources.iter().next().cloned();
     Ok(first.unwrap_or_else(|| Resource::scalar(name, Scalar::ZERO)))
 }

@@ -1,7 +1,7 @@
-//! What a replay has come to: the allocator, and what it gave that was not answered yet.
+//! State of a replay: the allocator and its outstanding offers.
 //!
-//! Every operation is checked against that first and done then, so that what is refused has
-//! changed nothing.
+//! Every operation is validated against this state before it is applied, so a rejected operation
+//! has no effect.
 
 use super::operation::{AllocationKey, ReplayOperation};
 use serde::{Serialize, Serializer, ser::SerializeMap};
@@ -18,12 +18,12 @@ use tepui_model::{
     attribute::Attributes, framework::FrameworkCapabilities, resources::Value, time::Instant,
 };
 
-/// More are refused before they fill the memory: some 4 KB each.
+/// Limit that prevents running out of memory. Each agent takes about 4 KB.
 const MAX_AGENTS: usize = 2_000_000;
-/// As many as the allocator is measured with, times ten.
+/// Ten times the largest number in the allocator benchmarks.
 const MAX_FRAMEWORKS: usize = 100_000;
 
-/// What a cycle is answered by.
+/// The response to a `cycle` operation.
 #[derive(Debug, Serialize)]
 pub(super) struct CycleResponse {
     cycle: u64,
@@ -38,7 +38,7 @@ struct AllotmentJson {
     resources: ResourcesJson,
 }
 
-/// Resources as the protocol writes them.
+/// Serializes resources in the format of the replay protocol.
 #[derive(Debug)]
 struct ResourcesJson(Arc<Resources>);
 
@@ -71,8 +71,8 @@ impl Serialize for ResourcesJson {
     }
 }
 
-/// Whether quotas of roles within each other fit: what those below a role are guaranteed together
-/// is within what the role is guaranteed, and no limit is above that of a role around it.
+/// Validates nested quotas: the guarantees of a role's descendants must sum to at most its own, and
+/// no limit may exceed that of the nearest ancestor with a quota.
 fn validate_quota_hierarchy(quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
     let mut child_guarantees: BTreeMap<Role, Quantities> = BTreeMap::new();
     for (role, quota) in quotas {
@@ -124,19 +124,19 @@ fn insufficient_resources_message(
     }
 }
 
-/// A replay under way.
+/// A replay in progress.
 pub(super) struct ReplaySession {
     allocator: Allocator,
     now: Instant,
     cycles: u64,
-    /// What each agent has.
+    /// Total resources of each agent.
     agents: BTreeMap<AgentId, Resources>,
-    /// The roles of each framework.
+    /// Roles of each framework.
     frameworks: BTreeMap<FrameworkId, BTreeSet<Role>>,
     quotas: BTreeMap<Role, Quota>,
-    /// What was given and not answered, allocated to the role.
+    /// Outstanding offers, with the allocation role set.
     offered: BTreeMap<AllocationKey, Resources>,
-    /// What is used, allocated to the role.
+    /// Resources in use, with the allocation role set.
     used: BTreeMap<AllocationKey, Resources>,
 }
 
@@ -158,7 +158,7 @@ impl ReplaySession {
         }
     }
 
-    /// Does it, or refuses it.
+    /// Applies an operation, or rejects it without any effect.
     pub(super) fn apply(
         &mut self,
         operation: ReplayOperation,
@@ -310,7 +310,7 @@ impl ReplaySession {
         Ok(())
     }
 
-    /// Nothing guaranteed and nothing limited is no quota.
+    /// Sets a role's quota, or removes it if there are no guarantees and no limits.
     fn put_quota(
         &mut self,
         role: Role,
@@ -334,7 +334,7 @@ impl ReplaySession {
         Ok(())
     }
 
-    /// What the part has been given and did not answer.
+    /// Returns the resources currently offered under `key`.
     fn outstanding_offer(&self, key: &AllocationKey) -> Result<&Resources, String> {
         self.check_agent_exists(&key.agent)?;
         self.check_framework_exists(&key.framework, None)?;

@@ -1,4 +1,4 @@
-//! Traces of jobs: a CSV format, and traces drawn from a seed.
+//! Job traces: the CSV format and a seeded generator of synthetic traces.
 
 pub(crate) mod omniscient;
 pub(crate) mod parameters;
@@ -12,48 +12,48 @@ use std::{
 
 use omniscient::{JobTiming, ResourceSize};
 
-/// The header of a file.
+/// The CSV header line.
 pub(crate) const COLUMNS: &str = "submit_s,job,user,tier,tasks,cpus,mem_mb,duration_s";
 
-/// Larger files are refused: about ten million jobs.
+/// Maximum size of a trace file, about ten million jobs.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 const MAX_JOBS: usize = 10_000_000;
 
-/// Tasks of one kind that come together.
+/// A group of identical tasks that are submitted together.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TraceJob {
-    /// Seconds from the beginning of the trace.
+    /// Submission time in seconds from the start of the trace.
     pub(crate) submit_secs: f64,
-    /// Its name.
+    /// Job name.
     pub(crate) name: String,
-    /// Whose.
+    /// The user that submitted the job.
     pub(crate) user: String,
-    /// A role; those of [`TIERS`] have weights.
+    /// The job's role. Roles listed in [`TIERS`] have weights.
     pub(crate) tier: String,
-    /// How many.
+    /// Number of tasks.
     pub(crate) tasks: u64,
-    /// Of each task, in thousandths.
+    /// CPUs per task, in thousandths.
     pub(crate) cpus_millis: u64,
-    /// Of each task.
+    /// Memory per task, in MB.
     pub(crate) mem_mb: u64,
-    /// Of each task, seconds.
+    /// Duration of each task, in seconds.
     pub(crate) duration: f64,
 }
 
-/// Work of one importance, as it is drawn.
+/// A priority tier of a synthetic trace.
 pub(crate) struct Tier {
-    /// Its role.
+    /// Role name.
     pub(crate) name: &'static str,
-    /// Weight of the role in millionths.
+    /// Role weight, in millionths.
     pub(crate) weight: u64,
-    /// Of a hundred jobs.
+    /// Percentage of all jobs that belong to this tier.
     percent_of_jobs: u64,
-    /// Typical seconds of a task, and how widely they are spread.
+    /// Log-normal distribution of task durations: the median in seconds, and sigma.
     duration: (f64, f64),
 }
 
-/// The tiers of the public cluster traces, whose papers agree on this much: most jobs are small,
-/// short and of little importance; few are long, and those hold most of the machines.
+/// Tiers modeled on the public cluster traces. Their papers agree that most jobs are small, short
+/// and of low priority, while a few long ones occupy most hosts.
 pub(crate) const TIERS: [Tier; 4] = [
     Tier {
         name: "production",
@@ -104,10 +104,10 @@ pub(crate) struct GenerateTraceOptions {
     out: PathBuf,
 }
 
-/// Writes a trace.
+/// Generates a synthetic trace and writes it as CSV.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub(crate) fn generate(options: &GenerateTraceOptions) -> Result<()> {
     let jobs = synthesize(&SyntheticTraceSpec {
         seed: options.seed,
@@ -119,25 +119,25 @@ pub(crate) fn generate(options: &GenerateTraceOptions) -> Result<()> {
     crate::harness::result::write_atomically(&options.out, &to_csv(&jobs))
 }
 
-/// What a trace is drawn for.
+/// Parameters of a synthetic trace.
 pub(crate) struct SyntheticTraceSpec {
     pub(crate) seed: u64,
     pub(crate) jobs: u64,
     pub(crate) users: u64,
-    /// Wanted on average.
+    /// Average total CPU demand.
     pub(crate) cpus: u64,
-    /// Seconds of the longest task, at least 5.
+    /// Maximum task duration in seconds, at least 5.
     pub(crate) max_duration_secs: u64,
 }
 
-/// The metrics of a scheduler that sees everything: wait and response.
+/// Names of the omniscient scheduler's wait time and response time metrics.
 pub(crate) const OMNISCIENT_METRICS: (&str, &str) =
     ("wait of a job, omniscient", "response of a job, omniscient");
 
-/// The jobs that the parameters ask for, each of which fits on a machine.
+/// Reads or generates the jobs that the run's parameters specify.
 ///
 /// # Errors
-/// A file that is none, or tasks that are larger than machines.
+/// Fails if the file is not a valid trace, or if a task does not fit on a host.
 pub(crate) fn load_jobs(
     measure: &Measurement,
     host_size: ResourceSize,
@@ -171,8 +171,8 @@ pub(crate) fn load_jobs(
     Ok(jobs)
 }
 
-/// Adds a sample for each job that ran: from its submission to its first task's start, and to its
-/// last task's end.
+/// Records two samples per finished job: the wait time (submission to the first task's start) and
+/// the response time (submission to the last task's end).
 pub(crate) fn record_response_times(
     measure: &mut Measurement,
     jobs: &[TraceJob],
@@ -189,9 +189,9 @@ pub(crate) fn record_response_times(
     }
 }
 
-/// Draws a trace. Three quarters of the jobs have one task, the others are spread as by Pareto up
-/// to thousands; sizes and durations are log-normal, arrivals come at random; few users submit
-/// most jobs.
+/// Generates a synthetic trace. Three quarters of the jobs have one task; the rest have a
+/// Pareto-distributed count of up to 2,000. Sizes and durations are log-normal, arrivals are a
+/// Poisson process, and a few users submit most jobs.
 pub(crate) fn synthesize(spec: &SyntheticTraceSpec) -> Vec<TraceJob> {
     let mut random = WorkloadRng::new(spec.seed, 6);
     let mut jobs = Vec::new();
@@ -237,7 +237,7 @@ pub(crate) fn synthesize(spec: &SyntheticTraceSpec) -> Vec<TraceJob> {
             duration,
         });
     }
-    // So far apart that they want as much as they are to, on average.
+    // Space the arrivals so that the average CPU demand matches the target.
     let mean_interarrival = cpu_seconds / spec.cpus.max(1) as f64 / spec.jobs.max(1) as f64;
     let mut now = 0.0;
     for it in &mut jobs {
@@ -247,7 +247,7 @@ pub(crate) fn synthesize(spec: &SyntheticTraceSpec) -> Vec<TraceJob> {
     jobs
 }
 
-/// As a file.
+/// Formats jobs as a CSV file.
 fn to_csv(jobs: &[TraceJob]) -> String {
     let mut text = format!("{COLUMNS}\n");
     for it in jobs {
@@ -261,10 +261,10 @@ fn to_csv(jobs: &[TraceJob]) -> String {
     text
 }
 
-/// Reads a file; jobs by rising time.
+/// Reads a trace file and returns its jobs in submission order.
 ///
 /// # Errors
-/// A line that is not of the form, with its number.
+/// Fails if the file is unreadable, too large or malformed. A parse error includes the line number.
 pub(crate) fn read(path: &Path) -> Result<Vec<TraceJob>> {
     let name = path.display();
     let size = std::fs::metadata(path)
@@ -344,7 +344,7 @@ mod tests {
         let jobs = sample_jobs();
         assert_eq!(parse(&to_csv(&jobs)).unwrap(), jobs);
         assert_eq!(sample_jobs(), jobs);
-        // It wants what it was drawn for.
+        // The average CPU demand matches the target.
         let cpu_seconds: f64 = jobs
             .iter()
             .map(|it| it.tasks as f64 * it.cpus_millis as f64 / 1e3 * it.duration)

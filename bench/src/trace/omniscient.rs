@@ -1,4 +1,4 @@
-//! A scheduler that sees every machine and every job: what offers are compared with.
+//! An omniscient scheduler that sees all hosts and jobs: the baseline for offer-based scheduling.
 
 use super::TraceJob;
 use std::{
@@ -6,20 +6,20 @@ use std::{
     collections::{BinaryHeap, VecDeque},
 };
 
-/// Jobs that it looks at behind the first that does not fit.
+/// Number of waiting jobs at the head of the queue that are considered for backfilling.
 const BACKFILL_WINDOW: usize = 50;
 
-/// An amount of cpus (thousandths) and memory (MB).
+/// An amount of CPU and memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ResourceSize {
-    /// Thousandths.
+    /// CPUs in thousandths.
     pub(crate) cpus: i64,
-    /// MB.
+    /// Memory in MB.
     pub(crate) mem: i64,
 }
 
 impl ResourceSize {
-    /// Of one task.
+    /// Returns the size of one task of `job`.
     pub(crate) fn of_task(job: &TraceJob) -> ResourceSize {
         ResourceSize {
             cpus: job.cpus_millis as i64,
@@ -27,12 +27,12 @@ impl ResourceSize {
         }
     }
 
-    /// Whether the other fits.
+    /// Returns whether `other` fits in this amount.
     pub(crate) fn contains(self, other: ResourceSize) -> bool {
         self.cpus >= other.cpus && self.mem >= other.mem
     }
 
-    /// How many of the other fit.
+    /// Returns how many times `other` fits in this amount.
     pub(crate) fn fit_count(self, other: ResourceSize) -> u64 {
         let quotient = |total: i64, per_task: i64| {
             if per_task > 0 {
@@ -47,40 +47,40 @@ impl ResourceSize {
     }
 }
 
-/// When the first task of a job began, and when the last one ended: seconds of the trace.
+/// When a job's first task started and its last task ended, in trace seconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JobTiming {
-    /// [`f64::MAX`] when none did.
+    /// [`f64::MAX`] if no task has started.
     pub(crate) started: f64,
-    /// 0 when none did.
+    /// Zero if no task has ended.
     pub(crate) ended: f64,
 }
 
 impl JobTiming {
-    /// It did not run.
+    /// The timing of a job that has not run.
     pub(crate) const NOT_RUN: JobTiming = JobTiming {
         started: f64::MAX,
         ended: 0.0,
     };
 
-    /// Some of its tasks did.
+    /// Extends the timing to include tasks that ran from `started` to `ended`.
     pub(crate) fn add(&mut self, started: f64, ended: f64) {
         self.started = self.started.min(started);
         self.ended = self.ended.max(ended);
     }
 }
 
-/// Tasks of one job that began together on one machine: when they end in nanoseconds, where, of
-/// which job, how many.
+/// Min-heap entry for tasks of one job that started together on one host: end time in nanoseconds,
+/// agent, job, and task count.
 pub(crate) type TaskGroupEnd = Reverse<(u64, u32, u32, u64)>;
 
-/// Seconds as whole nanoseconds, which have an order.
+/// Converts seconds to integer nanoseconds, which are totally ordered.
 pub(crate) fn to_nanos(seconds: f64) -> u64 {
     (seconds * 1e9) as u64
 }
 
-/// Places tasks the moment that they come and fit anywhere, first come first served, with those
-/// behind that fit meanwhile.
+/// Simulates first-come, first-served scheduling with backfilling. A task is placed as soon as it
+/// fits on any host.
 pub(crate) fn simulate_omniscient(
     jobs: &[TraceJob],
     host_size: ResourceSize,
@@ -120,7 +120,8 @@ pub(crate) fn simulate_omniscient(
         freed_agents.dedup();
         let seconds = now as f64 / 1e9;
         for (at, (job, count)) in pending.iter_mut().enumerate() {
-            // Who waited already fits on nothing but what became free; who comes, anywhere.
+            // A job that was already waiting can only fit on agents that just freed resources. A
+            // new job can fit anywhere.
             if at >= BACKFILL_WINDOW && at < already_pending {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Parameters of the workloads that run a trace.
+//! Parameters shared by the workloads that replay a trace.
 
 use crate::harness::parameters::{WorkloadParameter, number, text};
 

@@ -1,4 +1,4 @@
-//! `tepui agent` and its short form `tepui agents`: the machines.
+//! `tepui agent` and its short form `tepui agents`.
 
 use crate::{
     Context,
@@ -76,7 +76,7 @@ struct AgentArg {
     agent: String,
 }
 
-/// Runs one of them.
+/// Runs a `tepui agent` subcommand.
 pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Result<ExitCode> {
     let api = context.api()?;
     match options.command {
@@ -147,7 +147,7 @@ pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Resu
     Ok(ExitCode::SUCCESS)
 }
 
-/// `tepui agents`: as `agent list`, but JSON has the objects of Mesos.
+/// Runs `tepui agents`: like `agent list`, except that `--json` prints Mesos objects.
 pub(crate) async fn run_agents(context: &Context, options: AgentListOptions) -> Result<ExitCode> {
     match mesos_json::is_requested(context, &options.listing) {
         false => lists::print_list(context, &AGENTS, &options.listing, options.all).await?,
@@ -160,7 +160,7 @@ pub(crate) async fn run_agents(context: &Context, options: AgentListOptions) -> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Names the agent and what ends with it.
+/// Builds a confirmation question that names the agent and its number of tasks.
 fn confirmation_question(action: &str, agent: &Value) -> String {
     let (host, id) = (text(agent, "host"), text(agent, "id"));
     let tasks = match format_field(agent, "tasks").as_str() {
@@ -183,7 +183,8 @@ fn print_state(context: &Context, agent: &Value, state: &str) -> Result<()> {
     output::print_result(context, &result, &message)
 }
 
-/// Waits until nothing runs on an agent, and says how far that is. The answer is its state.
+/// Waits for the drain to finish, reporting progress on stderr. Returns the agent's resulting
+/// state.
 async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>) -> Result<String> {
     let id = text(agent, "id");
     let query = ListQuery {
@@ -199,7 +200,7 @@ async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>)
     let wait = async {
         loop {
             let event = live.next().await?;
-            // Nothing changes any more, and yet it is not drained.
+            // A heartbeat means that the list has stopped changing.
             let is_heartbeat = event.name == "beat";
             rows.apply(event);
             let Some(current) = rows.to_vec().into_iter().find(|it| text(it, "id") == id) else {
@@ -208,7 +209,7 @@ async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>)
             let state = text(&current, "state");
             has_started |= state == "draining";
             if state == "active" && !has_started && !is_heartbeat {
-                // What is listed may be from a moment before the order.
+                // The list may predate the drain request.
                 continue;
             }
             if state != "draining" {
@@ -242,8 +243,8 @@ async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>)
     }
 }
 
-/// Says of which tasks of an agent the end was not acknowledged: it is drained when their frameworks have, or
-/// are gone.
+/// Returns one line per framework that has unacknowledged terminal tasks on the agent. The drain
+/// finishes only when these frameworks acknowledge the status updates or are removed.
 async fn describe_unacknowledged_tasks(api: &Api, id: &str) -> Result<Vec<String>> {
     let query = ListQuery {
         path: TASKS.path,
@@ -273,7 +274,7 @@ async fn describe_unacknowledged_tasks(api: &Api, id: &str) -> Result<Vec<String
     Ok(lines)
 }
 
-/// Prints an agent's row, and those of its tasks.
+/// Prints the details of an agent, followed by its tasks.
 pub(crate) async fn show(context: &Context, api: &Api, mut agent: Value) -> Result<()> {
     let filter = format!("agent={}", quote_value(text(&agent, "id")));
     let tasks = lists::fetch_related(context, api, &TASKS, filter).await?;

@@ -1,5 +1,4 @@
-//! What a shell and its machine get of this program: completions and manual pages, made of the same
-//! definitions as the commands.
+//! Shell completion scripts and man pages, generated from the clap definitions of the commands.
 
 use crate::{Cli, completion, output};
 use anyhow::{Context as _, Result};
@@ -7,13 +6,15 @@ use clap::CommandFactory as _;
 use clap_complete::Shell;
 use std::{io::Write as _, path::Path, process::ExitCode};
 
-/// Have `tepui complete` say what fits; a tab is between a word and what it is.
+/// The scripts get their candidates from `tepui complete`, which prints each word and its
+/// description separated by a tab.
 const BASH_SCRIPT: &str = r#"_tepui() {
     local IFS=$'\n'
     COMPREPLY=($(tepui complete -- "${COMP_WORDS[@]:0:COMP_CWORD+1}" 2>/dev/null | cut -f 1))
 }
 complete -o default -F _tepui tepui"#;
-/// The file of a command is loaded as a function when it is needed first, and then an answer is wanted.
+/// zsh autoloads this file as a function on the first completion, and that call must already
+/// produce candidates.
 const ZSH_SCRIPT: &str = r#"#compdef tepui
 _tepui() {
     local -a found
@@ -24,13 +25,13 @@ if [[ "$funcstack[1]" == _tepui ]]; then _tepui "$@"; else compdef _tepui tepui;
 const FISH_SCRIPT: &str =
     "complete -c tepui -f -a '(tepui complete -- (commandline -opc) (commandline -ct))'";
 
-/// Prints what a shell needs to complete lines.
+/// Prints the completion script for `shell`.
 pub(crate) fn print_script(shell: Shell) -> Result<ExitCode> {
     let dynamic_script = match shell {
         Shell::Bash => BASH_SCRIPT,
         Shell::Zsh => ZSH_SCRIPT,
         Shell::Fish => FISH_SCRIPT,
-        // Others know commands and options, and no ids.
+        // Other shells get a static script that completes commands and options, but not IDs.
         _ => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "tepui", &mut script);
@@ -42,7 +43,7 @@ pub(crate) fn print_script(shell: Shell) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints words that fit in the place of the last one.
+/// Prints the completion candidates for the last word.
 pub(crate) async fn print_candidates(words: &[String]) -> Result<ExitCode> {
     for candidate in completion::complete(words).await {
         output::print_line(format_args!(
@@ -53,7 +54,7 @@ pub(crate) async fn print_candidates(words: &[String]) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes a page for each command.
+/// Writes one man page per command to `dir`.
 pub(crate) fn write_man_pages(dir: &Path) -> Result<ExitCode> {
     let result =
         std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir));

@@ -1,4 +1,4 @@
-//! `tepui context`: clusters by name, in a file of the person's own.
+//! `tepui context`: manages named cluster connections, saved in a per-user file.
 
 use crate::{
     context::GlobalOptions,
@@ -59,7 +59,7 @@ const COLUMNS: &[TableColumn] = &[
     }),
 ];
 
-/// Says which variables count before the current context.
+/// Warns about environment variables that override the current context.
 fn warn_about_env_overrides() {
     for name in ["TEPUI_MASTER", "TEPUI_CONTEXT"] {
         if let Some(value) = std::env::var(name).ok().filter(|it| !it.is_empty()) {
@@ -68,7 +68,7 @@ fn warn_about_env_overrides() {
     }
 }
 
-/// Runs one of them; none talks to a cluster.
+/// Runs a `tepui context` subcommand. None of them contacts a cluster.
 pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<ExitCode> {
     match options.command {
         ContextCommand::List => {

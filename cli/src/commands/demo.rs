@@ -1,8 +1,8 @@
-//! The first workload of `tepui local --demo`: counts the primes below a bound in shards,
-//! as tasks of a framework that speaks the public scheduler API.
+//! The first workload of `tepui local --demo`: a framework that uses the public scheduler API to
+//! count the primes below a limit, one task per shard.
 //!
-//! The sum is checked, so that a success means that every shard ran and that its output
-//! could be read back from the sandbox.
+//! The total is verified, so success proves that every shard ran and that its output could be read
+//! from the sandbox.
 
 use crate::{
     Context,
@@ -20,16 +20,16 @@ use std::{
 use tepui_operator_api::text;
 use tepui_scheduler_api::{Event, Session, task, v1};
 
-/// The primes below this are counted.
+/// Exclusive upper limit of the numbers to test.
 const PRIME_LIMIT: u32 = 24_000;
-/// How many there are.
+/// Number of primes below [`PRIME_LIMIT`].
 const EXPECTED_PRIMES: u32 = 2_668;
-/// In so many tasks.
+/// Number of tasks that share the work.
 const SHARD_COUNT: u32 = 12;
-/// Room of one task.
+/// CPUs per task.
 const CPUS: f64 = 0.5;
 const MEM_MB: f64 = 64.0;
-/// How long the whole may take before something is wrong.
+/// Timeout for the whole workload.
 const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// One task of the workload.
@@ -51,7 +51,8 @@ fn create_shards() -> BTreeMap<String, Shard> {
     (0..SHARD_COUNT)
         .map(|index| {
             let (low, high) = ((index * shard_size).max(2), (index + 1) * shard_size);
-            // Portable shell arithmetic: busybox in a container, any sh in a process.
+            // Use only portable shell arithmetic: the command runs under busybox in a container, or
+            // under any `sh` as a process.
             let command = format!(
                 "n={low}; c=0; while [ $n -lt {high} ]; do d=2; p=1; \
                  while [ $((d*d)) -le $n ]; do [ $((n%d)) -eq 0 ] && {{ p=0; break; }}; \
@@ -66,8 +67,8 @@ fn create_shards() -> BTreeMap<String, Shard> {
         .collect()
 }
 
-/// Runs the workload and prints what ran where with what result. With `image` every other
-/// task is a Docker container.
+/// Runs the workload and prints each task's agent and result. If `image` is set, every other task
+/// runs in a Docker container.
 pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCode> {
     try_println!(
         "==> counting primes below {PRIME_LIMIT} in {SHARD_COUNT} tasks{}",
@@ -161,8 +162,8 @@ impl Shard {
     }
 }
 
-/// Tasks for the shards that still wait, as many as the offer has room for, but not more
-/// than an even share: the workload should be seen on every agent.
+/// Builds tasks for as many pending shards as fit in the offer, but at most four, so that the
+/// workload spreads across the agents.
 fn tasks_for_offer(
     offer: &v1::Offer,
     shards: &mut BTreeMap<String, Shard>,
@@ -208,7 +209,7 @@ fn print_results(context: &Context, shards: &BTreeMap<String, Shard>) {
             })
         })
         .collect();
-    // Whoever stopped reading does not want to know.
+    // Ignore write errors: the reader may have closed the pipe.
     drop(output::print_table(
         context,
         &rows,

@@ -1,4 +1,4 @@
-//! `tepui events`: what happened, for seven days back.
+//! `tepui events`: lists the cluster events of the last seven days.
 
 use crate::{
     Context,
@@ -17,7 +17,7 @@ use serde_json::Value;
 use std::process::ExitCode;
 use tepui_operator_api::text;
 
-/// Events that are shown unless more are asked for.
+/// Number of events shown when neither `--limit` nor `--from` is given.
 const DEFAULT_EVENT_LIMIT: usize = 50;
 
 /// Options of `tepui event`.
@@ -27,7 +27,7 @@ pub(crate) struct EventOptions {
     pub(crate) verb: EventCommand,
 }
 
-/// What can be done with events.
+/// Subcommands of `tepui event`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum EventCommand {
     /// List cluster events of the last seven days
@@ -51,7 +51,7 @@ pub(crate) struct EventListOptions {
     listing: ListOptions,
 }
 
-/// Prints events, the newest last.
+/// Prints events, oldest first.
 pub(crate) async fn run(context: &Context, options: EventListOptions) -> Result<ExitCode> {
     let listing = &options.listing;
     let follow = options.follow || listing.watch;
@@ -81,7 +81,7 @@ pub(crate) async fn run(context: &Context, options: EventListOptions) -> Result<
         }
         events.extend(rows);
     }
-    // As in a log.
+    // The master returns the newest first; print in log order.
     events.reverse();
     match (context.json, listing.quiet) {
         (_, true) => {
@@ -104,17 +104,17 @@ pub(crate) async fn run(context: &Context, options: EventListOptions) -> Result<
     Ok(ExitCode::SUCCESS)
 }
 
-/// A time, or how long ago.
+/// Parses a time, or a duration meaning that long before `now`.
 fn parse_past_time(input: &str, now: f64) -> Result<f64, String> {
     if let Ok(ago) = time_format::parse_duration(input) {
         return Ok(now - ago.as_secs_f64());
     }
     let at = time_format::parse_time(input, now)?;
-    // The next 22:00 has not happened yet.
+    // A time of day such as 22:00 parses to its next occurrence; use the previous one.
     Ok(if at > now { at - 86_400.0 } else { at })
 }
 
-/// Prints events as they come, one a line.
+/// Streams events as they arrive, one per line.
 async fn follow_events(
     context: &Context,
     listing: &ListOptions,
@@ -131,7 +131,7 @@ async fn follow_events(
             .into_iter()
             .filter_map(|it| match it {
                 RowChange::Set(row) => Some(row),
-                // It has only left the page.
+                // The event only dropped off the watched page.
                 RowChange::Removed(_) => None,
             })
             .collect();

@@ -1,4 +1,4 @@
-//! `tepui explain`: why a framework or a role is offered what it is offered now.
+//! `tepui explain`: shows why a framework or role does or does not receive offers.
 
 use crate::{
     Context, ids,
@@ -23,9 +23,9 @@ use tepui_model::{
 use tepui_operator_api::{Api, text};
 use tepui_proto::json;
 
-/// Roles that are explained at once: each may cost the master some milliseconds.
+/// Maximum number of roles explained per invocation. Each can cost the master several milliseconds.
 const MAX_ROLES: usize = 20;
-/// Things of a kind whose names are asked for.
+/// Maximum number of agents, and of frameworks, whose names are looked up.
 const MAX_NAME_LOOKUPS: usize = 50;
 
 /// Options of `tepui explain`.
@@ -40,7 +40,7 @@ pub(crate) struct ExplainOptions {
     role: Option<String>,
 }
 
-/// Asks the master, and prints one line for each group of agents.
+/// Fetches the explanation from the master and prints one line per group of agents.
 pub(crate) async fn run(context: &Context, options: ExplainOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let framework = match &options.framework {
@@ -74,11 +74,11 @@ pub(crate) async fn run(context: &Context, options: ExplainOptions) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Where an answer cannot be read.
+/// Error context for a response that cannot be parsed.
 const INCOMPATIBLE_RESPONSE: &str =
     "cannot parse the response of /allocator/explain; the master may run a different release";
 
-/// Explains all frameworks that want offers, role by role.
+/// Explains all frameworks that are waiting for offers, with one request per top-level role.
 async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
     let query = ListQuery {
         path: ROLES.path,
@@ -87,7 +87,7 @@ async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
         ..ListQuery::default()
     };
     let rows = query.fetch_all(api).await?;
-    // Roles below another come with it.
+    // The explanation of a role includes its subroles.
     let roles = rows.iter().map(|it| text(it, "name"));
     let roles: Vec<&str> = roles.filter(|it| !it.contains('/')).collect();
     let mut merged = Explanation {
@@ -111,12 +111,13 @@ async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
     Ok(merged)
 }
 
-/// Hosts of agents and names of frameworks, by their ids.
+/// Agent hostnames and framework names, keyed by ID.
 #[derive(Debug, Default)]
 pub(crate) struct DisplayNames(BTreeMap<String, String>);
 
 impl DisplayNames {
-    /// Of those that an explanation speaks of. Where the master does not tell, ids have to do.
+    /// Looks up the names of the agents and frameworks in an explanation. If the lookup fails, IDs
+    /// are displayed instead.
     pub(crate) async fn fetch(api: &Api, explanation: &Explanation) -> DisplayNames {
         let clients = || explanation.clients.iter();
         let allocations = clients().flat_map(|it| &it.gets).map(|it| &it.agent_id);
@@ -150,7 +151,7 @@ impl DisplayNames {
         DisplayNames(names)
     }
 
-    /// The name, and as much of the id as commands need.
+    /// Returns the name followed by the short ID, or the full ID if the name is unknown.
     fn display(&self, id: &str) -> String {
         match self.0.get(id) {
             Some(name) if !name.is_empty() => {
@@ -161,7 +162,7 @@ impl DisplayNames {
     }
 }
 
-/// An explanation as people read it.
+/// Formats an explanation as human-readable lines.
 pub(crate) fn format_explanation(
     explanation: &Explanation,
     names: &DisplayNames,
@@ -215,7 +216,7 @@ fn format_client(client: &Client, names: &DisplayNames, lines: &mut Vec<String>)
     Ok(())
 }
 
-/// One group of agents and what it stands in the way of.
+/// Formats one group of agents with the reason why they are not offered.
 pub(crate) fn format_reason(group: &Reason, names: &DisplayNames) -> String {
     let remaining = group.last_ends_in_seconds.map_or(String::new(), |last| {
         let first = group.first_ends_in_seconds.unwrap_or(last);
@@ -229,7 +230,7 @@ pub(crate) fn format_reason(group: &Reason, names: &DisplayNames) -> String {
         1 => ("agent", ""),
         _ => ("agents", "such as "),
     };
-    // It has names that frameworks gave themselves.
+    // The message can contain names chosen by frameworks, so sanitize it.
     let (reason, message) = (&group.reason, output::sanitize(&group.message));
     format!("{count:>7} {agents:<6}  {reason:<22} {message}{remaining}: {example_prefix}{example}")
 }

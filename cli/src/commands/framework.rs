@@ -1,4 +1,4 @@
-//! `tepui framework` and its short form `tepui frameworks`: who runs tasks.
+//! `tepui framework` and its short form `tepui frameworks`.
 
 use crate::{
     Context,
@@ -55,7 +55,7 @@ struct FrameworkArg {
     framework: String,
 }
 
-/// Runs one of them.
+/// Runs a `tepui framework` subcommand.
 pub(crate) async fn run(context: &Context, options: FrameworkOptions) -> Result<ExitCode> {
     let api = context.api()?;
     match options.command {
@@ -91,7 +91,7 @@ fn active_task_count(framework: &Value) -> f64 {
     counts.iter().filter_map(|it| framework[*it].as_f64()).sum()
 }
 
-/// `tepui frameworks`: as `framework list`, but JSON has the objects of Mesos.
+/// Runs `tepui frameworks`: like `framework list`, except that `--json` prints Mesos objects.
 pub(crate) async fn run_frameworks(
     context: &Context,
     options: FrameworkListOptions,
@@ -119,7 +119,7 @@ pub(crate) async fn run_frameworks(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a framework's row, and those of its tasks.
+/// Prints the details of a framework, followed by its tasks.
 pub(crate) async fn show(context: &Context, api: &Api, mut framework: Value) -> Result<()> {
     let id = text(&framework, "id").to_owned();
     let filter = format!("framework={}", quote_value(&id));

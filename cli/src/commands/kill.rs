@@ -1,4 +1,4 @@
-//! `tepui kill`: ends a task of any framework.
+//! `tepui kill`: kills tasks of any framework.
 
 use crate::{
     Context,
@@ -20,7 +20,7 @@ pub(crate) struct KillOptions {
     tasks: Vec<String>,
 }
 
-/// Asks the master to kill the tasks; the framework is told as of any other end.
+/// Asks the master to kill the tasks. Their frameworks receive the usual terminal status updates.
 pub(crate) async fn run(context: &Context, options: KillOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let mut killed = Vec::new();

@@ -1,8 +1,8 @@
-//! `tepui local`: a whole cluster in this process, and a first workload to see it work.
+//! `tepui local`: runs a complete cluster in this process, optionally with a demo workload.
 //!
-//! The master and the agents are the production ones; they and the workload meet over
-//! sockets on loopback. Tasks are children of shims or of the Docker engine as always, so
-//! the cluster's end kills them explicitly.
+//! The masters and agents are the production implementations. They talk to each other and to the
+//! workload over loopback sockets. Tasks are children of shims or of the Docker engine, as in
+//! production, so shutdown has to kill them explicitly.
 
 use crate::{
     Context,
@@ -28,18 +28,18 @@ use tokio::{
     sync::watch,
 };
 
-/// Where clients look for a master.
+/// Default port of a Mesos master.
 const DEFAULT_PORT: u16 = 5050;
-/// Where clients of Marathon look for it.
+/// Default port of Marathon.
 const SERVICES_PORT: u16 = 8080;
-/// Where clients of Chronos look for it.
+/// Default port of Chronos.
 const JOBS_PORT: u16 = 4400;
-/// What masters keep for frameworks without an account, which are all here: room for both schedulers, with a hundred
-/// thousand jobs, and for others.
+/// State store quota for unauthenticated frameworks, which here means all of them. It fits both
+/// built-in schedulers, with 100,000 jobs, and other frameworks.
 const STATE_QUOTA: &str = "3GB";
-/// Of that, for each of the two.
+/// Share of [`STATE_QUOTA`] for each built-in scheduler.
 const SCHEDULER_STATE_QUOTA: &str = "1GB";
-/// How long the agents of a cluster may take to register, and another cluster to start.
+/// Timeout for the agents to register, and for another local cluster to release the startup lock.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Options of `tepui local`.
@@ -72,16 +72,16 @@ pub(crate) struct LocalOptions {
 
 /// A running cluster.
 struct LocalCluster {
-    /// The first one listens on the port that was chosen.
+    /// The first master listens on the port selected by `--port`.
     masters: Vec<tepui_master::MasterHandle>,
     agents: Vec<tepui_agent::AgentHandle>,
     services: tepui_marathon::MarathonHandle,
     jobs: tepui_chronos::ChronosHandle,
-    /// Removed when dropped, unless the person named a folder.
+    /// Removed on drop. `None` if `--work-dir` was given.
     _temp_dir: Option<TempDir>,
 }
 
-/// Starts the cluster, runs the workload if asked, stays until Ctrl-C.
+/// Starts the cluster, runs the demo if requested, and keeps running until Ctrl-C.
 pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<ExitCode> {
     tepui_beneath::set_private_umask();
     use std::io::IsTerminal;
@@ -160,7 +160,7 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
         _ = shutdown.wait_for(|it| *it) => Ok(()),
     };
     try_println!("==> stopping the cluster and its tasks");
-    // First, or it would replace what ends.
+    // Stop the schedulers first, or they would relaunch the killed tasks.
     cluster.services.shutdown().await;
     cluster.jobs.shutdown().await;
     for agent in cluster.agents {
@@ -172,7 +172,8 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
     outcome.map(|()| code)
 }
 
-/// This program, as a shell finds it from here; none where its name is enough.
+/// Returns the path of this executable, relative to the current directory if possible, or `None` if
+/// `tepui` is in `PATH`.
 fn program_outside_path() -> Option<String> {
     let program = std::env::current_exe().ok()?;
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -184,13 +185,14 @@ fn program_outside_path() -> Option<String> {
     Some(relative.display().to_string())
 }
 
-/// Turns true when somebody wants the cluster to end: by Ctrl-C or `kill`. The second time nothing
-/// is waited for.
+/// Returns a channel that becomes true on SIGINT, SIGTERM or SIGHUP. A SIGINT or SIGTERM during
+/// shutdown exits immediately.
 fn shutdown_signal() -> Result<watch::Receiver<bool>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let (sender, receiver) = watch::channel(false);
-    // The terminal is closed, unless `nohup` has said that this is nothing. Shells and the kernel say it both.
+    // SIGHUP means that the terminal was closed, unless `nohup` has set it to be ignored. Both the
+    // shell and the kernel send it, so a second one must not force an exit.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|it| u64::from_str_radix(it.trim(), 16).ok());
@@ -216,7 +218,7 @@ fn shutdown_signal() -> Result<watch::Receiver<bool>> {
     Ok(receiver)
 }
 
-/// Whether a Docker engine answers on its socket.
+/// Returns whether a Docker engine responds to a ping on its socket.
 fn is_docker_available() -> bool {
     use std::io::{Read, Write};
     let Ok(mut socket) = std::os::unix::net::UnixStream::connect("/var/run/docker.sock") else {
@@ -293,9 +295,12 @@ async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<L
     })
 }
 
-/// Clusters that start together do so one after the other, or they would choose the same ports. The
-/// name is known where the ports are, in this network namespace, and is free again when its owner
-/// ends, however it does. Somebody who keeps it does not stop others for ever.
+/// Acquires the lock that serializes the startup of local clusters, so that they do not choose the
+/// same ports.
+///
+/// The lock is an abstract Unix socket: like the ports it is scoped to the network namespace, and
+/// it is released however its owner exits. Returns `None` after [`STARTUP_TIMEOUT`], so that a
+/// stuck owner cannot block other clusters forever.
 async fn acquire_startup_lock() -> Option<UnixListener> {
     let name = unix::SocketAddr::from_abstract_name("tepui-local-ports").ok()?;
     let started = Instant::now();
@@ -308,7 +313,7 @@ async fn acquire_startup_lock() -> Option<UnixListener> {
     }
 }
 
-/// Starts the masters, which found a cluster together when there are several.
+/// Starts the masters. If there are several, they bootstrap a cluster together.
 async fn start_masters(
     dir: &std::path::Path,
     ports: &[(u16, u16)],
@@ -334,7 +339,7 @@ async fn start_masters(
         if ports.len() > 1 {
             flags.push(format!("--peers={}", peers.join(",")));
         }
-        // Founders wait for each other.
+        // Start them concurrently, because bootstrapping masters wait for each other.
         starting.push(tokio::spawn(
             async move { tepui_master::start(&flags).await },
         ));
@@ -346,9 +351,9 @@ async fn start_masters(
     Ok(masters)
 }
 
-/// Each agent's part of this machine: cores and memory are shared out, ports never
-/// overlap. A small machine is made to look larger, so that the first steps do not fail
-/// for want of a core.
+/// Returns the `--resources` of one agent: an equal share of the host's cores, fixed memory and
+/// disk, and a port range of its own. Each agent advertises at least two CPUs, so that first
+/// experiments also work on a small host.
 fn agent_resources(agents: u16, index: u16) -> String {
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let cpus = (cores / usize::from(agents.max(1))).max(2);
@@ -359,10 +364,9 @@ fn agent_resources(agents: u16, index: u16) -> String {
     )
 }
 
-/// Each agent has an address of its own on loopback, so that people can tell them apart as they do
-/// machines.
+/// Returns a distinct loopback address for each agent, so that the agents appear as separate hosts.
 fn agent_ip(agent: u16) -> Ipv4Addr {
-    // From 127.0.0.1 on; there are more of them than ports.
+    // Count up from 127.0.0.1. There are more loopback addresses than ports.
     Ipv4Addr::from(u32::from(Ipv4Addr::LOCALHOST) + u32::from(agent))
 }
 
@@ -370,24 +374,26 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Where everybody listens.
+/// The ports of all components of a local cluster.
 #[derive(Debug, PartialEq)]
 struct PortAssignment {
-    /// Client and raft port of each master.
+    /// Client port and Raft port of each master.
     masters: Vec<(u16, u16)>,
     agents: Vec<u16>,
-    /// Of `tepui-marathon`.
+    /// Port of `tepui-marathon`.
     services: u16,
-    /// Of `tepui-chronos`.
+    /// Port of `tepui-chronos`.
     jobs: u16,
-    /// Ports between them that somebody else has.
+    /// Ports that were skipped because another process uses them.
     in_use: Vec<u16>,
 }
 
 impl PortAssignment {
-    /// The first master has `port`, or 5050 or a later one when the person named none; the others
-    /// have the free ones behind it, and so have `tepui-marathon` and `tepui-chronos`, unless they can be where
-    /// others look for them.
+    /// Assigns ports to all components.
+    ///
+    /// The first master gets `port` or, if it is `None`, the first free port from 5050. The agents
+    /// and the other masters get the free ports after it. So do `tepui-marathon` and
+    /// `tepui-chronos` if `port` is given; otherwise they search from their default ports.
     fn choose(
         port: Option<u16>,
         masters: u16,
@@ -436,7 +442,8 @@ impl PortAssignment {
         };
         let services = choose_scheduler_port(SERVICES_PORT, "tepui-marathon")?;
         let jobs = choose_scheduler_port(JOBS_PORT, "tepui-chronos")?;
-        // The first agent is where agents are looked for, between the master's two ports.
+        // The first agent gets the port between the first master's two ports, which is normally the
+        // default agent port, 5051.
         let raft = 1 + agents.min(1);
         let (near, extra_master_ports) = free.split_at(2 + agents);
         let others = extra_master_ports.chunks_exact(2).map(|it| (it[0], it[1]));

@@ -1,4 +1,4 @@
-//! `tepui logs`: what a task wrote.
+//! `tepui logs`: prints the stdout and stderr of a task.
 
 use crate::{
     Context,
@@ -40,7 +40,7 @@ pub(crate) struct LogsOptions {
 }
 
 impl LogsOptions {
-    /// Of one task, with both of its streams.
+    /// Returns options that print both streams of `task`.
     pub(crate) fn for_task(task: String, follow: bool, lines: Option<usize>) -> LogsOptions {
         LogsOptions {
             task,
@@ -53,7 +53,7 @@ impl LogsOptions {
     }
 }
 
-/// Prints the task's output from the agent that ran it.
+/// Fetches the task's output from the agent that ran it, and prints it.
 pub(crate) async fn run(context: &Context, options: LogsOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let task = ids::resolve(&api, &TASKS, &options.task).await?;
@@ -69,7 +69,7 @@ pub(crate) async fn run(context: &Context, options: LogsOptions) -> Result<ExitC
             source.seek_to_last_lines(*stream, lines).await?
         }
         (Some(last), [_, _]) => source.seek_to_interleaved_tail(last).await?,
-        // One stream is asked for its last bytes by the copy.
+        // For a single stream, `--bytes` is applied by the copy below.
         _ => {}
     }
     let _reader_guard = source.attach(streams);
@@ -101,7 +101,7 @@ pub(crate) async fn run(context: &Context, options: LogsOptions) -> Result<ExitC
             let (first, second) = tokio::try_join!(copy(*first), copy(*second))?;
             vec![first, second]
         }
-        // One after the other, so that it reads the same each time.
+        // Copy the streams sequentially, so that the output order is deterministic.
         _ => {
             let mut copies = Vec::new();
             for stream in streams {
@@ -126,7 +126,7 @@ pub(crate) async fn run(context: &Context, options: LogsOptions) -> Result<ExitC
     })
 }
 
-/// Copies one stream. The answer is how many of its bytes were lost, and where it went.
+/// Copies one stream. Returns the number of bytes lost, and the destination.
 async fn copy_stream(
     source: &TaskLogReader,
     stream: LogStream,

@@ -1,6 +1,8 @@
-//! `tepui maintenance`: when machines are to be away, and which are.
+//! `tepui maintenance`: manages the Mesos maintenance schedule and the state of hosts under
+//! maintenance.
 //!
-//! Frameworks are asked to leave machines whose window is near; `tepui agent drain` does not ask.
+//! Frameworks are asked to vacate hosts that have an upcoming window. `tepui agent drain`, by
+//! contrast, kills tasks without asking.
 
 use crate::{
     Context,
@@ -76,7 +78,7 @@ const COLUMNS: &[TableColumn] = &[
     }),
 ];
 
-/// Runs one of them.
+/// Runs a `tepui maintenance` subcommand.
 pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Result<ExitCode> {
     let api = context.api()?;
     match options.command {
@@ -137,11 +139,11 @@ pub(crate) async fn run(context: &Context, options: MaintenanceOptions) -> Resul
 }
 
 impl HostArgs {
-    /// As the master knows machines: by host and address.
+    /// Resolves the arguments to Mesos machine IDs (hostname and IP address).
     async fn resolve(&self, api: &Api) -> Result<Vec<Value>> {
         let mut machines = Vec::new();
         for name_or_id in &self.agents {
-            // Several agents of a host are on one machine.
+            // Look up by hostname first, because several agents can share one host.
             let query = ListQuery {
                 path: AGENTS.path,
                 filter: format!("host={}", quote_value(name_or_id)),
@@ -166,7 +168,7 @@ impl HostArgs {
     }
 }
 
-/// That an agent runs on.
+/// Returns the Mesos machine ID of the host that an agent runs on.
 fn machine_id(agent: &Value) -> Value {
     let address = text(agent, "address");
     let ip = address.rsplit_once(':').map_or(address, |(ip, _)| ip);
@@ -195,7 +197,7 @@ fn from_time_info(time: &Value) -> Option<f64> {
     Some(time["nanoseconds"].as_f64()? / 1e9)
 }
 
-/// The windows that are planned.
+/// Returns the scheduled maintenance windows.
 async fn get_schedule(api: &Api) -> Result<Vec<Value>> {
     let mut response = api.call("GET_MAINTENANCE_SCHEDULE", Value::Null).await?;
     match response["get_maintenance_schedule"]["schedule"]["windows"].take() {
@@ -210,7 +212,7 @@ async fn update_schedule(api: &Api, windows: Vec<Value>) -> Result<()> {
     Ok(())
 }
 
-/// What is left of windows when machines are taken out of them.
+/// Removes `machines` from the windows, and drops windows that become empty.
 fn remove_machines(windows: Vec<Value>, machines: &[Value]) -> Vec<Value> {
     let remaining = windows.into_iter().filter_map(|mut window| {
         let machine_ids = window["machine_ids"].as_array_mut()?;
@@ -220,7 +222,7 @@ fn remove_machines(windows: Vec<Value>, machines: &[Value]) -> Vec<Value> {
     remaining.collect()
 }
 
-/// A row for each machine that is planned away, draining or down.
+/// Returns one row per host in the schedule, with the state `planned`, `draining` or `down`.
 async fn schedule_rows(api: &Api) -> Result<Vec<Value>> {
     let windows = get_schedule(api).await?;
     let mut status = api.call("GET_MAINTENANCE_STATUS", Value::Null).await?;

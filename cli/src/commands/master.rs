@@ -1,7 +1,7 @@
-//! `tepui master`: the masters themselves.
+//! `tepui master`: manages the masters' Raft membership, leadership and backups.
 //!
-//! `list`, `add`, `remove`, `transfer` and `backup` ask the leader; `restore` and `recover` work
-//! on the folder of a master that does not run.
+//! `list`, `add`, `remove`, `transfer`, `upgrade` and `backup` send requests to the leader.
+//! `restore` and `recover` operate on the work directory of a stopped master.
 
 use crate::{
     Context,
@@ -27,7 +27,8 @@ pub(crate) struct MasterCommandOptions {
 }
 
 impl MasterCommandOptions {
-    /// Works on the folder of a master that does not run, and talks to none.
+    /// Returns whether the command operates on the work directory of a stopped master and contacts
+    /// no cluster.
     pub(crate) fn is_offline(&self) -> bool {
         matches!(
             self.command,
@@ -101,9 +102,9 @@ enum MasterCommand {
     },
 }
 
-/// How long a new master may take to get a vote.
+/// Timeout for a new master to catch up and become a voter.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
-/// So often a master that is to go hands leadership over again, when it has got it back.
+/// How many times `remove` retries if the master being removed regains leadership.
 const MAX_TRANSFER_RETRIES: u32 = 3;
 
 const COLUMNS: &[TableColumn] = &[
@@ -129,7 +130,7 @@ const COLUMNS: &[TableColumn] = &[
     ("VERSION", |it| text(it, "version").to_owned()),
 ];
 
-/// Runs one of them.
+/// Runs a `tepui master` subcommand.
 pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Result<ExitCode> {
     match options.command {
         MasterCommand::List => list(context).await?,
@@ -263,7 +264,7 @@ async fn add(context: &Context, address: &str, no_wait: bool) -> Result<()> {
             );
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
-        // Leadership may change meanwhile.
+        // Ignore errors: leadership may change while waiting.
         let Ok(members) = get_members(context).await else {
             continue;
         };
@@ -280,7 +281,7 @@ async fn add(context: &Context, address: &str, no_wait: bool) -> Result<()> {
     output::print_result(context, &response, &message)
 }
 
-/// Whatever a member may be called.
+/// Returns the identifiers that refer to a member: its ID, client address and Raft address.
 fn member_identifiers(member: &Value) -> [String; 3] {
     [
         member["id"].to_string(),
@@ -306,7 +307,7 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
             post_membership_request(context, "transfer", &json!({})).await?;
         }
         match post_membership_request(context, "remove", &body).await {
-            // It has come to lead meanwhile.
+            // The master became the leader in the meantime.
             Err(_) if retries < MAX_TRANSFER_RETRIES && is_leader(context, member).await? => {
                 retries += 1
             }
@@ -317,7 +318,7 @@ async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
     output::print_result(context, &response, &message)
 }
 
-/// Whether the master that is called so leads.
+/// Returns whether the master with this ID or address is the leader.
 async fn is_leader(context: &Context, member: &str) -> Result<bool> {
     let members = api::list(get_members(context).await?, "masters")?;
     let mut leader = members.iter().filter(|it| it["role"] == "leader");
@@ -329,7 +330,7 @@ async fn backup(context: &Context, path: &Path) -> Result<()> {
     let mut file = tokio::fs::File::options()
         .write(true)
         .create_new(true)
-        // All that tasks were told is in it.
+        // The backup contains task secrets.
         .mode(0o600)
         .open(path)
         .await
@@ -354,7 +355,7 @@ async fn backup(context: &Context, path: &Path) -> Result<()> {
             output::print_result(context, &response, &message)
         }
         Err(error) => {
-            // Half of a backup is none.
+            // A partial backup is unusable.
             let _ = tokio::fs::remove_file(path).await;
             Err(error.context("the backup did not complete"))
         }

@@ -1,5 +1,5 @@
-//! JSON of `tepui ps`, `agents` and `frameworks`: the objects that Mesos has, which scripts have read
-//! since before there were lists. `tepui task list` and its siblings print rows instead.
+//! JSON output of `tepui ps`, `agents` and `frameworks`. These commands print Mesos objects, which
+//! existing scripts depend on; `tepui task list` and the other `list` commands print rows instead.
 
 use crate::{
     Context,
@@ -11,13 +11,14 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Whether objects are asked for: ids and changes are the same in both forms.
+/// Returns whether Mesos objects should be printed. `--quiet` and `--watch` print the same as the
+/// `list` commands.
 pub(crate) fn is_requested(context: &Context, listing: &ListOptions) -> bool {
     context.json && !listing.quiet && !listing.watch
 }
 
-/// Prints those that the listing takes, in its order; `name` tells them apart, and is the same for an object
-/// and its row.
+/// Prints the objects that match the listing's filter, in its sort order. `key` must return the
+/// same unique value for an object and its row.
 pub(crate) async fn print(
     context: &Context,
     list: &'static ListSpec,

@@ -1,4 +1,5 @@
-//! One file a noun or a command. `ps`, `agents` and `frameworks` are with their nouns.
+//! One module per command or command group. `ps`, `agents` and `frameworks` are in `task`, `agent`
+//! and `framework`.
 
 pub(crate) mod agent;
 pub(crate) mod completions;

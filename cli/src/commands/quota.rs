@@ -1,4 +1,4 @@
-//! `tepui quota`: what roles may have at most, and what is kept for them.
+//! `tepui quota`: manages the resource limits and guarantees of roles.
 
 use crate::{
     Context, commands,
@@ -56,10 +56,10 @@ enum QuotaCommand {
     },
 }
 
-/// A resource, and how much of it; nothing for no bound.
+/// A resource name and quantity. `None` removes the limit or guarantee.
 type ResourceAmount = (String, Option<f64>);
 
-/// Reads `mem=64G`.
+/// Parses `NAME=AMOUNT`, such as `mem=64G`.
 fn parse_amount(input: &str) -> Result<ResourceAmount, String> {
     let (name, value) = input
         .split_once(['=', ':'])
@@ -76,7 +76,7 @@ fn parse_amount(input: &str) -> Result<ResourceAmount, String> {
     Ok((name.to_owned(), value))
 }
 
-/// Runs one of them.
+/// Runs a `tepui quota` subcommand.
 pub(crate) async fn run(context: &Context, options: QuotaOptions) -> Result<ExitCode> {
     match options.command {
         QuotaCommand::List(listing) => lists::print_list(context, &QUOTAS, &listing, true).await?,
@@ -124,7 +124,7 @@ pub(crate) async fn run(context: &Context, options: QuotaOptions) -> Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// A role's quota as it is: what we do not know of it is kept.
+/// Returns a role's current quota config as raw JSON, so that an update preserves unknown fields.
 async fn current_quota(api: &Api, role: &str) -> Result<Value> {
     let mut response = api.call("GET_QUOTA", Value::Null).await?;
     let configs = response["get_quota"]["status"]["configs"].take();

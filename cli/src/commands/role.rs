@@ -1,4 +1,4 @@
-//! `tepui role`: what roles have, and how much of the cluster is theirs.
+//! `tepui role`: shows the resource usage of roles and sets their weights.
 
 use crate::{
     Context,
@@ -44,7 +44,7 @@ enum RoleCommand {
     },
 }
 
-/// Runs one of them.
+/// Runs a `tepui role` subcommand.
 pub(crate) async fn run(context: &Context, options: RoleOptions) -> Result<ExitCode> {
     match options.command {
         RoleCommand::List(listing) => lists::print_list(context, &ROLES, &listing, true).await?,
@@ -69,7 +69,7 @@ pub(crate) async fn run(context: &Context, options: RoleOptions) -> Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a role's row, and those of its frameworks.
+/// Prints the details of a role, followed by its frameworks.
 pub(crate) async fn show(context: &Context, api: &Api, mut role: Value) -> Result<()> {
     let name = text(&role, "name");
     let filter = format!("roles={}", quote_value(name));

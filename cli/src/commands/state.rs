@@ -1,4 +1,5 @@
-//! `tepui state`: variables that frameworks keep in the masters' log.
+//! `tepui state`: reads and writes the variables that frameworks store in the masters' replicated
+//! log.
 
 use crate::{
     Context,
@@ -29,7 +30,7 @@ pub(crate) struct StateOptions {
 }
 
 impl StateOptions {
-    /// What stands on the command line, with a warning.
+    /// Returns the value of `--secret`, and prints a warning if it is set.
     pub(crate) fn secret(&self) -> Option<String> {
         if self.secret.is_some() {
             eprintln!(
@@ -100,7 +101,7 @@ const COLUMNS: &[TableColumn] = &[
     }),
 ];
 
-/// Runs the command.
+/// Runs a `tepui state` subcommand.
 pub(crate) async fn run(context: &Context, options: StateOptions) -> Result<ExitCode> {
     let result = try_run(context, options).await;
     result.map_err(credentials::add_credentials_hint)
@@ -179,7 +180,7 @@ async fn get(context: &Context, state: &State, name: &str) -> Result<()> {
     Ok(stdout.flush()?)
 }
 
-/// The version that a write has made.
+/// Returns the version that a write produced, or an error if its precondition failed.
 fn written_version(name: &str, written: Written) -> Result<u64> {
     match written {
         Written::Done(version) => Ok(version),
@@ -203,7 +204,8 @@ fn metadata_json(variable: &Variable) -> Value {
     })
 }
 
-/// With the value: as text where it is text, otherwise as bytes in hexadecimal.
+/// Returns the variable's metadata and value. A value that is not UTF-8 is hex-encoded as
+/// `value_hex`.
 fn variable_json(variable: &Variable) -> Value {
     let mut object = metadata_json(variable);
     match std::str::from_utf8(&variable.value) {
@@ -236,7 +238,7 @@ async fn watch(context: &Context, state: &State, prefix: String) -> Result<()> {
         for variable in &change.set {
             let (name, version) = (&variable.name, variable.version);
             let value = String::from_utf8_lossy(&variable.value);
-            // A line each, whatever is in the value.
+            // Escape the value so that each change takes exactly one line.
             output::print_line(format_args!(
                 "set {name} {version} {}",
                 value.escape_debug()

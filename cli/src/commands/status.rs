@@ -1,4 +1,5 @@
-//! `tepui status`: how the cluster is, worst first; with a name, what that is.
+//! `tepui status`: shows a cluster summary with alerts, most severe first, or the details of a
+//! named object.
 
 use crate::{
     Context, commands,
@@ -23,7 +24,7 @@ pub(crate) struct StatusOptions {
     name: Option<String>,
 }
 
-/// Things that were found.
+/// Table columns for search results.
 const SEARCH_RESULT_COLUMNS: &[TableColumn] = &[
     ("WHAT", |it| result_kind(it).to_owned()),
     ("ID", |it| text(it, "id").to_owned()),
@@ -31,7 +32,7 @@ const SEARCH_RESULT_COLUMNS: &[TableColumn] = &[
     ("", |it| text(it, "detail").to_owned()),
 ];
 
-/// The lists that a name may be of.
+/// Returns the list that contains objects of `kind`, such as `tasks`.
 fn list_by_kind(kind: &str) -> Option<&'static ListSpec> {
     let lists = [&TASKS, &AGENTS, &FRAMEWORKS, &ROLES];
     let mut lists = lists.into_iter();
@@ -42,7 +43,7 @@ fn result_kind(result: &Value) -> &'static str {
     list_by_kind(text(result, "about")).map_or("", |it| it.singular)
 }
 
-/// Prints it.
+/// Runs `tepui status`.
 pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let Some(name) = options.name else {
@@ -87,7 +88,7 @@ async fn show_result(context: &Context, api: &Api, result: &Value) -> Result<()>
     }
 }
 
-/// Counts by state: `38 active, 2 unreachable`.
+/// Formats counts by state, such as `38 active, 2 unreachable`.
 fn format_counts(counts: &Value) -> String {
     let counts = counts.as_object().into_iter().flatten();
     let counts = counts.map(|(state, count)| format!("{count} {}", state.replace('_', " ")));
@@ -97,7 +98,7 @@ fn format_counts(counts: &Value) -> String {
     }
 }
 
-/// What a cluster is made of, a line each.
+/// Returns the cluster summary as pairs of label and value.
 pub(crate) fn summary_fields(overview: &Value) -> Vec<(&'static str, String)> {
     let resources = &overview["resources"];
     let amounts = |kind: &str, unit: &str| {
@@ -144,7 +145,8 @@ pub(crate) fn summary_fields(overview: &Value) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// What somebody should look at, with the command that shows it.
+/// Returns the alerts of the overview: each one's level, its message, and a command that lists the
+/// affected objects.
 pub(crate) fn alerts(overview: &Value) -> Vec<(String, String, String)> {
     let entries = overview["attention"].as_array().into_iter().flatten();
     let rows = entries.map(|it| {

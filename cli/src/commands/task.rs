@@ -1,4 +1,4 @@
-//! `tepui task` and its short form `tepui ps`: what runs, and what has run.
+//! `tepui task` and its short form `tepui ps`: lists and inspects running and terminated tasks.
 
 use crate::{
     Context,
@@ -17,7 +17,7 @@ use serde_json::Value;
 use std::{process::ExitCode, time::Duration};
 use tepui_operator_api::{Api, is_terminal, text};
 
-/// How long `show` waits for what a task has written.
+/// Maximum time that `show` waits for the task's logs.
 const LOG_TAIL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Options of `tepui task`.
@@ -61,7 +61,7 @@ struct TaskShowOptions {
     lines: usize,
 }
 
-/// Runs one of them.
+/// Runs a `tepui task` subcommand.
 pub(crate) async fn run(context: &Context, options: TaskOptions) -> Result<ExitCode> {
     match options.command {
         TaskCommand::List(args) => {
@@ -78,7 +78,8 @@ pub(crate) async fn run(context: &Context, options: TaskOptions) -> Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// What is shown of tasks: names where ids would be shortened, whole ids elsewhere.
+/// Returns the task columns: host and framework names if the width is limited, since IDs would be
+/// shortened, and full IDs otherwise.
 fn task_list_spec() -> &'static lists::columns::ListSpec {
     match output::TableStyle::for_stdout().width {
         Some(_) => &NAMED_TASKS,
@@ -86,7 +87,7 @@ fn task_list_spec() -> &'static lists::columns::ListSpec {
     }
 }
 
-/// `tepui ps`: as `task list`, but JSON has the objects of Mesos.
+/// Runs `tepui ps`, which equals `task list` except that `--json` prints Mesos task objects.
 pub(crate) async fn ps(context: &Context, options: TaskListOptions) -> Result<ExitCode> {
     if !mesos_json::is_requested(context, &options.listing) {
         lists::print_list(context, task_list_spec(), &options.listing, options.all).await?;
@@ -97,7 +98,7 @@ pub(crate) async fn ps(context: &Context, options: TaskListOptions) -> Result<Ex
         tasks.retain(|task| !is_terminal(text(task, "state")));
     }
     tasks.iter_mut().for_each(add_status_message);
-    // The same id may have run before.
+    // Task IDs can be reused, so the key includes the framework and the state.
     let row_key = |it: &Value| {
         let state = text(it, "state").to_uppercase();
         let state = state.trim_start_matches("TASK_").to_owned();
@@ -121,7 +122,7 @@ pub(crate) async fn ps(context: &Context, options: TaskListOptions) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Puts what the last status says beside the state.
+/// Copies `message` and `reason` from the latest status update to the top level of the task.
 fn add_status_message(task: &mut Value) {
     let last = task["statuses"].as_array().and_then(|it| it.last());
     let last = last.cloned().unwrap_or_default();
@@ -132,7 +133,8 @@ fn add_status_message(task: &mut Value) {
     }
 }
 
-/// Prints a row of the list with all that belongs to it.
+/// Prints a row of the task list in detail, with the status history and the last `lines` lines of
+/// each log stream.
 pub(crate) async fn show(
     context: &Context,
     api: &Api,
@@ -203,7 +205,7 @@ pub(crate) async fn show(
     Ok(())
 }
 
-/// Prints the last lines of both streams.
+/// Prints the last lines of stdout and stderr.
 async fn print_log_tail(api: &Api, task: &Value, lines: usize) -> Result<()> {
     let reader = TaskLogReader::for_task(api, task).await?;
     for stream in [LogStream::Stdout, LogStream::Stderr] {

@@ -1,4 +1,4 @@
-//! `tepui ui`: the address of the web interface, opened where there is a browser.
+//! `tepui ui`: prints the URL of the web UI and opens it in a browser.
 
 use crate::{Context, lists::pages::get_json, output};
 use anyhow::Result;
@@ -17,10 +17,10 @@ pub(crate) struct UiOptions {
     print: bool,
 }
 
-/// Prints it, and opens it for a person who has a screen.
+/// Prints the URL, and opens it if the session is interactive and has a graphical display.
 pub(crate) async fn run(context: &Context, options: UiOptions) -> Result<ExitCode> {
     let overview = get_json(&context.api()?, "overview", &[]).await?;
-    // Every master has the pages; the one that leads is there now.
+    // Every master serves the UI. Prefer the leader, which is known to be up.
     let first_master = context.masters().into_iter().next().unwrap_or_default();
     let master = match text(&overview, "leader") {
         "" => &first_master,
@@ -43,7 +43,7 @@ pub(crate) async fn run(context: &Context, options: UiOptions) -> Result<ExitCod
             .stdin(quiet())
             .stdout(quiet())
             .stderr(quiet());
-        // The address is there to be clicked at where that does not work.
+        // If this fails, the user can still open the printed URL.
         let _ = browser.spawn();
     }
     Ok(ExitCode::SUCCESS)

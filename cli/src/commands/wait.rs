@@ -1,4 +1,4 @@
-//! `tepui wait`: until something is as it should be.
+//! `tepui wait`: blocks until a task, agent or framework reaches a state.
 
 use crate::{
     Context,
@@ -72,7 +72,7 @@ struct WaitTimeout {
     timeout: Option<Duration>,
 }
 
-/// What a task can be waited for to be.
+/// Conditions of `tepui wait task --for`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum TaskCondition {
     /// The task is running
@@ -83,7 +83,7 @@ enum TaskCondition {
     Ended,
 }
 
-/// What an agent can be waited for to be.
+/// Conditions of `tepui wait agent --for`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum AgentCondition {
     /// The agent accepts tasks
@@ -92,7 +92,7 @@ enum AgentCondition {
     Drained,
 }
 
-/// What a framework can be waited for to be.
+/// Conditions of `tepui wait framework --for`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum FrameworkCondition {
     /// The framework is connected and accepts offers
@@ -101,7 +101,7 @@ enum FrameworkCondition {
     Ended,
 }
 
-/// What a row says.
+/// The result of checking a condition against a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WaitStatus {
     Met,
@@ -122,7 +122,8 @@ impl TaskCondition {
     }
 }
 
-/// Whether a state is the one that is waited for; `last` are those that nothing leaves.
+/// Checks whether the row is in the `target` state. No other state can be reached from
+/// `terminal_states`.
 fn check_state(row: &Value, target: &str, terminal_states: &[&str]) -> WaitStatus {
     match text(row, "state") {
         state if state == target => WaitStatus::Met,
@@ -131,7 +132,7 @@ fn check_state(row: &Value, target: &str, terminal_states: &[&str]) -> WaitStatu
     }
 }
 
-/// Waits.
+/// Runs `tepui wait`.
 pub(crate) async fn run(context: &Context, options: WaitOptions) -> Result<ExitCode> {
     match options.what {
         WaitTarget::Task {
@@ -180,7 +181,8 @@ pub(crate) async fn run(context: &Context, options: WaitOptions) -> Result<ExitC
     }
 }
 
-/// Waits until `look` says that `wanted` is as it should be; `state` names that.
+/// Waits until `check` reports that the condition holds for the object `name_or_id`. `state` names
+/// the condition in the timeout error.
 async fn wait(
     context: &Context,
     list: &'static ListSpec,

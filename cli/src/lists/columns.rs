@@ -1,35 +1,35 @@
-//! What people see of each list: one definition for tables, `--watch` and `tepui top`.
+//! Column definitions for each list, shared by tables, `--watch` and `tepui top`.
 
 use super::join_unique;
 use crate::{output::format_age, time_format};
 use serde_json::Value;
 use tepui_operator_api::{is_terminal, text};
 
-/// One column.
+/// A column of a list.
 #[derive(Clone, Copy)]
 pub(crate) struct ListColumn {
     pub(crate) heading: &'static str,
-    /// Fields of a row that it is made of.
+    /// Row fields needed to render the column.
     pub(crate) fields: &'static [&'static str],
     pub(crate) show: fn(&Value) -> String,
 }
 
-/// A list of a master.
+/// Describes a list endpoint of the master and how to display its rows.
 #[derive(Clone, Copy)]
 pub(crate) struct ListSpec {
-    /// Below `/tepui/v1/`.
+    /// Path relative to `/tepui/v1/`.
     pub(crate) path: &'static str,
-    /// One of it, in a sentence.
+    /// Singular noun for messages, such as `task`.
     pub(crate) singular: &'static str,
-    /// The command that lists all of them.
+    /// The command that lists all rows, for hints in error messages.
     pub(crate) list_command: &'static str,
-    /// The field that people know a row by.
+    /// The field that identifies a row to users.
     pub(crate) id_field: &'static str,
-    /// What a row may be called besides: fields of which one is enough, the id first.
+    /// Fields by which a row can be looked up, starting with the ID.
     pub(crate) name_fields: &'static [&'static str],
-    /// Leaves out what is over.
+    /// Filter that excludes terminated objects.
     pub(crate) live_filter: &'static str,
-    /// Whether that is so of a row.
+    /// Returns whether a row describes a terminated object.
     pub(crate) is_terminated: fn(&Value) -> bool,
     pub(crate) columns: &'static [ListColumn],
 }
@@ -41,7 +41,7 @@ impl std::fmt::Debug for ListSpec {
 }
 
 impl ListSpec {
-    /// The fields that its columns need.
+    /// Returns the comma-separated fields that the columns need.
     pub(crate) fn required_fields(&self) -> String {
         join_unique(self.columns.iter().flat_map(|it| it.fields.iter().copied()))
     }
@@ -55,13 +55,14 @@ macro_rules! column {
             show: $show,
         }
     };
-    // One field as it is.
+    // A column that shows a single field with the default formatting.
     ($heading:literal, $field:literal) => {
         column!($heading, [$field], |it| format_field(it, $field))
     };
 }
 
-/// Whether a task has ended; one whose end its framework has not heard of is on no past list yet.
+/// Returns whether a task is in a terminal state. This checks the state because a task is not
+/// listed as completed until its framework acknowledges the terminal update.
 pub(crate) fn is_terminated(task: &Value) -> bool {
     is_terminal(&format!("TASK_{}", text(task, "state").to_uppercase()))
 }
@@ -86,7 +87,7 @@ pub(crate) static TASKS: ListSpec = ListSpec {
     ],
 };
 
-/// Tasks as they are read at a terminal: hosts and frameworks by name.
+/// Task list for terminals, with host and framework names instead of IDs.
 pub(crate) static NAMED_TASKS: ListSpec = ListSpec {
     columns: &[
         column!("TASK", "id"),
@@ -105,7 +106,7 @@ pub(crate) static NAMED_TASKS: ListSpec = ListSpec {
     ..TASKS
 };
 
-/// A name, or the id of what has none.
+/// Returns the `name` field, or the `id` field if the name is empty.
 fn name_or_id(row: &Value, name: &str, id: &str) -> String {
     match text(row, name) {
         "" => text(row, id).to_owned(),
@@ -185,7 +186,7 @@ pub(crate) static ROLES: ListSpec = ListSpec {
     ],
 };
 
-/// Roles by what they may have. An amount that is not limited is left empty.
+/// Roles with their quotas. The cell of an unset limit is empty.
 pub(crate) static QUOTAS: ListSpec = ListSpec {
     columns: &[
         column!("ROLE", "name"),
@@ -217,12 +218,12 @@ pub(crate) static EVENTS: ListSpec = ListSpec {
     ],
 };
 
-/// Fields that are seconds since the epoch, of which people want to know how long ago that was.
+/// Timestamp fields (seconds since the epoch) that are displayed as an age.
 const AGE_FIELDS: [&str; 3] = ["since", "launched", "registered"];
-/// The same, where the time itself is what matters.
+/// Timestamp fields that are displayed as local time.
 const TIMESTAMP_FIELDS: [&str; 2] = ["at", "ends_at"];
 
-/// A field as people read it; empty when the row has none.
+/// Formats a field for display. A missing field yields an empty string.
 pub(crate) fn format_field(row: &Value, field: &str) -> String {
     let (name, entry) = field.split_once('.').unwrap_or((field, ""));
     let value = &row[name];
@@ -256,7 +257,7 @@ fn format_scalar(value: &Value) -> String {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
         Value::Number(number) => match number.as_f64() {
-            // Without the ".0" that JSON may have.
+            // Omit the trailing ".0" of whole numbers.
             Some(it) => it.to_string(),
             None => number.to_string(),
         },
@@ -264,7 +265,7 @@ fn format_scalar(value: &Value) -> String {
     }
 }
 
-/// Of how much.
+/// Formats the usage of a resource as `USED of TOTAL`.
 fn format_usage(row: &Value, kind: &str) -> String {
     let amount = |suffix: &str| format_field(row, &format!("{kind}_{suffix}"));
     format!("{} of {}", amount("used"), amount("total"))

@@ -1,7 +1,7 @@
-//! Changes as they happen: the event streams of docs/web-api.md.
+//! Subscriptions to the server-sent event streams in docs/web-api.md.
 //!
-//! A stream ends when its master does; whoever reads is led to the next one, and gets the whole page once
-//! more, of which [`Rows`] tells what is new.
+//! A stream ends when its master stops. The subscription then reconnects to the next leader and
+//! receives the whole page again, from which [`LivePage`] works out what changed.
 
 use super::pages::{ListQuery, MAX_PAGE_SIZE, check_response};
 use anyhow::{Result, bail, ensure};
@@ -13,14 +13,14 @@ use std::{
 use tepui_operator_api::{Api, Error, Response, text};
 use tokio::sync::mpsc;
 
-/// Of a master that says nothing for longer the client breaks the connection; streams beat every 2 s.
+/// Timeout after which the client closes a stream. The master sends a heartbeat every 2 s.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// Between two tries to find a master that leads: the first, and the longest.
+/// Initial and maximum delay between attempts to reach a leader.
 const RECONNECT_BACKOFF: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
-/// An event has a page of rows, at some kilobytes each.
+/// Maximum size of an event, which can hold a full page of rows of a few kilobytes each.
 const MAX_EVENT_BYTES: usize = 64 << 20;
 
-/// Events that wait for their reader: the master holds back the rest.
+/// Number of events buffered for the consumer. Beyond that, backpressure reaches the master.
 const CHANNEL_CAPACITY: usize = 2;
 
 /// One event of a stream.
@@ -30,17 +30,17 @@ pub(crate) struct ServerSentEvent {
     pub(crate) data: Value,
 }
 
-/// A stream that goes on with another master where one stops.
+/// An event stream that reconnects across master failovers.
 #[derive(Debug)]
 pub(crate) struct ListSubscription {
     api: Api,
     path: String,
     query: Vec<(String, String)>,
     response: Option<Response>,
-    /// What came and is no whole event yet.
+    /// Received bytes that do not form a complete event yet.
     buffer: Vec<u8>,
     backoff: Duration,
-    /// Whether anything was heard so far: until then a problem is the caller's.
+    /// Whether any event was received. Until then, errors are returned instead of retried.
     has_received: bool,
 }
 
@@ -60,7 +60,7 @@ impl ListSubscription {
         }
     }
 
-    /// Of the first rows of a list, as many as a page has at most.
+    /// Subscribes to the first page of a list, at the maximum page size.
     pub(crate) fn for_list(api: Api, list_query: &ListQuery) -> ListSubscription {
         let limit = MAX_PAGE_SIZE.to_string();
         let mut query = list_query.to_params();
@@ -68,10 +68,11 @@ impl ListSubscription {
         ListSubscription::new(api, list_query.path, &query)
     }
 
-    /// The next event.
+    /// Returns the next event.
     ///
     /// # Errors
-    /// The first time, when no master answers; later, when one does not let us read on.
+    /// Before the first event, any failure is returned. After it, only a rejection by the master
+    /// is.
     pub(crate) async fn next(&mut self) -> Result<ServerSentEvent> {
         loop {
             match self.try_next().await {
@@ -90,7 +91,8 @@ impl ListSubscription {
         }
     }
 
-    /// Reads on whatever else its reader waits for; ends with an error, or when nobody listens.
+    /// Reads the stream in a background task, which ends after an error or when the receiver is
+    /// dropped.
     pub(crate) fn spawn(mut self) -> mpsc::Receiver<Result<ServerSentEvent>> {
         let (sender, events) = mpsc::channel(CHANNEL_CAPACITY);
         tokio::spawn(async move {
@@ -141,7 +143,7 @@ impl ListSubscription {
     }
 }
 
-/// Whether asking again is of no use: the master has understood, and refuses.
+/// Returns whether the master rejected the request, so that a retry would fail too.
 fn is_permanent(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<Error>() {
         Some(Error::Refused { status, .. }) => status.is_client_error(),
@@ -150,7 +152,7 @@ fn is_permanent(error: &anyhow::Error) -> bool {
     }
 }
 
-/// Takes the first whole event out of what has come.
+/// Removes the first complete event from `buffer` and parses it.
 fn take_event(buffer: &mut Vec<u8>) -> Result<Option<ServerSentEvent>> {
     let Some(end) = buffer.windows(2).position(|it| it == b"\n\n") else {
         return Ok(None);
@@ -168,26 +170,26 @@ fn take_event(buffer: &mut Vec<u8>) -> Result<Option<ServerSentEvent>> {
     Ok(Some(ServerSentEvent { name, data }))
 }
 
-/// What happened to a row.
+/// A change to one row.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum RowChange {
-    /// It came, or is another now.
+    /// The row was added or updated.
     Set(Value),
-    /// It does not belong to the list any more.
+    /// The row with this key left the page.
     Removed(String),
 }
 
-/// The rows of a page, kept up to date.
+/// A page of rows, kept up to date from stream events.
 #[derive(Debug, Default)]
 pub(crate) struct LivePage {
     rows: BTreeMap<String, Value>,
     keys: Vec<String>,
-    /// Rows of the whole list.
+    /// Total number of rows that match the query.
     pub(crate) matched: usize,
 }
 
 impl LivePage {
-    /// Takes an event in, and says what it changed.
+    /// Applies an event and returns the resulting changes.
     pub(crate) fn apply(&mut self, event: ServerSentEvent) -> Vec<RowChange> {
         let ServerSentEvent { name, mut data } = event;
         if name != "page" && name != "change" {
@@ -228,7 +230,7 @@ impl LivePage {
         changes
     }
 
-    /// In the order of the list.
+    /// Returns the rows in list order.
     pub(crate) fn to_vec(&self) -> Vec<Value> {
         let rows = self.keys.iter().filter_map(|key| self.rows.get(key));
         rows.cloned().collect()
@@ -279,7 +281,7 @@ mod tests {
             (changes, &*keys),
             (vec![set(&c), RowChange::Removed("a".into())], "cb")
         );
-        // Another master leads: the same rows are no news.
+        // After a failover the whole page is sent again; unchanged rows are not reported.
         let other = row("b", "y");
         let (changes, keys) = apply_event("page", json!({ "rows": [c, other] }));
         assert_eq!((changes, &*keys), (vec![set(&other)], "cb"));

@@ -1,7 +1,8 @@
-//! Lists of what a cluster has, as docs/web-api.md describes them: the master filters, sorts and counts.
+//! List commands, built on the list API in docs/web-api.md. The master does the filtering, sorting
+//! and counting.
 //!
-//! [`columns`] says once what people see of each list, [`pages`] asks for its rows, [`live`] for their
-//! changes. Every command that lists something takes the same [`Listing`].
+//! [`columns`] defines the columns of each list, [`pages`] fetches rows, and [`live`] streams
+//! changes. All list commands share [`ListOptions`].
 
 pub(crate) mod columns;
 pub(crate) mod live;
@@ -22,10 +23,10 @@ use std::{
 };
 use tepui_operator_api::{Api, text};
 
-/// Rows that a person gets to see at most, unless more are asked for.
+/// Maximum number of rows printed to a terminal unless `--limit` is given.
 const DEFAULT_TERMINAL_LIMIT: usize = 1000;
 
-/// Options of every command that lists something.
+/// Options shared by all list commands.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "List options")]
 pub(crate) struct ListOptions {
@@ -52,8 +53,8 @@ pub(crate) struct ListOptions {
 }
 
 impl ListOptions {
-    /// What the master is asked. Things that are over are left out unless `all` is true or the
-    /// conditions speak of states themselves.
+    /// Builds the list query. Terminated objects are excluded unless `all` is set or the filter has
+    /// a condition on `state` or `over`.
     pub(crate) fn to_query(&self, list: &ListSpec, all: bool, json: bool) -> ListQuery {
         let user_filter = self.filter.as_deref().unwrap_or_default();
         let overrides_default = ["state", "over"]
@@ -80,7 +81,7 @@ impl ListOptions {
         }
     }
 
-    /// That there is nothing to list, and what else to ask for.
+    /// Returns the message for an empty list, with a hint about `--all` if it applies.
     pub(crate) fn empty_message(&self, list: &ListSpec, all: bool) -> String {
         match (&self.filter, all || list.live_filter.is_empty()) {
             (Some(_), _) => format!("no {}s match the filter", list.singular),
@@ -94,7 +95,7 @@ impl ListOptions {
         }
     }
 
-    /// Headings and cells of rows, as they are asked for.
+    /// Returns the headings and cells for `rows`, honoring `--columns`.
     pub(crate) fn table_cells(
         &self,
         list: &ListSpec,
@@ -117,7 +118,7 @@ impl ListOptions {
     }
 }
 
-/// Whether conditions are about a field.
+/// Returns whether `filter` has a condition on `field`.
 fn filters_on(filter: &str, field: &str) -> bool {
     filter.split_whitespace().any(|word| {
         let rest = word.strip_prefix(field);
@@ -125,7 +126,7 @@ fn filters_on(filter: &str, field: &str) -> bool {
     })
 }
 
-/// The rows that belong to one thing, as `condition` says, without what is over.
+/// Fetches the non-terminated rows that match `condition`, such as the tasks of one agent.
 pub(crate) async fn fetch_related(
     context: &Context,
     api: &Api,
@@ -140,7 +141,7 @@ pub(crate) async fn fetch_related(
     query.fetch_all(api).await
 }
 
-/// Prints them below what they belong to.
+/// Prints related rows as a table below an object's details.
 pub(crate) fn print_related(list: &ListSpec, rows: &[Value]) -> Result<()> {
     if rows.is_empty() {
         return Ok(());
@@ -151,7 +152,7 @@ pub(crate) fn print_related(list: &ListSpec, rows: &[Value]) -> Result<()> {
     Ok(output::print_lines(&table)?)
 }
 
-/// Prints a list, or follows it.
+/// Prints a list, or follows it with `--watch`.
 pub(crate) async fn print_list(
     context: &Context,
     list: &'static ListSpec,
@@ -180,7 +181,7 @@ pub(crate) async fn print_list(
         seen += rows.len();
         match (options.quiet, context.json) {
             (true, _) => print_ids(list, &rows)?,
-            // A cluster has more than should be held here at once.
+            // Write each page as it arrives; the whole list may be too large to buffer.
             (false, true) => json.write_rows(&rows)?,
             (false, false) => table.extend(rows),
         }
@@ -210,7 +211,7 @@ pub(crate) async fn print_list(
     Ok(())
 }
 
-/// Prints what rows are known by.
+/// Prints the ID of each row.
 fn print_ids(list: &ListSpec, rows: &[Value]) -> Result<()> {
     for row in rows {
         output::print_line(format_args!("{}", text(row, list.id_field)))?;
@@ -218,7 +219,7 @@ fn print_ids(list: &ListSpec, rows: &[Value]) -> Result<()> {
     Ok(())
 }
 
-/// The fields of several columns, each once, as `columns` of a question wants them.
+/// Joins field names with commas and removes duplicates, for the `columns` query parameter.
 fn join_unique<'a>(fields: impl Iterator<Item = &'a str>) -> String {
     let mut seen = BTreeSet::new();
     let fields: Vec<&str> = fields.filter(|it| seen.insert(*it)).collect();

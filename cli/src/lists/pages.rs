@@ -1,4 +1,4 @@
-//! Asks a master for rows, page by page.
+//! Paginated requests to the master's list endpoints.
 
 use crate::exit_code::FailureKind;
 use anyhow::{Context as _, Result, anyhow};
@@ -9,26 +9,26 @@ use std::{
 };
 use tepui_operator_api::{Api, Error, Response, StatusCode, error_for_status, is_stale, list};
 
-/// Rows that a master gives at once, at most.
+/// Maximum number of rows that the master returns per page.
 pub(crate) const MAX_PAGE_SIZE: usize = 1000;
-/// How long an answer may take.
+/// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is asked of a list.
+/// A query against a list endpoint.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListQuery {
-    /// Below `/tepui/v1/`.
+    /// Path relative to `/tepui/v1/`.
     pub(crate) path: &'static str,
     pub(crate) filter: String,
     pub(crate) sort: String,
-    /// All when empty.
+    /// Comma-separated fields to return; empty for all fields.
     pub(crate) columns: String,
-    /// Parameters that this list alone has.
+    /// Query parameters specific to this list.
     pub(crate) extra_params: Vec<(&'static str, String)>,
 }
 
 impl ListQuery {
-    /// The parameters that are not left to the master.
+    /// Returns the non-empty query parameters. The master applies its defaults for the others.
     pub(crate) fn to_params(&self) -> Vec<(&'static str, &str)> {
         let params = [
             ("where", self.filter.as_str()),
@@ -43,7 +43,7 @@ impl ListQuery {
         params.filter(|(_, it)| !it.is_empty()).collect()
     }
 
-    /// All rows, of what cannot be many.
+    /// Fetches all pages into memory. Use it only for queries with few results.
     pub(crate) async fn fetch_all(self, api: &Api) -> Result<Vec<Value>> {
         let mut pages = Paginator::new(api.clone(), self);
         let mut all_rows = Vec::new();
@@ -57,14 +57,14 @@ impl ListQuery {
     }
 }
 
-/// The pages of a list, one after the other.
+/// Fetches the pages of a list in order.
 #[derive(Debug)]
 pub(crate) struct Paginator {
     api: Api,
     query: ListQuery,
-    /// `after` of the next page; nothing behind the last.
+    /// The `after` parameter for the next page, or `None` after the last page.
     cursor: Option<String>,
-    /// Rows that the whole list has.
+    /// Total number of rows that match the query.
     pub(crate) matched: usize,
 }
 
@@ -78,7 +78,7 @@ impl Paginator {
         }
     }
 
-    /// The next rows, `most` of them at most; none at the end.
+    /// Fetches up to `max_rows` further rows. Returns an empty vector at the end.
     pub(crate) async fn next_page(&mut self, max_rows: usize) -> Result<Vec<Value>> {
         let Some(after) = self.cursor.take() else {
             return Ok(Vec::new());
@@ -91,7 +91,7 @@ impl Paginator {
         }
         let response = get_json(&self.api, self.query.path, &params).await?;
         self.cursor = response["next"].as_str().map(str::to_owned);
-        // What the first page says holds for all: later ones count what came meanwhile, too.
+        // Keep the count from the first page; later pages also count rows added in the meantime.
         if after.is_empty() {
             let matched = response["matched"].as_u64().unwrap_or_default();
             self.matched = usize::try_from(matched).unwrap_or(usize::MAX);
@@ -100,10 +100,10 @@ impl Paginator {
     }
 }
 
-/// Asks one of the calls of docs/web-api.md.
+/// Sends a GET request to an endpoint in docs/web-api.md and parses the JSON response.
 ///
 /// # Errors
-/// As [`checked`], and where no master answers.
+/// No master is reachable, or [`check_response`] fails.
 pub(crate) async fn get_json(api: &Api, path: &str, query: &[(&str, &str)]) -> Result<Value> {
     let path = format!("/tepui/v1/{path}");
     let response = api
@@ -113,10 +113,10 @@ pub(crate) async fn get_json(api: &Api, path: &str, query: &[(&str, &str)]) -> R
     serde_json::from_str(&response).with_context(|| format!("{path} did not return valid JSON"))
 }
 
-/// Says once that an answer is of the past.
+/// Converts an error status into a CLI error. Warns once per process if a response is stale.
 ///
 /// # Errors
-/// The master cannot make sense of the question, or it is of a release that does not know it.
+/// The master rejected the request, or runs an older release without this endpoint.
 pub(crate) async fn check_response(response: Response, path: &str) -> Result<Response> {
     static STALE_WARNING_PRINTED: AtomicBool = AtomicBool::new(false);
     if is_stale(&response) && !STALE_WARNING_PRINTED.swap(true, Relaxed) {
@@ -140,7 +140,7 @@ pub(crate) async fn check_response(response: Response, path: &str) -> Result<Res
         })
 }
 
-/// A value as conditions take it, whatever is in it.
+/// Quotes and escapes a value for use in a filter condition.
 pub(crate) fn quote_value(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }

@@ -1,4 +1,5 @@
-//! `--watch`: a terminal is drawn anew with each change, programs get one JSON object for it.
+//! `--watch`: redraws the table on a terminal after each change, or prints one JSON object per
+//! change.
 
 use super::{
     ListOptions,
@@ -19,7 +20,7 @@ use serde_json::json;
 use std::io::{self, IsTerminal, Write};
 use tepui_operator_api::text;
 
-/// Shows a list until somebody ends it.
+/// Follows a list until interrupted.
 pub(super) async fn watch(
     context: &Context,
     list: &ListSpec,
@@ -40,7 +41,7 @@ pub(super) async fn watch(
             );
         }
         if redraw {
-            // Also for a beat: ages grow.
+            // Redraw on heartbeats too, so that ages stay current.
             draw(list, options, &rows)?;
             continue;
         }
@@ -62,7 +63,7 @@ pub(super) async fn watch(
     }
 }
 
-/// As much as there is room for.
+/// Draws as many rows as fit in the terminal.
 fn draw(list: &ListSpec, options: &ListOptions, rows: &LivePage) -> Result<()> {
     let height = terminal::size().map_or(24, |(_, height)| usize::from(height));
     let max_rows = height.saturating_sub(3);

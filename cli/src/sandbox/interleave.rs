@@ -1,7 +1,8 @@
-//! Both streams of a task in the order in which they were written.
+//! Copies a task's stdout and stderr interleaved, in the order in which they were written.
 //!
-//! That order can be seen where both of ours come to the same place, such as a terminal. Where they do not, each is
-//! copied by itself: who reads one of them to its end before the other would otherwise wait for ever.
+//! The order is observable only if this process's stdout and stderr are the same file, such as a
+//! terminal. Otherwise each stream is copied independently, because a consumer that reads one to
+//! its end before the other would deadlock.
 
 use super::{
     ESTIMATED_LINE_BYTES, LogChunk, LogDestination, LogStream, MAX_CHUNK_BYTES, TaskLogReader,
@@ -17,22 +18,23 @@ use std::{
 };
 
 const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
-/// What an agent gives of the end at once, in bytes.
+/// Maximum size of a tail that the agent returns in one response.
 const MAX_TAIL_BYTES: u64 = MAX_CHUNK_BYTES / 2;
-/// Before the bytes of a frame: the stream's number, three zeros, and their count.
+/// Size of a frame header: the stream number, three zero bytes, and the payload length as a
+/// big-endian `u32`.
 const FRAME_HEADER_LEN: usize = 8;
 
-/// What one stream got before the other got something.
+/// A run of consecutive output on one stream.
 type LogFrame = (LogStream, Bytes);
 
-/// How far before the end of both streams a copy begins.
+/// How much of the end of the combined output to copy.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TailSize {
     Lines(usize),
     Bytes(u64),
 }
 
-/// Whether what we write to our own two streams comes to the same place.
+/// Returns whether this process's stdout and stderr refer to the same file.
 pub(crate) fn stdout_and_stderr_are_same_file() -> bool {
     let file_id = |stream: &dyn AsFd| {
         let file = File::from(stream.as_fd().try_clone_to_owned().ok()?);
@@ -43,7 +45,7 @@ pub(crate) fn stdout_and_stderr_are_same_file() -> bool {
     stdout.is_some() && stdout == file_id(&io::stderr())
 }
 
-/// The frames of an answer, as the agent's `merged.rs` writes them.
+/// Parses a response body into frames. The agent writes this format in `merged.rs`.
 fn parse_frames(mut data: Bytes) -> Result<Vec<LogFrame>> {
     let mut frames = Vec::new();
     while !data.is_empty() {
@@ -66,8 +68,8 @@ fn parse_frames(mut data: Bytes) -> Result<Vec<LogFrame>> {
     Ok(frames)
 }
 
-/// How many bytes of each stream the last so many lines or bytes of these frames are; `None` when there may be more of
-/// them before.
+/// Returns how many bytes of each stream belong to the `tail` of these frames, or `None` if the
+/// tail may start before them.
 fn tail_lengths(frames: &[LogFrame], tail: TailSize) -> Option<[u64; 2]> {
     let (mut sizes, mut remaining) = ([0; 2], tail);
     for (stream, data) in frames.iter().rev() {
@@ -100,10 +102,11 @@ impl TaskLogReader {
         self.inner.positions[stream as usize].load(Relaxed)
     }
 
-    /// Goes to where the last so many lines or bytes of both streams together begin, as far as they are still there.
+    /// Seeks to the start of the `tail` of the combined output, or as far back as output is
+    /// available.
     ///
     /// # Errors
-    /// As [`Source::copy`].
+    /// See [`TaskLogReader::copy`].
     pub(crate) async fn seek_to_interleaved_tail(&self, tail: TailSize) -> Result<()> {
         let mut bytes = match tail {
             TailSize::Lines(lines) => {
@@ -139,11 +142,11 @@ impl TaskLogReader {
         }
     }
 
-    /// Copies both streams until the task has ended, or to where they end now if `follow` is false. The answer is how
-    /// many bytes of each were gone before they could be read.
+    /// Copies both streams until the task terminates or, if `follow` is false, up to their current
+    /// ends. Returns the number of bytes of each that were rotated away before they could be read.
     ///
     /// # Errors
-    /// As [`Source::copy`].
+    /// See [`TaskLogReader::copy`].
     pub(crate) async fn copy_interleaved(
         &self,
         follow: bool,
@@ -152,7 +155,7 @@ impl TaskLogReader {
         let (mut lost, mut initial_ends) = ([0; 2], None);
         let mut pending = Vec::new();
         loop {
-            // The next piece comes while the last one is written.
+            // Fetch the next chunk while the previous one is being written.
             let written = write_frames(sinks, std::mem::take(&mut pending));
             let ((), chunk) = tokio::try_join!(written, self.next_interleaved_chunk(follow))?;
             let Some(chunk) = chunk else {
@@ -193,7 +196,7 @@ impl TaskLogReader {
     }
 }
 
-/// Writes frames in their order, where that may take as long as it likes.
+/// Writes frames in order, without blocking the async runtime.
 async fn write_frames(to: &mut [LogDestination; 2], frames: Vec<LogFrame>) -> Result<()> {
     let mut stdio_frames = Vec::new();
     for (stream, data) in frames {

@@ -1,12 +1,12 @@
-//! What a task writes, copied from its agent: all of it, in order, once.
+//! Streams a task's stdout and stderr from its agent: completely, in order and exactly once.
 //!
-//! Every byte has a position that no rotation changes, so a copy goes on where it was after the
-//! agent was away. While a reader is connected (`hold`) the agent keeps what it has not read,
-//! and the task waits where that needs more room than there is. What was rotated away before
-//! that is told, and counted.
+//! Every byte has an offset that log rotation does not change, so a copy resumes where it stopped
+//! after the agent was unreachable. While a reader is attached ([`TaskLogReader::attach`]), the
+//! agent retains unread output, and the task blocks if that exceeds the available space. Output
+//! that was rotated away earlier is counted and reported.
 //!
-//! An agent whose own port cannot be reached from here is asked through the masters. Nothing is
-//! held there: who reads too slowly loses the oldest output, as it does with a task that nobody reads.
+//! If the agent's port is unreachable, requests are proxied through the masters. A proxied reader
+//! is not attached, so a slow one loses the oldest output, just as if there were no reader.
 
 mod interleave;
 
@@ -34,22 +34,23 @@ use std::{
 use tepui_operator_api::{Api, Error, Response, StatusCode, text};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
-/// Seconds for which the agent is asked to wait for something new.
+/// How long the agent waits for new output before it responds to a long poll.
 const LONG_POLL_SECONDS: &str = "5";
-/// How long one answer may take.
+/// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two tries to reach an agent: the first, and the longest.
+/// Initial and maximum delay between attempts to reach an agent.
 const RETRY_BACKOFF: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(500)];
-/// How long an agent may be away after its task has ended.
+/// How long to retry an unreachable agent before warning, and before giving up if the task has
+/// terminated or is not being followed.
 const AGENT_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Bytes of a line, as a first guess.
+/// Initial estimate of the length of a line.
 const ESTIMATED_LINE_BYTES: u64 = 200;
-/// What an agent gives at once, in bytes.
+/// Maximum amount of output in one response from the agent.
 const MAX_CHUNK_BYTES: u64 = 1 << 20;
-/// For connections that last.
+/// Timeout for the long-lived connection that keeps a reader attached.
 const READER_CONNECTION_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// One of a task's two streams.
+/// A task's stdout or stderr.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogStream {
     Stdout,
@@ -65,36 +66,37 @@ impl LogStream {
     }
 }
 
-/// Where a copy begins.
+/// The position at which a copy starts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StartPosition {
-    /// At the first byte that was written.
+    /// The reader's current position, which is initially the first byte written.
     Start,
-    /// So many bytes before the end.
+    /// This many bytes before the end.
     Tail(u64),
 }
 
-/// Where it goes.
+/// The destination of copied output.
 #[derive(Debug)]
 pub(crate) enum LogDestination {
-    /// A stream of ours.
+    /// This process's stdout or stderr.
     Stdio(LogStream),
-    /// A stream of ours that several tasks write to: whole lines, with whose they are before each.
+    /// This process's stdout or stderr, shared by several tasks. Only whole lines are written, each
+    /// with a prefix that names the task.
     Prefixed(LogStream, LinePrefixer),
-    /// Here.
+    /// An in-memory buffer.
     Memory(Vec<u8>),
 }
 
-/// Lines of one task among those of others.
+/// Buffers one task's output into whole lines and prefixes each line.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LinePrefixer {
-    /// What is written before each.
+    /// Text written before each line.
     pub(crate) prefix: String,
-    /// The beginning of one whose end has not come yet.
+    /// The last line, until its newline arrives.
     partial_line: Vec<u8>,
 }
 
-/// A line is not waited for any longer than this, in bytes.
+/// A partial line is flushed once it reaches this size.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
 impl LinePrefixer {
@@ -105,7 +107,7 @@ impl LinePrefixer {
         }
     }
 
-    /// The lines that are whole by now, with what is before each.
+    /// Appends `data` and returns the lines completed by it, prefixed.
     fn push(&mut self, data: &[u8]) -> Vec<u8> {
         let mut output = Vec::with_capacity(data.len() + self.partial_line.len());
         for part in data.split_inclusive(|it| *it == b'\n') {
@@ -117,7 +119,7 @@ impl LinePrefixer {
         output
     }
 
-    /// What is left, as a line of its own.
+    /// Returns the buffered partial line, prefixed and terminated with a newline.
     pub(crate) fn flush(&mut self) -> Vec<u8> {
         if self.partial_line.is_empty() {
             return Vec::new();
@@ -131,19 +133,19 @@ impl LinePrefixer {
     }
 }
 
-/// Where a task runs.
+/// The agent on which a task runs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AgentLocation {
-    /// The agent's id.
+    /// The agent ID.
     pub(crate) agent: String,
-    /// Its own port, `host:port`.
+    /// The agent's address (`host:port`).
     pub(crate) address: String,
 }
 
-/// With every answer that came from an agent by way of a master.
+/// Header that marks a response proxied by a master as coming from the agent.
 const AGENT_HEADER: &str = "tepui-agent";
 
-/// A run of a task on an agent, of which we read.
+/// Reads the output of one run of a task from its agent.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskLogReader {
     inner: Arc<TaskLogReaderInner>,
@@ -153,26 +155,26 @@ pub(crate) struct TaskLogReader {
 struct TaskLogReaderInner {
     api: Api,
     location: AgentLocation,
-    /// Whether it answers through a master, and not here.
+    /// Whether requests are proxied through a master because the agent is not directly reachable.
     via_master: AtomicBool,
     framework: String,
     executor: String,
-    /// The run: told by the first answer, so that a later one of the same name is not taken
-    /// for it.
+    /// Container ID of the run, pinned by the first response so that a later task with the same ID
+    /// is not mistaken for it.
     container: OnceLock<String>,
-    /// How the agent knows us.
+    /// Identifies this reader to the agent.
     reader_id: String,
-    /// Bytes got of stdout and stderr.
+    /// Offsets of the next byte to read from stdout and stderr.
     positions: [AtomicU64; 2],
-    /// Whether the task has ended, as far as the master knows.
+    /// Whether the task has terminated, according to the master.
     terminated: watch::Receiver<bool>,
 }
 
-/// What an agent has answered.
+/// One response from the agent's output endpoint.
 struct LogChunk {
-    /// Its headers that are positions, without `tepui-` before their names.
+    /// The numeric `tepui-*` headers, keyed by name without that prefix.
     positions: BTreeMap<String, u64>,
-    /// Nothing comes behind what is there.
+    /// Whether the stream has ended, so that it will not grow.
     ended: bool,
     data: Bytes,
 }
@@ -185,9 +187,9 @@ impl LogChunk {
 }
 
 impl TaskLogReader {
-    /// A task of `framework` on an agent; a command task is its own executor.
-    /// `over` turns true when the task has ended: from then on an agent that is away is not
-    /// waited for much longer.
+    /// Creates a reader for an executor of `framework`; a command task is its own executor.
+    /// `terminated` becomes true when the task terminates, after which an unreachable agent is
+    /// retried only for a limited time.
     pub(crate) fn new(
         api: &Api,
         location: AgentLocation,
@@ -211,10 +213,10 @@ impl TaskLogReader {
         }
     }
 
-    /// Of a row of the list of tasks.
+    /// Creates a reader for a row of the task list, looking up the agent's address.
     ///
     /// # Errors
-    /// The master does not say where its agent is.
+    /// The master does not return the agent's address.
     pub(crate) async fn for_task(api: &Api, task: &Value) -> Result<TaskLogReader> {
         let agent = text(task, "agent").to_owned();
         let query = ListQuery {
@@ -235,13 +237,13 @@ impl TaskLogReader {
         Ok(TaskLogReader::for_task_at(api, location, task))
     }
 
-    /// The same, of one whose agent is known.
+    /// Creates a reader for a row of the task list whose agent location is already known.
     pub(crate) fn for_task_at(api: &Api, location: AgentLocation, task: &Value) -> TaskLogReader {
         let executor = match text(task, "executor") {
             "" => text(task, "id"),
             executor => executor,
         };
-        // Nobody has to change it: the copy ends when the agent says so.
+        // The value needs no updates: the agent reports the end of the output.
         let (_, terminated) = watch::channel(is_terminated(task));
         let framework = text(task, "framework");
         TaskLogReader::new(
@@ -254,13 +256,15 @@ impl TaskLogReader {
         )
     }
 
-    /// Tells the agent that we are here, for as long as the answer lives.
+    /// Attaches this reader, so that the agent retains unread output until the returned guard is
+    /// dropped.
     pub(crate) fn attach(&self, streams: &'static [LogStream]) -> AttachGuard {
         let reader = self.clone();
         AttachGuard(tokio::spawn(async move {
             let mut backoff = RETRY_BACKOFF[0];
             loop {
-                // Ends when the agent does, and before the task has a sandbox.
+                // Reconnect: the request ends when the agent stops, and fails until the task has a
+                // sandbox.
                 if reader.attach_once(streams).await.is_ok() {
                     backoff = RETRY_BACKOFF[0];
                 }
@@ -313,7 +317,7 @@ impl TaskLogReader {
         query
     }
 
-    /// Asks the agent, or a master where the agent cannot be reached.
+    /// Sends a request to the agent, falling back to a master as proxy if the connection fails.
     async fn request(
         &self,
         path: &str,
@@ -334,7 +338,7 @@ impl TaskLogReader {
         }
         let path = format!("/tepui/v1/agents/{}{path}", inner.location.agent);
         let response = inner.api.read(&path, &query, "*/*", timeout).await;
-        // A master's own words are about the way, and not about the task.
+        // A response from the master itself describes a proxy failure, not the task.
         let response = response
             .ok()
             .filter(|it| it.headers().contains_key(AGENT_HEADER));
@@ -349,10 +353,11 @@ impl TaskLogReader {
         }
     }
 
-    /// Goes to where the last so many lines of a stream begin, as far as they are still there.
+    /// Seeks to the start of the last `lines` lines of a stream, or as far back as output is
+    /// available.
     ///
     /// # Errors
-    /// As [`Source::copy`].
+    /// See [`TaskLogReader::copy`].
     pub(crate) async fn seek_to_last_lines(&self, stream: LogStream, lines: usize) -> Result<()> {
         let mut bytes = ESTIMATED_LINE_BYTES.saturating_mul((lines as u64).saturating_add(1));
         loop {
@@ -374,11 +379,11 @@ impl TaskLogReader {
         }
     }
 
-    /// Copies a stream until the task has ended, or to where it ends now if `follow` is false.
-    /// The answer is how many bytes were gone before they could be read.
+    /// Copies a stream until the task terminates or, if `follow` is false, up to its current end.
+    /// Returns the number of bytes that were rotated away before they could be read.
     ///
     /// # Errors
-    /// Our own output cannot be written, or the agent does not let us read.
+    /// Writing to the sink fails, or the agent denies access or stays unreachable.
     pub(crate) async fn copy(
         &self,
         stream: LogStream,
@@ -391,7 +396,7 @@ impl TaskLogReader {
         let mut initial_end = None;
         let mut pending = Bytes::new();
         loop {
-            // The next piece comes while the last one is written.
+            // Fetch the next chunk while the previous one is being written.
             let write_task = write_to_sink(sink, std::mem::take(&mut pending));
             let ((), chunk) = tokio::try_join!(write_task, self.next_chunk(stream, from, follow))?;
             let Some(chunk) = chunk else {
@@ -414,7 +419,8 @@ impl TaskLogReader {
         }
     }
 
-    /// The next bytes of a stream, or news; `None` when there never was anything.
+    /// Fetches the next chunk of a stream, which may be empty. Returns `None` if the task has no
+    /// output on the agent.
     async fn next_chunk(
         &self,
         stream: LogStream,
@@ -435,7 +441,8 @@ impl TaskLogReader {
         self.fetch_output(&params, follow).await
     }
 
-    /// The answer to one question, which begins with the streams that are meant; `None` when there never was anything.
+    /// Requests output from the agent, with retries. The first of `params` must select the streams.
+    /// Returns `None` if the task has no output on the agent.
     async fn fetch_output(
         &self,
         params: &[(&str, &str)],
@@ -452,7 +459,7 @@ impl TaskLogReader {
             let response = self.request("/tepui/v1/output", &extra_params, REQUEST_TIMEOUT);
             let failure = match response.await {
                 Ok(response) if response.status() == StatusCode::NOT_FOUND => {
-                    // Its sandbox is about to be made, unless the task is over.
+                    // Unless the task has terminated, its sandbox is about to be created.
                     if terminated || !follow {
                         return Ok(None);
                     }
@@ -500,7 +507,8 @@ impl TaskLogReader {
         }
     }
 
-    /// Whether the masters have given the task up, or heard of its end, while its agent says nothing.
+    /// Returns whether the master reports the task as terminal. Used while the agent is
+    /// unreachable.
     async fn is_task_terminated(&self) -> bool {
         let inner = &self.inner;
         let (framework, id) = (quote_value(&inner.framework), quote_value(&inner.executor));
@@ -547,9 +555,10 @@ impl TaskLogReader {
     }
 }
 
-/// Where the last so many lines begin; `None` when there may be more of them before `data`.
+/// Returns the offset at which the last `lines` lines start, or `None` if they may start before
+/// `data`.
 fn find_last_lines(data: &[u8], lines: usize) -> Option<usize> {
-    // The last line break ends a line, and begins none.
+    // A trailing newline ends the last line and does not start another.
     let trimmed = data.strip_suffix(b"\n").unwrap_or(data);
     let breaks = trimmed
         .iter()
@@ -562,13 +571,13 @@ fn find_last_lines(data: &[u8], lines: usize) -> Option<usize> {
     }
 }
 
-/// Whether the agent does not admit the account: no use in asking again.
+/// Returns whether the agent rejected the credentials, so that a retry would fail too.
 fn is_unauthorized(error: &anyhow::Error) -> bool {
     let error = error.downcast_ref::<Error>();
     error.is_some_and(Error::is_unauthorized)
 }
 
-/// A connection by which the agent knows that we read.
+/// Keeps a reader attached to the agent until dropped.
 #[derive(Debug)]
 pub(crate) struct AttachGuard(JoinHandle<()>);
 
@@ -578,12 +587,12 @@ impl Drop for AttachGuard {
     }
 }
 
-/// A name for a reader that nobody else has.
+/// Generates a unique reader ID.
 pub(crate) fn new_reader_id() -> String {
     format!("reader-{}", uuid::Uuid::new_v4().simple())
 }
 
-/// Says that something is missing.
+/// Warns on standard error if output was lost.
 pub(crate) fn report_lost(stream: LogStream, bytes: u64) {
     if bytes > 0 {
         let name = stream.name();
@@ -593,7 +602,7 @@ pub(crate) fn report_lost(stream: LogStream, bytes: u64) {
     }
 }
 
-/// Writes where that may take as long as it likes.
+/// Writes `data` to the sink without blocking the async runtime.
 async fn write_to_sink(sink: &mut LogDestination, data: Bytes) -> Result<()> {
     if data.is_empty() {
         return Ok(());
@@ -609,7 +618,8 @@ async fn write_to_sink(sink: &mut LogDestination, data: Bytes) -> Result<()> {
     write_stdio(stream, data).await
 }
 
-/// Writes to a stream of ours, in one piece.
+/// Writes `data` to this process's stdout or stderr while holding the stream's lock, so that tasks
+/// do not interleave.
 async fn write_stdio(stream: LogStream, data: Bytes) -> Result<()> {
     let write_task = tokio::task::spawn_blocking(move || {
         let mut stdio: Box<dyn Write> = match stream {
@@ -623,10 +633,10 @@ async fn write_stdio(stream: LogStream, data: Bytes) -> Result<()> {
 }
 
 impl LogDestination {
-    /// Writes what waits for the end of its line.
+    /// Flushes a buffered partial line.
     ///
     /// # Errors
-    /// Our own output cannot be written.
+    /// Writing to stdout or stderr fails.
     pub(crate) async fn finish(&mut self) -> Result<()> {
         match self {
             LogDestination::Prefixed(stream, prefixer) => {

@@ -1,4 +1,5 @@
-//! From fork to exec: what the task's first process does to itself.
+//! Setup of the task's main process between fork and exec: cgroups, mounts, stdio, rlimits and
+//! user.
 
 use crate::{
     protocol::{BindMount, ShimSpec},
@@ -16,21 +17,22 @@ use std::{
 };
 
 unsafe extern "C" {
-    /// The environment that `execvp` passes on and looks `PATH` up in.
+    /// The environment that `execvp` passes to the program and reads `PATH` from.
     static mut environ: *const *const c_char;
 }
 
-/// A number names a descriptor of this process there.
+/// Directory in which each open file descriptor of this process is named by its number.
 const PROC_SELF_FD: &CStr = c"/proc/self/fd";
 
-/// Where the three standard descriptors come from.
+/// The file descriptors that become the task's stdin, stdout and stderr.
 pub struct StdioFds {
     pub stdin: RawFd,
     pub stdout: RawFd,
     pub stderr: RawFd,
 }
 
-/// The task's cgroups, open: while paths lead where we mean. The failure is as that of [`become_task`].
+/// Opens the files through which a process joins the task's cgroups. Must be called before the
+/// task's mounts can redirect these paths. Errors have the same form as in [`exec_task`].
 pub fn open_cgroups(spec: &ShimSpec<'_>) -> Result<Vec<OwnedFd>, (String, io::Error)> {
     let open = |file: &&CStr| {
         let result = sys::openat(libc::AT_FDCWD, file, libc::O_WRONLY, 0);
@@ -44,10 +46,11 @@ pub fn open_cgroups(spec: &ShimSpec<'_>) -> Result<Vec<OwnedFd>, (String, io::Er
     spec.cgroups.iter().map(open).collect()
 }
 
-/// Moves this process into cgroups: before all else, for what follows is the task's and not ours.
+/// Moves this process into the cgroups. Called first, so that all later work is charged to the task
+/// and not to the shim.
 pub fn join_cgroups(cgroups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
     cgroups.iter().try_for_each(|file| {
-        // "0" is the writer itself.
+        // "0" stands for the writing process.
         let result = sys::write(file.as_raw_fd(), b"0");
         result
             .map(drop)
@@ -55,15 +58,16 @@ pub fn join_cgroups(cgroups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
     })
 }
 
-/// Sees to it that no program runs with more rights than its caller's: `su` would believe an `/etc/shadow`
-/// of the task's.
+/// Sets `no_new_privs`, so that no program runs with more privileges than its caller. Otherwise
+/// `su` would trust an `/etc/shadow` supplied by the task.
 pub fn set_no_new_privs() -> io::Result<()> {
-    // SAFETY: a plain system call.
+    // SAFETY: the call takes no pointers.
     sys::check_errno(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }).map(drop)
 }
 
-/// Prepares the process, and executes as long as `parent` lives, if there is one to live with. Returns only on failure,
-/// with the step that failed.
+/// Sets up this process and executes the task's program. If `parent` is given, fails unless that
+/// process is still the parent. Returns only on failure, with a description of the failed step and
+/// its error.
 pub fn exec_task(
     spec: &ShimSpec<'_>,
     stdio: &StdioFds,
@@ -77,37 +81,39 @@ pub fn exec_task(
 
 enum Never {}
 
-/// The folder to work in. A task can have others mounted over those above it, with links that lead where its user
-/// may not go: so it is found before, and has to be the same behind the mounts.
+/// A working directory that is verified after mounting. A task can mount volumes over the
+/// directory's ancestors, with symlinks to paths that its user may not access. The directory is
+/// therefore resolved before the mounts, and must be the same one after them.
 pub struct WorkingDir<'a> {
     path: &'a CStr,
     id: FileId,
 }
 
-/// Device and inode.
+/// Device and inode number of a file.
 pub type FileId = (u64, u64);
 
-/// Which file or folder that is.
+/// Returns the device and inode number of an open file or directory.
 pub fn file_id(file: &impl AsRawFd) -> io::Result<FileId> {
     let stat = sys::fstat(file)?;
     Ok((stat.st_dev, stat.st_ino))
 }
 
 impl WorkingDir<'_> {
-    /// Finds it where paths are the machine's. The failure is as that of [`become_task`].
+    /// Resolves the directory; must be called in the host's mount namespace. Errors have the same
+    /// form as in [`exec_task`].
     pub fn resolve(path: &CStr) -> Result<WorkingDir<'_>, (String, io::Error)> {
         let (_, id) = open_dir(path)?;
         Ok(WorkingDir { path, id })
     }
 
-    /// Makes it the working directory.
+    /// Changes to the directory, provided that its path still leads to the same inode.
     pub fn enter(&self) -> Result<(), (String, io::Error)> {
         let (dir, id) = open_dir(self.path)?;
         if id != self.id {
             let error = io::Error::other("another directory is mounted over it");
             return Err(chdir_error(self.path, error));
         }
-        // SAFETY: an open descriptor.
+        // SAFETY: the descriptor is open.
         let result = sys::check_errno(unsafe { libc::fchdir(dir.as_raw_fd()) });
         result
             .map(drop)
@@ -140,11 +146,11 @@ fn setup_and_exec(
     }
 
     if let Some(score) = spec.oom_score_adj {
-        // Best effort: lowering needs a privilege that not every agent has. Before the mounts: one of them
-        // may cover `/proc`.
+        // Best effort: lowering the score needs a privilege that not every agent has. Done before
+        // mounting, because a volume may hide `/proc`.
         let _ = std::fs::write("/proc/self/oom_score_adj", score.to_bytes());
     }
-    // Only a volume can lead its path elsewhere.
+    // Only a volume can redirect the path of the working directory.
     let cwd_to_verify = spec.cwd.filter(|_| !spec.binds.is_empty());
     let working_dir = cwd_to_verify.map(WorkingDir::resolve).transpose()?;
     if spec.mount_namespace {
@@ -154,13 +160,14 @@ fn setup_and_exec(
         .into_iter()
         .enumerate()
     {
-        // SAFETY: both are open descriptors. The sources are above 2 (see `above_standard`),
-        // so none is overwritten before it was used.
+        // SAFETY: both are open descriptors. The sources are above 2 (see `move_above_stdio`), so
+        // none is overwritten before it is used.
         sys::check_errno(unsafe { libc::dup2(source, target as RawFd) })
             .map_err(failed_step("cannot redirect stdio"))?;
     }
     if spec.tty.is_some() {
-        // SAFETY: a plain system call. The session is new and has no other terminal.
+        // SAFETY: the call takes no pointers. The session is new and has no controlling terminal
+        // yet.
         sys::check_errno(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) })
             .map_err(failed_step("cannot set the controlling terminal"))?;
     }
@@ -169,18 +176,19 @@ fn setup_and_exec(
         (None, Some(path)) => sys::trampoline(path).map_err(|error| chdir_error(path, error))?,
         (None, None) => {}
     }
-    // Behind all that opens files, of which the task may have few.
+    // Set after all steps that open files, because the task's open-file limit may be low.
     for limit in &spec.rlimits {
         let value = libc::rlimit {
             rlim_cur: limit.soft,
             rlim_max: limit.hard,
         };
-        // SAFETY: `value` is a valid rlimit; the kernel refuses unknown resources.
+        // SAFETY: `value` is a valid rlimit; the kernel rejects unknown resources.
         sys::check_errno(unsafe { libc::setrlimit(limit.resource as _, &value) })
             .map_err(|error| (format!("cannot set rlimit {}", limit.resource), error))?;
     }
     if let Some((uid, gid)) = spec.user {
-        // SAFETY: the slice is valid for its length. Groups go first, while we still may.
+        // SAFETY: the slice is valid for its length. Groups are set first, because `setuid` drops
+        // the privilege to do so.
         unsafe {
             sys::check_errno(libc::setgroups(spec.groups.len(), spec.groups.as_ptr()))
                 .and_then(|_| sys::check_errno(libc::setgid(gid)))
@@ -188,15 +196,16 @@ fn setup_and_exec(
                 .map_err(|error| (format!("cannot switch to user {uid}:{gid}"), error))?;
         }
     }
-    // SAFETY: plain system calls. The death signal is set after the change of user, which
-    // clears it; the parent may have died before, then nobody would be told.
+    // SAFETY: the calls take no pointers. The parent-death signal is set after switching users,
+    // which clears it. A parent that has already died triggers no signal; that is checked below.
     unsafe {
         libc::umask(0o022);
         sys::check_errno(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))
             .map_err(failed_step("cannot set the parent-death signal"))?;
     }
-    // Who covers files of the machine for himself alone must not run programs of root's that read them. And without mounts
-    // of its own a task sees what others, who are root in their containers, have made programs of root's.
+    // A task that mounts over host files in its own namespace must not run setuid-root programs
+    // that read them. A task without a mount namespace can see setuid-root programs created by
+    // tasks that are root in their containers.
     let mounts_over_host_path = spec
         .binds
         .iter()
@@ -204,7 +213,8 @@ fn setup_and_exec(
     if !runs_as_root(spec) && (mounts_over_host_path || !spec.mount_namespace) {
         set_no_new_privs().map_err(failed_step("cannot set no_new_privs"))?;
     }
-    // SAFETY: a plain system call. Of who died before the death signal was set nobody tells us.
+    // SAFETY: the call takes no pointers. Detects a parent that died before the parent-death signal
+    // was set.
     if parent.is_some_and(|it| it != unsafe { libc::getppid() }) {
         return Err((
             "the shim exited before the task started".into(),
@@ -215,20 +225,22 @@ fn setup_and_exec(
     Err(exec_program(spec))
 }
 
-/// Whether the task runs with all rights that we have.
+/// Returns whether the task keeps all of the shim's privileges: it runs as root or as the shim's
+/// user.
 pub fn runs_as_root(spec: &ShimSpec<'_>) -> bool {
     spec.user.is_none_or(|(uid, _)| uid == 0)
 }
 
-/// Whether a path is in a folder of the task's own: one in which [`sys::find`] follows no link, and that it does not
-/// leave again.
+/// Returns whether a path is inside a task-writable directory, where [`sys::open_mount_path`]
+/// follows no symlinks, and does not leave it through `..`.
 fn is_in_task_writable_dir(path: &CStr, spec: &ShimSpec<'_>) -> bool {
     let matched = sys::innermost_dir(path, &spec.task_writable_dirs);
     matched.is_some_and(|(_, rest)| rest.split(|it| *it == b'/').all(|it| it != b".."))
 }
 
-/// Whether a program takes the place of its shell. Then the shim leads the session, as the shell would: programs call
-/// `setsid`, which no leader may. Only an init can do so, whom the signals to its group do not reach.
+/// Returns whether the program is executed directly instead of through a shell. The shim then leads
+/// the session, as the shell would, because programs call `setsid`, which fails in a leader. This
+/// requires the shim to be an init process, which is immune to signals sent to its process group.
 pub fn bypasses_shell(spec: &ShimSpec<'_>) -> bool {
     !spec.direct_argv.is_empty()
         && spec.pid_namespace
@@ -237,7 +249,7 @@ pub fn bypasses_shell(spec: &ShimSpec<'_>) -> bool {
         && spec.env.iter().all(|it| is_preserved_by_shell(it))
 }
 
-/// Whether a shell hands a variable on to its programs as it is.
+/// Returns whether a shell would pass this `NAME=value` variable to its children unchanged.
 fn is_preserved_by_shell(variable: &CStr) -> bool {
     let name = variable
         .to_bytes()
@@ -264,8 +276,9 @@ fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
     let run = |program: &CStr, arguments: &[&CStr], environment: &[&CStr]| {
         let arguments = to_pointers(arguments);
         let environment = to_pointers(environment);
-        // SAFETY: both arrays end in NULL and live until exec; nobody else reads `environ` meanwhile. In memory that
-        // the shim has as well (`sys::spawn`), it is left with theirs, which never goes.
+        // SAFETY: both arrays are NULL-terminated and live until exec; nothing else reads `environ`
+        // meanwhile. If memory is shared with the shim (`sys::vfork_spawn`), the shim is left with
+        // the task's environment, so the array is leaked.
         unsafe {
             environ = environment.leak().as_ptr();
             libc::execvp(program.as_ptr(), arguments.as_ptr());
@@ -275,17 +288,17 @@ fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
         && bypasses_shell(spec)
         && let Ok(pwd) = std::env::current_dir()
     {
-        // The one thing that the shell adds.
+        // `PWD` is the only variable that the shell would add.
         let pwd = [b"PWD=", pwd.as_os_str().as_bytes()].concat();
         let pwd = CString::new(pwd).unwrap_or_default();
         let environment: Vec<&CStr> = spec.env.iter().copied().chain([&*pwd]).collect();
         run(first, &spec.direct_argv, &environment);
-        // The shell says why there is none, in its words.
+        // The exec failed: fall back to the shell, which reports the error in its usual wording.
     }
     run(program, &spec.args, &spec.env);
     let error = io::Error::last_os_error();
     let program = program.to_string_lossy();
-    // The kernel says the same of both.
+    // The kernel returns ENOENT both for a missing program and for a missing interpreter.
     let program_exists =
         error.kind() == io::ErrorKind::NotFound && std::path::Path::new(&*program).exists();
     let qualifier = if program_exists {
@@ -296,12 +309,12 @@ fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
     (format!("cannot execute {qualifier}{program}"), error)
 }
 
-/// Enters a new mount namespace. Below a `chroot` this fails: `/` is no mount point there.
+/// Enters a new mount namespace. Fails inside a `chroot`, where `/` is not a mount point.
 pub fn unshare_mount_namespace() -> io::Result<()> {
     let null = ptr::null::<c_char>();
-    // Mounts of the host go on to appear here, ours do not appear there.
+    // Host mounts still propagate into this namespace, but not the other way around.
     let flags = libc::MS_REC | libc::MS_SLAVE;
-    // SAFETY: paths end in NUL, absent arguments are NULL, as mount allows.
+    // SAFETY: paths are NUL-terminated, and `mount` accepts NULL for the unused arguments.
     unsafe {
         sys::check_errno(libc::unshare(libc::CLONE_NEWNS))?;
         sys::check_errno(libc::mount(null, c"/".as_ptr(), null, flags, ptr::null()))?;
@@ -309,11 +322,11 @@ pub fn unshare_mount_namespace() -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts the `/proc` of this process' pid namespace.
+/// Mounts a `/proc` for the pid namespace of this process.
 pub fn mount_proc() -> io::Result<()> {
     let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
     let proc = c"proc".as_ptr();
-    // SAFETY: paths end in NUL, absent arguments are NULL, as mount allows.
+    // SAFETY: paths are NUL-terminated, and `mount` accepts NULL for the unused arguments.
     sys::check_errno(unsafe { libc::mount(proc, c"/proc".as_ptr(), proc, flags, ptr::null()) })?;
     Ok(())
 }
@@ -323,9 +336,9 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
         .map_err(|error| ("cannot create a mount namespace".to_owned(), error))?;
     for dir in spec.nosuid_dirs.iter().filter(|_| !runs_as_root(spec)) {
         match remount_nosuid_nodev(dir) {
-            // A disk that was taken out.
+            // The disk has been removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            // One that does not work keeps no task from running, and gives no rights either.
+            // A broken disk must neither block the task nor allow privilege escalation.
             Err(_) => set_no_new_privs().map_err(|error| {
                 let dir = dir.to_string_lossy();
                 (format!("cannot disable setuid programs in {dir}"), error)
@@ -334,7 +347,8 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
         }
     }
     if !spec.binds.is_empty() {
-        // One of them may cover `/proc`, and the others must not be led elsewhere by what the task has put there.
+        // Done first because a volume may hide `/proc`, and files that the task puts there must not
+        // redirect the remaining mounts.
         sys::trampoline(PROC_SELF_FD).map_err(|error| chdir_error(PROC_SELF_FD, error))?;
     }
     for bind in &spec.binds {
@@ -355,13 +369,14 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
     Ok(())
 }
 
-/// Mounts a folder at its own place, where nothing in it can give rights: who is root in a container may have put a
-/// `su` of his own there, or the disk of the machine. So it is for all that is mounted in the folder.
+/// Bind-mounts a directory onto itself with `nosuid` and `nodev`, including all submounts. A task
+/// that is root in a container may have put its own `su` there, or a device node for the host's
+/// disk.
 fn remount_nosuid_nodev(dir: &CStr) -> io::Result<()> {
     bind_mount(dir, dir)?;
     match sys::add_mount_flags_recursive(dir, libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV) {
-        // An older kernel, or a filter that does not know the call, for we may mount. What is mounted in the folder
-        // stays as it is then.
+        // `mount_setattr` is unavailable: the kernel is too old, or (since mounting is allowed) a
+        // seccomp filter does not know the call. Submounts keep their flags in this case.
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => {
             sys::add_mount_flags(dir, libc::MS_NOSUID | libc::MS_NODEV)
         }
@@ -372,13 +387,14 @@ fn remount_nosuid_nodev(dir: &CStr) -> io::Result<()> {
 fn bind_mount(from: &CStr, to: &CStr) -> io::Result<()> {
     let null = ptr::null::<c_char>();
     let flags = libc::MS_BIND | libc::MS_REC;
-    // SAFETY: paths end in NUL, absent arguments are NULL.
+    // SAFETY: paths are NUL-terminated, and unused arguments are NULL.
     sys::check_errno(unsafe { libc::mount(from.as_ptr(), to.as_ptr(), null, flags, ptr::null()) })
         .map(drop)
 }
 
-/// Finds what a task is to see elsewhere. Where it does not write itself, that has to be what its user could reach:
-/// mounted elsewhere, a file is not guarded by the folders above it any more.
+/// Opens the source of a volume. Outside the task-writable directories it is opened with the task
+/// user's permissions, because a file that is mounted elsewhere loses the protection of its parent
+/// directories.
 fn open_volume_source(path: &CStr, spec: &ShimSpec<'_>) -> io::Result<OwnedFd> {
     let open = || sys::open_mount_path(path, &spec.task_writable_dirs);
     match spec.user.filter(|_| !runs_as_root(spec)) {
@@ -389,9 +405,9 @@ fn open_volume_source(path: &CStr, spec: &ShimSpec<'_>) -> io::Result<OwnedFd> {
     }
 }
 
-/// Mounts a volume. The working directory is [`DESCRIPTORS`].
+/// Bind-mounts a volume. The working directory must be [`PROC_SELF_FD`].
 fn mount_volume(volume: &BindMount<'_>, spec: &ShimSpec<'_>) -> io::Result<()> {
-    // By descriptor: a task of the same user may swap what the names stand for.
+    // Mount by descriptor: another task of the same user could swap the files behind the paths.
     let fd_path = |fd: &OwnedFd| CString::new(fd.as_raw_fd().to_string());
     let (from, to) = (
         open_volume_source(volume.from, spec)?,
@@ -399,19 +415,19 @@ fn mount_volume(volume: &BindMount<'_>, spec: &ShimSpec<'_>) -> io::Result<()> {
     );
     bind_mount(&fd_path(&from)?, &fd_path(&to)?)?;
     if volume.read_only {
-        // The kernel takes read-only in a second step only, at what is mounted there now.
+        // A bind mount can be made read-only only by a remount, which must target the new mount.
         let mounted = sys::open_mount_path(volume.to, &spec.task_writable_dirs)?;
         sys::add_mount_flags(&fd_path(&mounted)?, libc::MS_RDONLY)?;
     }
     Ok(())
 }
 
-/// Moves a descriptor out of the way of 0, 1 and 2.
+/// Returns an equivalent file descriptor that is not 0, 1 or 2.
 pub fn move_above_stdio(fd: OwnedFd) -> io::Result<OwnedFd> {
     if fd.as_raw_fd() > 2 {
         return Ok(fd);
     }
-    // SAFETY: an open descriptor of ours; the copy is ours alone.
+    // SAFETY: `fd` is open, and the duplicate has no other owner.
     unsafe {
         let copy = sys::check_errno(libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, 3))?;
         Ok(OwnedFd::from_raw_fd(copy))

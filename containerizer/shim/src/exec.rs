@@ -1,7 +1,9 @@
-//! `tepui-shim exec`: a command beside a running task, for checks; and `probe`.
+//! `tepui-shim exec`, which runs a check command in the namespaces of a running task, and
+//! `tepui-shim probe`.
 //!
-//! The command sees the files that the task sees, and a task can put what it likes at any path there: by volumes,
-//! and in a user namespace of its own. So whatever is opened with our rights is opened [before](Entry).
+//! The command sees the task's filesystem, where the task controls every path, through volumes or a
+//! user namespace of its own. Any file that is opened with the shim's privileges is therefore
+//! opened before [`TaskNamespaces`] are entered.
 
 use crate::{
     child::{self, StdioFds, WorkingDir, file_id, move_above_stdio},
@@ -13,12 +15,12 @@ use std::{
     os::fd::{AsRawFd, FromRawFd, OwnedFd},
 };
 
-/// Exit code that says that the command could not be run; the reason is on standard output.
+/// Exit code when the command could not be run; the reason is on stdout.
 const EXIT_FAILED: i32 = 1;
 
-/// Runs the command of the spec on standard input: a length line, that many bytes, and then
-/// the pipe stays open for as long as the agent wants the command to live. Prints
-/// `status <wait status>` or `failed <text>`.
+/// Runs the command whose spec is on stdin, and prints `status <wait status>` or `failed <text>`.
+/// The input is a line with the spec's length, followed by the spec. The agent keeps the pipe open
+/// for as long as the command should run.
 pub fn run() -> i32 {
     let reply = match run_command() {
         Ok(status) => format!("status {status}\n"),
@@ -63,13 +65,14 @@ fn run_command() -> Result<i32, String> {
                 error_writer.as_raw_fd(),
                 format!("{step}: {error}").as_bytes(),
             );
-            // SAFETY: ends the child without running anything of the parent's.
+            // SAFETY: exits the child without running the parent's exit handlers.
             unsafe { libc::_exit(127) }
         }
         pid => pid,
     };
     drop(error_writer);
-    // The task may keep it from ever running: by a program on a file system that does not answer, or a signal.
+    // The task can block the exec indefinitely, with a signal or with a program on a hung
+    // filesystem.
     if !wait_readable(&error_reader) {
         sys::kill(child, libc::SIGKILL);
         return Err("canceled by the agent".into());
@@ -81,8 +84,8 @@ fn run_command() -> Result<i32, String> {
         return Err(String::from_utf8_lossy(&message[..length]).into_owned());
     }
     let exited = wait_for_exit(child, &signals);
-    // What the command left running in its process group goes with it. Before the command is reaped: its number could
-    // be another group's after that.
+    // Kill any processes left in the command's process group. This must happen before the command
+    // is reaped; afterwards its id could be reused by another group.
     sys::kill(-child, libc::SIGKILL);
     let status = sys::wait(child).map_err(|error| format!("wait: {error}"))?;
     exited
@@ -90,7 +93,7 @@ fn run_command() -> Result<i32, String> {
         .ok_or_else(|| "canceled by the agent".into())
 }
 
-/// Waits until there is something to read, or the end of it; `false` when standard input ends before.
+/// Waits until the pipe is readable or at EOF. Returns `false` if stdin is closed first.
 fn wait_readable(pipe: &OwnedFd) -> bool {
     let mut poll_fds = [pipe.as_raw_fd(), 0].map(|fd| libc::pollfd {
         fd,
@@ -103,7 +106,8 @@ fn wait_readable(pipe: &OwnedFd) -> bool {
     poll_fds[0].revents != 0
 }
 
-/// Waits for the end of the child, or of standard input. Whether it was the child's.
+/// Waits until the child exits, stdin is closed or a signal arrives. Returns whether the child
+/// exited.
 fn wait_for_exit(child: libc::pid_t, signals: &OwnedFd) -> bool {
     loop {
         let mut poll_fds = [signals.as_raw_fd(), 0].map(|fd| libc::pollfd {
@@ -151,11 +155,11 @@ fn read_spec() -> io::Result<Vec<u8>> {
     Ok(spec)
 }
 
-/// The way into the pid and mount namespaces of a process.
+/// Open handles to the pid and mount namespaces of a task's process.
 struct TaskNamespaces {
     pid_ns: File,
     mount_ns: File,
-    /// Whether programs there may not give their callers more rights.
+    /// Whether commands in these namespaces must run with `no_new_privs`.
     no_new_privs: bool,
 }
 
@@ -171,20 +175,22 @@ impl TaskNamespaces {
                 || !is_owned_by_own_user_ns(&mount_ns)?,
             mount_ns,
         };
-        // Looked at last: then all of these were of the process that is meant, and no later one of its number.
+        // Checked last, to prove that all files above belong to the intended process and the pid
+        // has not been reused.
         match start_time.is_none_or(|it| sys::start_time(pid as libc::pid_t) == Some(it)) {
             true => Ok(namespaces),
             false => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    /// Enters; children are born in the pid namespace. That leaves us in the root of these mounts.
+    /// Enters the namespaces. The pid namespace applies only to children, and the working directory
+    /// becomes the root of the mount namespace.
     fn enter(self) -> io::Result<()> {
         for (namespace, kind) in [
             (self.pid_ns, libc::CLONE_NEWPID),
             (self.mount_ns, libc::CLONE_NEWNS),
         ] {
-            // SAFETY: an open descriptor of a namespace.
+            // SAFETY: the descriptor is an open namespace file.
             sys::check_errno(unsafe { libc::setns(namespace.as_raw_fd(), kind) })?;
         }
         match self.no_new_privs {
@@ -194,36 +200,39 @@ impl TaskNamespaces {
     }
 }
 
-/// The kernel's request for the user namespace that owns another one, which the `libc` crate lacks.
+/// The ioctl that returns the user namespace owning a namespace; missing from the `libc` crate.
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
 
-/// Whether a namespace belongs to the users that we know: who is root in one of his own may mount in his.
+/// Returns whether a namespace is owned by the shim's user namespace. A task that is root in its
+/// own user namespace can mount anything in the namespaces that it owns.
 fn is_owned_by_own_user_ns(namespace: &File) -> io::Result<bool> {
-    // SAFETY: an open descriptor; the answer is one that is ours alone.
+    // SAFETY: the descriptor is open, and the returned one has no other owner.
     let owner = unsafe {
         let owner = libc::ioctl(namespace.as_raw_fd(), NS_GET_USERNS);
         match sys::check_errno(owner) {
             Ok(owner) => OwnedFd::from_raw_fd(owner),
-            // It is none of ours and of those below it, or the kernel is older than 4.9.
+            // The owner is neither this user namespace nor a descendant, or the kernel is older
+            // than 4.9.
             Err(_) => return Ok(false),
         }
     };
     Ok(file_id(&owner)? == file_id(&File::open("/proc/self/ns/user")?)?)
 }
 
-/// Prints which namespaces can be made here, found out by doing for each what a task does.
+/// Prints which namespaces can be created on this host, by trying the same steps as a task launch.
 pub fn probe_namespaces() -> i32 {
     let mut supported = String::new();
-    // In a child each, since the process that tried may not try again.
+    // Each attempt runs in its own child, because a process cannot repeat it.
     if succeeds_in_child(sys::fork, || child::unshare_mount_namespace().is_ok()) {
         supported.push_str("mount");
-        // A pid namespace is of use only with a /proc of its own.
+        // A pid namespace is useful only with its own /proc.
         let can_mount_proc = || {
             child::unshare_mount_namespace()
                 .and_then(|()| child::mount_proc())
                 .is_ok()
         };
-        // Forked as shims are: a filter may refuse this and nothing else that makes namespaces.
+        // Fork the same way as for shims: a seccomp filter may reject `clone3` but allow other
+        // calls that create namespaces.
         if succeeds_in_child(sys::fork_into_pid_namespace, can_mount_proc) {
             supported.push_str(" pid");
         }
@@ -234,7 +243,7 @@ pub fn probe_namespaces() -> i32 {
 
 fn succeeds_in_child(fork: fn() -> io::Result<libc::pid_t>, test: impl FnOnce() -> bool) -> bool {
     match fork() {
-        // SAFETY: ends the child at once.
+        // SAFETY: exits the child immediately.
         Ok(0) => unsafe { libc::_exit(i32::from(!test())) },
         Ok(pid) => sys::wait(pid).is_ok_and(|status| status == 0),
         Err(_) => false,

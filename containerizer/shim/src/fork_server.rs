@@ -1,15 +1,17 @@
-//! `tepui-shim ready`: waits for tasks, and forks a shim for each.
+//! `tepui-shim ready`: the fork server, which forks a shim for each task.
 //!
-//! To start a program takes longer than all that a shim does for a short task, so it is done once. The
-//! agent holds the other end of standard input, a socket of packets. Each of them is the path of a
-//! container's folder, with [`INIT`] behind it if the shim is to be the init of a pid namespace, and brings two
-//! descriptors: the folder itself, and a socket of packets for
-//! what the agent and this one shim have to say to each other, see [`protocol`](crate::protocol). The
-//! shim begins: it is there, with a descriptor by which it can be killed. Only then it is told what to
-//! run, so that an order which waits here when everybody dies can never become a task.
+//! Executing a program takes longer than all of a shim's work for a short task, so it is done only
+//! once. Stdin is a packet socket connected to the agent. Each request is the path of a container's
+//! runtime directory, followed by [`INIT_SUFFIX`] if the shim is to be the init of a new pid
+//! namespace. It carries two descriptors: that directory, and a packet socket between the agent and
+//! the new shim (see [`protocol`](crate::protocol)).
 //!
-//! A shim that is forked shows itself as `tepui-shim run FOLDER`: agents look for that when the
-//! folder is gone. This process ends when the agent has gone; its shims live on.
+//! The shim sends the first message, with a pidfd through which it can be killed. Only then does
+//! the agent send the spec, so a request that is still queued here when the agent dies can never
+//! start a task.
+//!
+//! A forked shim sets its process title to `tepui-shim run DIR`, by which the agent finds it if the
+//! directory is gone. The fork server exits when the agent does; its shims keep running.
 
 use crate::{
     child::move_above_stdio,
@@ -23,22 +25,22 @@ use std::{
     os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd},
 };
 
-/// Longest order: a path, as the kernel has it, and what is behind it.
+/// Maximum length of a request: a path of `PATH_MAX` bytes plus the suffix.
 const MAX_REQUEST_LEN: usize = 4096 + INIT_SUFFIX.len();
 
-/// Behind the path in an order.
+/// Follows the path in a request for a new pid namespace.
 const INIT_SUFFIX: &[u8] = b"\0init";
 
-/// Bytes of a spec that come in one packet: no less than the agent sends.
+/// Maximum number of spec bytes per packet; at least as many as the agent sends.
 const MAX_PACKET_LEN: usize = 16 << 10;
 
-/// Last record of a spec, with the end of the one before.
+/// The last record of a spec, preceded by the terminator of the previous record.
 const SPEC_END: &[u8] = b"\0end\0";
 
-/// What a shim says first.
+/// The first message from a forked shim.
 const FORKED_REPLY: &[u8] = b"forked\n";
 
-/// Forks shims until the agent has gone.
+/// Forks a shim for each request until the agent closes the socket.
 pub fn run() -> i32 {
     let Ok(requests) = init_server() else {
         return 1;
@@ -71,7 +73,8 @@ pub fn run() -> i32 {
                     title.set(path.as_bytes());
                 }
                 let exit_code = run_shim(&ContainerDir { path, fd: dir_fd }, agent);
-                // SAFETY: ends the process. Nothing waits in a buffer, and to clean up what goes anyway costs.
+                // SAFETY: exits the process. No output is buffered, and cleanup would only cost
+                // time.
                 unsafe { libc::_exit(exit_code) }
             }
             Ok(_) => {}
@@ -83,26 +86,27 @@ pub fn run() -> i32 {
     }
 }
 
-/// Moves the socket out of the way of the standard descriptors, and sets what all shims begin with.
+/// Moves the request socket off stdin, and sets up the process state that all shims inherit.
 fn init_server() -> io::Result<OwnedFd> {
     sys::block_signals();
-    // SAFETY: plain system calls, and standard input is ours alone. What is meant for the agent's terminal
-    // is not meant for shims. Nobody waits for them, so the kernel has to keep nothing of them.
+    // SAFETY: the calls take no pointers, and stdin has no other owner. The new session shields
+    // shims from signals for the agent's terminal. Shims are never waited for, so ignoring SIGCHLD
+    // avoids zombies.
     let input = unsafe {
         libc::setsid();
         libc::signal(libc::SIGCHLD, libc::SIG_IGN);
         OwnedFd::from_raw_fd(0)
     };
     let requests = move_above_stdio(input)?;
-    // It becomes standard input, as the lowest that is free.
+    // Becomes stdin, since 0 is the lowest free descriptor.
     let null = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDWR, 0)?;
     let _ = null.into_raw_fd();
     Ok(requests)
 }
 
-/// What a forked shim does with its life.
+/// Main function of a forked shim: receives the spec and runs the task. Returns the exit code.
 fn run_shim(container_dir: &ContainerDir, agent: OwnedFd) -> i32 {
-    // SAFETY: a plain system call. The task is waited for.
+    // SAFETY: the call takes no pointers. The default disposition is needed to wait for the task.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
     let pidfd = sys::pidfd_open(std::process::id() as libc::pid_t);
     let greeting = match &pidfd {
@@ -119,38 +123,39 @@ fn run_shim(container_dir: &ContainerDir, agent: OwnedFd) -> i32 {
         let previous_len = spec.len();
         let received = packets::receive(agent.as_raw_fd(), &mut spec, MAX_PACKET_LEN);
         if received.is_err() || spec.len() == previous_len {
-            // The agent has died: the next one begins anew.
+            // The agent has died; the next one starts the launch over.
             return 1;
         }
     }
     let mut agent = Some(agent);
     supervise::run_task(container_dir, &spec, |reply| {
-        // There is one answer.
+        // Only one reply is sent.
         if let Some(agent) = agent.take() {
             let _ = packets::send(agent.as_raw_fd(), reply.as_bytes(), None);
         }
     })
 }
 
-/// The command line of this process, as others see it.
+/// The command line of this process, as shown in `/proc/<pid>/cmdline`.
 struct ProcessTitle<'a>(&'a mut [u8]);
 
 impl ProcessTitle<'_> {
     fn current() -> Option<ProcessTitle<'static>> {
         let (address, length) = sys::argv_range()?;
-        // SAFETY: the kernel has put the arguments there for as long as the process lives, and `main`
-        // works with copies.
+        // SAFETY: the argument memory is valid for the lifetime of the process, and `main` uses
+        // only copies of it.
         let bytes = unsafe { std::slice::from_raw_parts_mut(address as *mut u8, length) };
         Some(ProcessTitle(bytes))
     }
 
-    /// Becomes `tepui-shim run FOLDER`. The agent has left room for the folder.
+    /// Sets the title to `tepui-shim run DIR`. The agent reserves the space with a padding
+    /// argument.
     fn set(&mut self, dir: &[u8]) {
         let program_len = self.0.iter().position(|it| *it == 0).unwrap_or_default();
         let rest = &mut self.0[program_len..];
         rest.fill(0);
         let arguments = [b"\0run\0", dir].concat();
-        // The last byte stays a NUL.
+        // Keep the final NUL.
         let length = arguments.len().min(rest.len().saturating_sub(1));
         rest[..length].copy_from_slice(&arguments[..length]);
     }

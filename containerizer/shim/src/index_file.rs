@@ -1,5 +1,5 @@
-//! A file of the sandbox with a line for each of many moments, for who reads the task's output. It is bounded: when
-//! there are too many lines, half of the older ones go.
+//! Size-limited index files in the sandbox, used by readers of the task's output. Each line holds
+//! two numbers. When the file is full, every second one of the older lines is dropped.
 
 use crate::sys;
 use std::{
@@ -12,26 +12,26 @@ use std::{
     },
 };
 
-/// Lines at most: some 100 KB.
+/// Maximum number of lines, about 100 KB.
 pub const MAX_LINES: usize = 4096;
 
-/// Bytes of a line, with two numbers.
+/// Maximum length of a line of two numbers, in bytes.
 const MAX_LINE_LEN: usize = 48;
 
-/// The lines of one file, which is made for the first of them.
+/// An index file, created when its first line is appended.
 pub struct IndexFile {
     name: CString,
     temp_name: CString,
     file: Option<File>,
     line_count: usize,
-    /// Of so many newest lines none goes.
+    /// Number of newest lines that downsampling never drops.
     keep_newest: usize,
 }
 
 impl IndexFile {
-    /// Of a stream that begins.
+    /// Creates an empty index for a new stream.
     pub fn new(name: &CStr, keep_newest: usize) -> IndexFile {
-        // Neither has a NUL.
+        // Cannot fail: neither part contains a NUL.
         let temp_name = CString::new([name.to_bytes(), b".tmp"].concat());
         IndexFile {
             name: name.to_owned(),
@@ -42,7 +42,7 @@ impl IndexFile {
         }
     }
 
-    /// Adds a line of two numbers. The answer is whether others had to go for it.
+    /// Appends a line of two numbers. Returns whether the file had to be downsampled first.
     pub fn append(&mut self, dir: RawFd, first: u64, second: u64) -> io::Result<bool> {
         let is_full = self.line_count >= MAX_LINES;
         if is_full {
@@ -60,11 +60,12 @@ impl IndexFile {
         Ok(is_full)
     }
 
-    /// Keeps every second line, and the newest.
+    /// Drops every second line, except among the newest `keep_newest` lines.
     fn downsample(&mut self, dir: RawFd) -> io::Result<()> {
-        // Never by its name: root in a container can put a device there, and we may open any.
+        // Never reopen by name: a task that is root in its container could put a device node there,
+        // and the shim is allowed to open any device.
         let old = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        // The task may have written to it: no more is read than we would have written.
+        // The task may have appended to the file, so read no more than the shim could have written.
         let mut buffer = vec![0; MAX_LINES * MAX_LINE_LEN];
         let mut length = 0;
         while let count @ 1.. = old.read_at(&mut buffer[length..], length as u64)? {
@@ -79,7 +80,7 @@ impl IndexFile {
         let new = replace_file(dir, &self.temp_name)?;
         sys::write(new.as_raw_fd(), &retained.concat())?;
         let (from, to) = (self.temp_name.as_ptr(), self.name.as_ptr());
-        // SAFETY: both names end in NUL.
+        // SAFETY: both names are NUL-terminated.
         sys::check_errno(unsafe { libc::renameat(dir, from, dir, to) })?;
         self.line_count = retained.len();
         self.file = Some(new);
@@ -87,9 +88,9 @@ impl IndexFile {
     }
 }
 
-/// A file of ours in the place of whatever has that name.
+/// Creates a new file, unlinking any existing one with that name.
 fn replace_file(dir: RawFd, name: &CStr) -> io::Result<File> {
-    // SAFETY: the name ends in NUL. Mostly there is nothing.
+    // SAFETY: the name is NUL-terminated. Usually there is nothing to unlink.
     unsafe { libc::unlinkat(dir, name.as_ptr(), 0) };
     let flags = libc::O_RDWR | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
     sys::openat(dir, name, flags, 0o644).map(File::from)

@@ -1,9 +1,11 @@
-//! In which order the task wrote to its two streams: `output.order` has a line `<position in stdout> <position in stderr>`
-//! for each time that something comes to stdout after something came to stderr. So between two lines all that came to
-//! stdout came first.
+//! Records the order in which the task wrote to stdout and stderr.
 //!
-//! What comes to both between two looks at the pipes has no order that anybody could know. A task that writes to one
-//! stream alone has no such file.
+//! `output.order` gets a line `<position in stdout> <position in stderr>` whenever a write to
+//! stdout follows a write to stderr. Between two lines, all stdout output therefore precedes all
+//! stderr output.
+//!
+//! The order of output that arrives on both pipes between two polls cannot be determined. A task
+//! that writes to only one stream has no such file.
 
 use crate::{
     index_file::{IndexFile, MAX_LINES},
@@ -11,40 +13,41 @@ use crate::{
 };
 use std::os::fd::RawFd;
 
-/// What a task writes.
+/// A task's two log files and their interleaving index.
 pub struct TaskOutput {
-    /// The sandbox.
+    /// The sandbox directory.
     sandbox_fd: RawFd,
     /// `stdout` and `stderr`.
     logs: [RotatingLog; 2],
     order_index: IndexFile,
-    /// Position in stderr of the last line.
+    /// The stderr position in the last line of the index.
     indexed_stderr_position: u64,
 }
 
 impl TaskOutput {
-    /// Of a task that begins.
+    /// Creates the output of a new task.
     pub fn new(sandbox_fd: RawFd, logs: [RotatingLog; 2]) -> TaskOutput {
         TaskOutput {
             sandbox_fd,
             logs,
-            // What was written lately is what people read.
+            // Recent output is read most, so its lines are never downsampled.
             order_index: IndexFile::new(c"output.order", MAX_LINES / 4),
             indexed_stderr_position: 0,
         }
     }
 
-    /// [`Log::has_room`] of a stream, 0 being stdout.
+    /// Calls [`RotatingLog::can_write`] for a stream: 0 is stdout, 1 is stderr.
     pub fn can_write(&mut self, stream: usize, length: usize, runtime_dir_fd: RawFd) -> bool {
         self.logs[stream].can_write(length, runtime_dir_fd)
     }
 
-    /// [`Log::write`] to a stream.
+    /// Calls [`RotatingLog::write`] for a stream and updates the index.
     pub fn write(&mut self, stream: usize, bytes: &[u8], skip_rotation: bool) {
         let [stdout, stderr] = self.logs.each_ref().map(RotatingLog::position);
         if stream == 0 && stderr > self.indexed_stderr_position {
             self.indexed_stderr_position = stderr;
-            // Before what it is about, since readers look here last. Without the line they see the two in another order.
+            // Written before the output that it describes, because readers read the index last. If
+            // the write fails, they only see the streams interleaved differently.
             let _ = self.order_index.append(self.sandbox_fd, stdout, stderr);
         }
         self.logs[stream].write(bytes, skip_rotation);

@@ -1,17 +1,19 @@
-//! The task's output: from a pipe into a file of bounded size.
+//! Log rotation: copies task output from a pipe to size-limited files.
 //!
-//! The sandbox belongs to the task's user, who may put anything in the place of our files. So
-//! files are opened relative to the sandbox, links are not followed, a new file must not exist
-//! before, and when a rotation is made impossible the file is emptied instead: the bound holds
-//! in every case. A file that has another name elsewhere is not written to, and only new ones are
-//! given to the sandbox's owner: it could be anybody's.
+//! The sandbox is owned by the task's user, who can replace the log files with anything. Files are
+//! therefore opened relative to the sandbox, symlinks are not followed, and new files are created
+//! with `O_EXCL`. If the task blocks a rotation, the file is truncated instead, so the size limit
+//! always holds. A file with other hard links is never written, and only newly created files are
+//! chowned to the sandbox's owner, because an existing file could belong to any user.
 //!
-//! Every byte of a stream has a position: the first one written is byte 0, and rotations do not
-//! change that. `stdout.position` says where the current file begins, as `<inode> <position>`;
-//! it appears with the first rotation. The files before it end where the next one begins. What a
-//! reader still wants (see [`readers`]) is not rotated away: the task waits then, as it would for
-//! a pipe that nobody empties, though not for ever for everybody. So it does on a full disk, where it gives up what was read first;
-//! without a reader it goes on, and what the disk does not take is lost.
+//! Every byte of a stream has a position, counted from 0 and unaffected by rotation.
+//! `stdout.position` holds the start of the current file as `<inode> <position>`, and is created by
+//! the first rotation. Each rotated file ends where the next newer one starts.
+//!
+//! Output that a reader still needs (see [`readers`]) is not rotated away. The task blocks instead,
+//! as it would on a full pipe; only owning readers can block it indefinitely. On a full disk the
+//! task also blocks for readers, and output that has been read is deleted first. Without a reader
+//! the task continues, and output that cannot be written is lost.
 
 use crate::{
     readers::{self, WaitBudget},
@@ -24,20 +26,21 @@ use std::{
     os::fd::{AsRawFd, OwnedFd, RawFd},
 };
 
-/// A disk with less free is full. More than what can be on its way when a task ends, for whose last
-/// words nobody waits.
+/// Free space below which a disk counts as full. It exceeds the output that can be in flight when a
+/// task exits, because that final output is written without waiting.
 const MIN_FREE_BYTES: u64 = 4 << 20;
-/// Of a small disk it is this part: less than what the agent keeps free by removing old sandboxes.
+/// On a small disk the threshold is the disk size divided by this. That is less than the agent
+/// keeps free by garbage-collecting sandboxes.
 const MIN_FREE_DIVISOR: u64 = 32;
 
-/// For a file that nobody has made.
+/// Flags that create a log file and fail if the name exists.
 const CREATE_NEW_FLAGS: libc::c_int =
     libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL;
 
-/// Gives a new file to the sandbox's owner, readable as Mesos has it.
+/// Chowns a new file to the sandbox's owner and makes it world-readable, as Mesos does.
 fn chown_to_sandbox_owner(sandbox_fd: RawFd, file: &OwnedFd) {
-    // SAFETY: descriptors of ours, and a valid place for the answer. Failing only leaves the file
-    // to the agent's user.
+    // SAFETY: the descriptors are open, and `owner` is a valid output buffer. On failure the file
+    // just remains owned by the agent's user.
     unsafe {
         libc::fchmod(file.as_raw_fd(), 0o644);
         let mut owner: libc::stat = std::mem::zeroed();
@@ -47,9 +50,10 @@ fn chown_to_sandbox_owner(sandbox_fd: RawFd, file: &OwnedFd) {
     }
 }
 
-/// Opens a file that somebody else has made, if it is an ordinary one with no other name: with its size.
+/// Opens an existing file and returns it with its size. Fails unless it is a regular file with a
+/// single link.
 fn open_existing(sandbox_fd: RawFd, name: &CStr) -> io::Result<(OwnedFd, u64)> {
-    // Without O_NONBLOCK a FIFO in the place of the file would stop us here for ever.
+    // Without O_NONBLOCK, opening a FIFO at this path would block forever.
     let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_NOFOLLOW | libc::O_NONBLOCK;
     let file = sys::openat(sandbox_fd, name, flags, 0)?;
     let stat = sys::fstat(&file)?;
@@ -59,24 +63,24 @@ fn open_existing(sandbox_fd: RawFd, name: &CStr) -> io::Result<(OwnedFd, u64)> {
     Ok((file, stat.st_size as u64))
 }
 
-/// One of `stdout` and `stderr`.
+/// The rotating log file of one stream, `stdout` or `stderr`.
 pub struct RotatingLog {
     sandbox_fd: RawFd,
     name: &'static CStr,
     file: Option<OwnedFd>,
-    /// Position of the first byte of `file`.
+    /// Stream position of the first byte of `file`.
     start_position: u64,
     size: u64,
     max_size: u64,
     max_rotated: u32,
-    /// Bytes that could not be written since the last that could: the disk is full.
+    /// Bytes dropped because of a full disk since the last successful write.
     lost_bytes: u64,
     time_index: TimeIndex,
     wait_budget: WaitBudget,
 }
 
 impl RotatingLog {
-    /// Opens the file for appending, as Mesos' default logger does.
+    /// Opens the file for appending, like Mesos' default container logger.
     pub fn open(
         sandbox_fd: RawFd,
         name: &'static CStr,
@@ -103,8 +107,8 @@ impl RotatingLog {
         })
     }
 
-    /// Whether so many bytes can be written without losing any that a reader still wants. The
-    /// readers are told in `folder`, the shim's own.
+    /// Returns whether `length` bytes can be written without losing output that a reader still
+    /// needs. The readers are listed in the container's runtime directory, `runtime_dir_fd`.
     pub fn can_write(&mut self, length: usize, runtime_dir_fd: RawFd) -> bool {
         let disk_full = sys::disk_space(self.sandbox_fd)
             .is_some_and(|(free, total)| free < MIN_FREE_BYTES.min(total / MIN_FREE_DIVISOR));
@@ -139,7 +143,7 @@ impl RotatingLog {
         can_write
     }
 
-    /// Deletes what has been read up to `read`, file by file, as far as that makes room.
+    /// Frees disk space by deleting the files that lie entirely before `read_position`.
     fn delete_consumed(&mut self, read_position: u64) {
         let mut end = self.start_position;
         for number in 1..=self.max_rotated {
@@ -148,7 +152,7 @@ impl RotatingLog {
                 break;
             };
             if end <= read_position {
-                // SAFETY: the name ends in NUL. What cannot be deleted stays.
+                // SAFETY: the name is NUL-terminated. Failures are ignored.
                 unsafe { libc::unlinkat(self.sandbox_fd, name.as_ptr(), 0) };
             }
             end = end.saturating_sub(size);
@@ -162,7 +166,8 @@ impl RotatingLog {
         self.size > 0 && self.size + length as u64 > self.max_size
     }
 
-    /// Where that ends which the next rotation deletes, if it deletes anything.
+    /// Returns the end position of the output that the next rotation would delete, or `None` if it
+    /// deletes nothing.
     fn end_of_next_deletion(&self) -> Option<u64> {
         if self.max_rotated == 0 {
             return Some(self.start_position + self.size);
@@ -173,13 +178,13 @@ impl RotatingLog {
         Some(self.start_position.saturating_sub(retained_bytes))
     }
 
-    /// Position behind the last byte.
+    /// Returns the stream position after the last byte written.
     pub fn position(&self) -> u64 {
         self.start_position + self.size
     }
 
-    /// Appends; output that the disk does not take is counted, never waited for, so that a
-    /// full disk does not stop the task. With `whole` no rotation makes room first.
+    /// Appends `bytes`. Output that cannot be written is counted and dropped, so that a full disk
+    /// does not block the task. With `skip_rotation`, the file may grow beyond its size limit.
     pub fn write(&mut self, mut bytes: &[u8], skip_rotation: bool) {
         if self.needs_rotation(bytes.len()) && !skip_rotation {
             self.rotate();
@@ -221,32 +226,34 @@ impl RotatingLog {
         for number in (0..self.max_rotated).rev() {
             let from = self.rotated_name(number);
             let to = self.rotated_name(number + 1);
-            // SAFETY: both names end in NUL. Failures are normal (no such file yet) or the
-            // task's doing; `create` copes with both.
+            // SAFETY: both names are NUL-terminated. A failure is either normal (the file does not
+            // exist yet) or caused by the task; `create_file` handles both.
             unsafe { libc::renameat(self.sandbox_fd, from.as_ptr(), self.sandbox_fd, to.as_ptr()) };
         }
         if self.max_rotated == 0 {
-            // SAFETY: the name ends in NUL.
+            // SAFETY: the name is NUL-terminated.
             unsafe { libc::unlinkat(self.sandbox_fd, self.name.as_ptr(), 0) };
         }
         let old = self.file.take();
         let start_position = self.start_position + self.size;
         self.create_file();
         if self.file.is_none() {
-            // The name is occupied by something that would not move. Go on in the old file.
+            // The name is taken by something that could not be renamed. Truncate and reuse the old
+            // file.
             if let Some(old) = old {
-                // SAFETY: a descriptor of ours.
+                // SAFETY: the descriptor is open and owned by `old`.
                 unsafe { libc::ftruncate(old.as_raw_fd(), 0) };
                 self.file = Some(old);
                 self.size = 0;
             }
         }
         self.start_position = start_position;
-        // Without it - the name may be occupied, the disk full - readers reckon from the last.
+        // If this fails (name taken, disk full), readers compute positions from the previous
+        // position file.
         let _ = self.write_position_file();
     }
 
-    /// Tells readers where the current file begins.
+    /// Writes `<stream>.position`, which tells readers where the current file starts.
     fn write_position_file(&self) -> io::Result<()> {
         let Some(file) = &self.file else {
             return Ok(());
@@ -254,7 +261,8 @@ impl RotatingLog {
         let inode = sys::fstat(file)?.st_ino;
         let name = |suffix: &str| CString::new([self.name.to_bytes(), suffix.as_bytes()].concat());
         let (name, temp_name) = (name(".position")?, name(".position.tmp")?);
-        // SAFETY: the name ends in NUL. Whatever is there is not ours to write into.
+        // SAFETY: the name is NUL-terminated. An existing file was not created by the shim and must
+        // not be written.
         unsafe { libc::unlinkat(self.sandbox_fd, temp_name.as_ptr(), 0) };
         let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
         let target = sys::openat(self.sandbox_fd, &temp_name, flags, 0o644)?;
@@ -263,7 +271,7 @@ impl RotatingLog {
             return Err(io::ErrorKind::WriteZero.into());
         }
         let (from, to) = (temp_name.as_ptr(), name.as_ptr());
-        // SAFETY: both names end in NUL.
+        // SAFETY: both names are NUL-terminated.
         sys::check_errno(unsafe { libc::renameat(self.sandbox_fd, from, self.sandbox_fd, to) })?;
         Ok(())
     }
@@ -342,7 +350,7 @@ mod tests {
         let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
         let mut log = open_log(&handle, 100, 1);
         log.write(&[b'a'; 90], false);
-        // A directory cannot be replaced by a file, so `stdout` stays where it is.
+        // A file cannot be renamed over a directory, so `stdout` is not rotated.
         fs::create_dir(dir.path().join("stdout.1")).unwrap_or_else(|error| panic!("{error}"));
         log.write(&[b'b'; 90], false);
         assert_eq!(
@@ -409,7 +417,7 @@ mod tests {
         register_reader("me");
         for disk_full in [false, true] {
             assert!(!log.can_write_given_disk(disk_full, 1, runtime_dir_fd));
-            // As if it had waited for so long.
+            // Simulate 61 seconds of waiting.
             log.wait_budget.update(sys::monotonic_ms() - 61_000);
             log.wait_budget.start_waiting();
             assert!(log.can_write_given_disk(disk_full, 1, runtime_dir_fd));

@@ -1,27 +1,27 @@
-//! `tepui-shim`: the parent of one process task.
+//! `tepui-shim`: the parent process and supervisor of one process task.
 //!
-//! There is one shim per task, and the agent may die. The shim holds what must not be lost
-//! with the agent: it forks the task into its own namespaces and cgroups, copies its output
-//! into files of bounded size, keeps its grace and completion deadlines, kills the whole
-//! process tree and leaves the exit status in a file. Nobody needs to be there to read it.
+//! Each task has its own shim, which takes over the duties that must survive an agent crash: it
+//! forks the task into its own namespaces and cgroups, copies its output to size-limited files,
+//! enforces the kill grace period and the completion deadline, kills the whole process tree, and
+//! writes the exit status to a file. The agent need not be running when the task exits.
 //!
-//! It is kept small on purpose, since there is one per task: one thread, no runtime, no
-//! buffers but one, no allocation after the start. [`protocol`] describes its files.
+//! Because there is one per task, the shim is kept small: one thread, no async runtime, a single
+//! copy buffer, and only short-lived allocations after startup. [`protocol`] describes its files.
 //!
 //! ```text
-//! tepui-shim ready ROOM   wait for tasks and fork a shim for each; see ready
-//! tepui-shim relay DIR    copy the output of the Docker container of DIR/relay; see relay
-//! tepui-shim exec         run a command beside a task; the spec comes on stdin
-//! tepui-shim probe        print what this kernel and user allow: `pid mount`
+//! tepui-shim ready PADDING   fork a shim for each requested task; see fork_server
+//! tepui-shim relay DIR       copy the output of the Docker container named in DIR/relay; see relay
+//! tepui-shim exec            run a command in a task's namespaces; reads the spec from stdin
+//! tepui-shim probe           print the namespaces that this user can create: `mount pid`
 //! ```
 //!
 //! # Invariants
 //!
-//! - The task does not run before `state` names it, so a restarted agent finds it.
-//! - When `exit` is there, no process of the task is left.
-//! - The task never outlives the shim where it has a pid namespace, of which the shim is the init: with its death,
-//!   even by SIGKILL, the kernel kills all of it. Without one only its first process dies with the shim, and agents
-//!   end the rest.
+//! - The task does not run until it is recorded in `state`, so a restarted agent always finds it.
+//! - Once `exit` exists, no process of the task is left.
+//! - A task with a pid namespace never outlives the shim, which is the init of that namespace: when
+//!   the shim dies, even by SIGKILL, the kernel kills every process in it. Without a pid namespace
+//!   only the task's main process dies with the shim, and the agent kills the rest.
 
 #![allow(unsafe_code)]
 
@@ -44,14 +44,14 @@ mod time_index;
 use std::process::exit;
 
 fn main() {
-    // What is ours is nobody else's to read; the task gets a mask of its own.
-    // SAFETY: a plain system call.
+    // The shim's files are private by default; the task gets its own umask. SAFETY: the call takes
+    // no pointers.
     unsafe { libc::umask(0o077) };
     sys::close_inherited_fds();
     let mut arguments = std::env::args_os().skip(1);
     let mode = arguments.next().unwrap_or_default();
     let exit_code = match (mode.to_str(), arguments.next(), arguments.next()) {
-        // The second argument only takes up room.
+        // The second argument is padding that reserves space for the process title.
         (Some("ready"), Some(_), None) => fork_server::run(),
         (Some("relay"), Some(dir), None) => relay::run(dir),
         (Some("exec"), None, None) => exec::run(),

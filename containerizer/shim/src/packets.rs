@@ -1,16 +1,16 @@
-//! Sockets of packets, by which descriptors are handed on as well.
+//! Sends and receives packets on Unix sockets, with file descriptor passing (`SCM_RIGHTS`).
 
 use std::{
     io,
     os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
 };
 
-/// Room beside a packet for two descriptors, which is the most that anybody sends; in words, for the
-/// kernel wants it aligned.
+/// Ancillary data buffer for two descriptors, the most that any sender passes. It consists of
+/// `u64`s for the alignment that the kernel requires.
 type ControlBuffer = [u64; 4];
 
-/// Appends the next packet, at most `longest` bytes of it, and gives the descriptors that came with
-/// it. Without a byte it was the end.
+/// Appends up to `max_len` bytes of the next packet to `buffer` and returns the descriptors passed
+/// with it. Appends nothing at EOF.
 pub fn receive(socket: RawFd, buffer: &mut Vec<u8>, max_len: usize) -> io::Result<Vec<OwnedFd>> {
     buffer.reserve(max_len);
     let mut iov = libc::iovec {
@@ -19,9 +19,9 @@ pub fn receive(socket: RawFd, buffer: &mut Vec<u8>, max_len: usize) -> io::Resul
     };
     let mut control: ControlBuffer = [0; 4];
     let mut descriptors = Vec::new();
-    // SAFETY: all-zero is a valid header, which then names `part` and `beside` with their lengths.
-    // The kernel fills `count` bytes of the room that was reserved, and the descriptors that it says
-    // are there are ours alone.
+    // SAFETY: an all-zero `msghdr` is valid, and it then points to `iov` and `control` with their
+    // lengths. The kernel initializes `count` bytes of the reserved capacity, and the descriptors
+    // that it reports have no other owner.
     unsafe {
         let mut message: libc::msghdr = std::mem::zeroed();
         message.msg_iov = &mut iov;
@@ -46,15 +46,15 @@ pub fn receive(socket: RawFd, buffer: &mut Vec<u8>, max_len: usize) -> io::Resul
     Ok(descriptors)
 }
 
-/// Sends a packet, with a descriptor beside it if there is one.
+/// Sends a packet, optionally passing a descriptor with it.
 pub fn send(socket: RawFd, bytes: &[u8], descriptor: Option<&OwnedFd>) -> io::Result<()> {
     let mut iov = libc::iovec {
         iov_base: bytes.as_ptr().cast_mut().cast(),
         iov_len: bytes.len(),
     };
     let mut control: ControlBuffer = [0; 4];
-    // SAFETY: all-zero is a valid header, which then names `part` and `beside`, where there is room for
-    // one descriptor. The kernel only reads.
+    // SAFETY: an all-zero `msghdr` is valid, and it then points to `iov` and to `control`, which is
+    // large enough for one descriptor. The kernel only reads them.
     let count = unsafe {
         let mut message: libc::msghdr = std::mem::zeroed();
         message.msg_iov = &mut iov;
@@ -103,7 +103,7 @@ mod tests {
         let mut file = file.ok_or(io::ErrorKind::NotFound)?;
         file.read_to_string(&mut text)?;
         assert_eq!(text, "content");
-        // What is longer is cut.
+        // A longer packet is truncated.
         assert!(receive(receiver.as_raw_fd(), &mut bytes, 3)?.is_empty());
         assert_eq!(bytes, b"> firstsec");
         Ok(())

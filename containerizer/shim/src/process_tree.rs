@@ -1,23 +1,24 @@
-//! Signals for every process of a task, however it forked.
+//! Sends signals to every process of a task, however it was forked.
 //!
-//! With a pid namespace of its own this is exact: the shim is its init, so `kill(-1)` reaches all others and nobody
-//! else, and when the shim is killed the kernel kills them. Without one the shim is the subreaper: whatever forks,
-//! starts sessions and loses its parents stays a descendant, so the descendants are walked until there are none.
+//! With a pid namespace this is exact: the shim is its init, so `kill(-1)` reaches all of the
+//! task's processes and no others, and the kernel kills them if the shim is killed. Without one,
+//! the shim is a subreaper: processes remain its descendants even if they start new sessions or are
+//! orphaned, so it scans for descendants until none is left.
 
 use crate::sys::{self, ReapResult};
 use libc::{c_int, pid_t};
 use std::{ffi::CStr, os::fd::RawFd};
 
-/// How the tree of a task is reached.
+/// The process tree of a task.
 pub struct ProcessTree<'a> {
-    /// This process is the init of the task's pid namespace.
+    /// Whether this process is the init of the task's pid namespace.
     pub is_init: bool,
-    /// A `cgroup.kill` file.
+    /// Path of the task's `cgroup.kill` file, if there is one.
     pub cgroup_kill: Option<&'a CStr>,
 }
 
 impl ProcessTree<'_> {
-    /// SIGTERM to all, and SIGCONT, for one that is stopped takes nothing else.
+    /// Sends SIGTERM to all processes, then SIGCONT so that stopped processes can handle it.
     pub fn terminate(&self) {
         self.signal(&[libc::SIGTERM, libc::SIGCONT]);
     }
@@ -29,31 +30,34 @@ impl ProcessTree<'_> {
         }
     }
 
-    /// Whether a signal is obeyed: the task's own processes cannot make its init do anything.
+    /// Returns whether the shim acts on a signal from `sender`. As an init it ignores signals from
+    /// the task's own processes.
     pub fn accepts_signal_from(&self, sender: pid_t) -> bool {
         !self.is_init || sender == 0
     }
 
-    /// SIGKILL to all; returns at once.
+    /// Sends SIGKILL to all processes without waiting for them to exit.
     pub fn kill(&self) {
         if let Some(file) = self.cgroup_kill
             && let Ok(fd) = sys::openat(libc::AT_FDCWD, file, libc::O_WRONLY, 0)
         {
             use std::os::fd::AsRawFd;
-            // A failure is no harm: the walk below does the same, slower.
+            // A failure is harmless: signaling each process below has the same effect, only more
+            // slowly.
             let _ = sys::write(fd.as_raw_fd(), b"1");
         }
         self.signal(&[libc::SIGKILL]);
     }
 
-    /// Kills until no child is left.
+    /// Kills and reaps processes until no child is left.
     pub fn kill_and_reap_all(&self, signal_fd: RawFd) {
         if self.is_init {
-            // A command that runs beside the task is nobody's child here.
+            // Commands started by `tepui-shim exec` are in the namespace but are not children of
+            // this shim.
             self.signal(&[libc::SIGKILL]);
         }
         loop {
-            // First a look: the usual task has left nothing behind, and a walk is not free.
+            // Reap first: most tasks leave no processes behind, and scanning `/proc` is expensive.
             loop {
                 match sys::reap() {
                     ReapResult::Exited(..) => {}
@@ -62,8 +66,8 @@ impl ProcessTree<'_> {
                 }
             }
             self.kill();
-            // The next SIGCHLD, or in 20 ms another round: something may have forked between
-            // the walk and the signal.
+            // Repeat on the next SIGCHLD or after 20 ms: a process may have forked between the scan
+            // and the signal.
             let mut poll_fds = [libc::pollfd {
                 fd: signal_fd,
                 events: libc::POLLIN,
@@ -75,18 +79,19 @@ impl ProcessTree<'_> {
     }
 }
 
-/// A process as it was seen.
+/// A snapshot of a process's entry in `/proc`.
 struct ProcessInfo {
     pid: pid_t,
     parent: pid_t,
-    /// Tells it from a later one of its number.
+    /// Guards against pid reuse.
     start_time: u64,
 }
 
 impl ProcessInfo {
-    /// Signals this process, and no later one of its number.
+    /// Signals this process, unless its pid has been reused.
     fn signal(&self, signals: &[c_int]) {
-        // The descriptor first: then it is the one that is looked at.
+        // Open the pidfd first, so that the start time check applies to the process that it refers
+        // to.
         if let Ok(pidfd) = sys::pidfd_open(self.pid)
             && sys::start_time(self.pid) == Some(self.start_time)
         {
@@ -97,7 +102,7 @@ impl ProcessInfo {
     }
 }
 
-/// Every descendant of this process, from one pass over `/proc`.
+/// Returns all descendants of this process, from a single scan of `/proc`.
 fn descendants() -> impl Iterator<Item = ProcessInfo> {
     let mut remaining: Vec<ProcessInfo> = std::fs::read_dir("/proc")
         .into_iter()
@@ -117,7 +122,7 @@ fn descendants() -> impl Iterator<Item = ProcessInfo> {
     tree.into_iter()
 }
 
-/// Fields 4 and 22 of `/proc/<pid>/stat`.
+/// Reads the parent pid and start time (fields 4 and 22) from `/proc/<pid>/stat`.
 fn read_process_info(pid: pid_t) -> Option<ProcessInfo> {
     let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
     let name_end = stat.iter().rposition(|it| *it == b')')?;

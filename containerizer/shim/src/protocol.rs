@@ -1,74 +1,77 @@
-//! What an agent and a shim tell each other, version 1. The files are frozen: a shim outlives the
-//! agent that started it, so later agents must go on understanding them.
+//! The protocol between agent and shim, version 1. The file formats are frozen: a shim outlives the
+//! agent that started it, so later agent releases must still be able to read them.
 //!
-//! # The spec: agent to shim, before the start
+//! # Spec: agent to shim, before the task starts
 //!
-//! Records that each end in a NUL byte, so that no value needs quoting. The first is
-//! `tepui-shim 1`, the last is `end` (a file without it was cut off and is refused), those
-//! between are `key=value`. An unknown key is refused: agent and shim are installed together.
+//! A sequence of NUL-terminated records, so that values need no quoting. The first is
+//! `tepui-shim 1` and the last is `end`; a spec without it is truncated and is rejected. The
+//! records in between are `key=value`. Unknown keys are rejected, since agent and shim are
+//! installed together.
 //!
 //! | key | value |
 //! |---|---|
-//! | `program` | what to execute; without a `/` it is looked up in the task's `PATH` |
-//! | `arg` | repeated: the argument vector, from `argv[0]` |
+//! | `program` | program to execute; looked up in the task's `PATH` if it contains no `/` |
+//! | `arg` | repeated: the argument vector, starting with `argv[0]` |
+//! | `word` | repeated: an argument vector that is executed instead of the shell where possible |
 //! | `env` | repeated: `NAME=value` |
 //! | `cwd` | working directory |
 //! | `log_dir` | directory of the files `stdout` and `stderr` (the sandbox) |
-//! | `log_bytes`, `log_rotated` | size at which a file is rotated; rotated files to keep |
-//! | `user` | `uid:gid`; absent: as the shim |
+//! | `log_bytes`, `log_rotated` | size at which a file is rotated; number of rotated files to keep |
+//! | `user` | `uid:gid`; defaults to the shim's user |
 //! | `group` | repeated: a supplementary group |
-//! | `cgroup` | repeated: a file that the task writes `0` into, to join a cgroup |
-//! | `cgroup_folder` | the one cgroup, of version 2: the task may be born there |
-//! | `cgroup_kill` | a `cgroup.kill` file of that cgroup |
-//! | `mount_namespace` | `1`: its own |
-//! | `pid_namespace` | `1`: its own, of which the shim is the init |
-//! | `bind`, `from`, `to` | three records: `rw` or `ro`, a path, the path that it appears at |
-//! | `beneath` | repeated: a folder that the task writes to; no link below it is followed to a bind |
-//! | `harmless` | repeated: a folder where no program gives a task of another user than root more rights, and no device opens |
-//! | `rlimit` | repeated: `resource:soft:hard`, numbers of the kernel |
+//! | `cgroup` | repeated: a file to which the task writes `0` to join a cgroup |
+//! | `cgroup_folder` | the task's cgroup v2 directory, for `CLONE_INTO_CGROUP` |
+//! | `cgroup_kill` | the `cgroup.kill` file of that cgroup |
+//! | `mount_namespace` | `1`: the task gets its own mount namespace |
+//! | `pid_namespace` | `1`: the task gets its own pid namespace, with the shim as init |
+//! | `bind`, `from`, `to` | three records per bind mount: `rw` or `ro`, source path, target path |
+//! | `beneath` | repeated: a task-writable directory; bind mounts follow no symlinks below it |
+//! | `harmless` | repeated: a directory that is mounted `nosuid` and `nodev` for non-root tasks |
+//! | `rlimit` | repeated: `resource:soft:hard`, as the kernel's numbers |
 //! | `oom_score_adj` | number |
-//! | `grace_ms` | grace of a kill by a bare SIGTERM to the shim |
-//! | `completion_ms` | the task is killed when it has run for so long |
-//! | `tty` | `rows:columns` of a terminal for the task; all its output is in `stdout` then |
-//! | `join` | of `exec` only: process whose namespaces are entered |
+//! | `grace_ms` | kill grace period when the shim receives a plain SIGTERM |
+//! | `completion_ms` | maximum run time, after which the task is killed |
+//! | `tty` | `rows:columns` of a terminal for the task; all output then goes to `stdout` |
+//! | `join`, `started` | `exec` only: pid and start time of the process whose namespaces are entered |
 //!
-//! A forked shim gets it over its socket (see [`ready`](crate::ready)), so that secrets are in no
-//! file.
+//! A forked shim receives the spec over its socket (see [`fork_server`](crate::fork_server)), so
+//! that secrets are never written to a file.
 //!
-//! # The answer: shim to agent, once
+//! # Reply: shim to agent, once
 //!
-//! `started <pid of the task>` and the lines of `state`, or `failed <text>`. With it comes a
-//! descriptor of the shim's process, if the agent is at a socket.
+//! Either `started <pid of the task>` followed by the lines of `state`, or `failed <text>`. An
+//! agent that is connected by a socket also receives a pidfd of the shim.
 //!
 //! # `state`: shim to agent, before the task runs
 //!
-//! Lines `version=1`, `shim=<pid> <start>`, `task=<pid> <start>`, and `started_ms=<milliseconds since the epoch>`;
-//! older shims had an `init=<pid> <start>` beside them. `<start>` is field 22
-//! of `/proc/<pid>/stat` and tells a process from a later one with the same number. The file
-//! appears by a rename inside of the directory given on the command line: an agent that finds
-//! none and wants to be sure that none comes moves the directory away.
+//! The lines `version=1`, `shim=<pid> <start>`, `task=<pid> <start>` and `started_ms=<milliseconds
+//! since the epoch>`. Shims of older releases also write `init=<pid>
+//! <start>`. `<start>` is field 22 of `/proc/<pid>/stat` and guards against pid reuse. The file is
+//! renamed into place through the path of the directory shown on the shim's command line. An agent
+//! that finds no `state` can therefore prevent one from appearing by moving the directory away.
 //!
 //! # `control`: agent to shim, at any time
 //!
-//! One line, `kill <grace in ms>`, renamed into place; then SIGUSR1 to the shim. The first
-//! sends SIGTERM to every process of the task; later ones can only shorten the grace. The task
-//! is over when its last process is, or with the grace.
+//! One line, `kill <grace in ms>`. The agent renames the file into place and sends SIGUSR1 to the
+//! shim. The first request sends SIGTERM to every process of the task; later ones can only shorten
+//! the grace period. The task ends when its last process exits or the grace period expires.
 //!
-//! # `exit`: shim to agent, last of all
+//! # `exit`: shim to agent, at the end
 //!
-//! Lines `version=1`, `status=<wait status as of waitpid>` (or `failed=<text>` when the task
-//! could not be executed), `killed=0|1`, `completion=0|1`, `finished_ms=<since the epoch>`.
-//! Empty ones may follow.
-//! Renamed into place; then the shim ends, which is what an agent waits for. Its room on the
-//! disk is taken before the task runs, as `exit.tmp`. Nothing here is synced: an agent that finds
-//! the machine booted anew knows without any file that its tasks are gone.
+//! The lines `version=1`, `status=<wait status from waitpid>` (or `failed=<text>` if the task could
+//! not be executed), `killed=0|1`, `completion=0|1` and `finished_ms=<since the epoch>`, possibly
+//! followed by empty lines. The shim renames the file into place and then exits; the agent waits
+//! for that exit. Disk space for the file is reserved as `exit.tmp` before the task runs.
+//!
+//! None of these files is fsynced: after a reboot the agent knows that its tasks are gone without
+//! reading any of them.
 
 use std::ffi::CStr;
 
 /// First record of a spec.
 const HEADER: &[u8] = b"tepui-shim 1";
 
-/// A directory or file made visible at another path.
+/// A bind mount of a directory or file.
 pub struct BindMount<'a> {
     pub read_only: bool,
     pub from: &'a CStr,
@@ -82,10 +85,11 @@ pub struct Rlimit {
     pub hard: u64,
 }
 
-/// A parsed spec; every text is borrowed from the file's bytes, NUL included.
+/// A parsed spec. All strings are borrowed from the input, including their NUL terminators.
 #[derive(Default)]
 pub struct ShimSpec<'a> {
-    /// A program with its arguments that takes the place of `program`, where there is one.
+    /// If not empty, a program and its arguments that can be executed directly instead of
+    /// `program`, the shell.
     pub direct_argv: Vec<&'a CStr>,
     pub program: Option<&'a CStr>,
     pub args: Vec<&'a CStr>,
@@ -109,12 +113,12 @@ pub struct ShimSpec<'a> {
     pub grace_ms: u64,
     pub completion_ms: Option<u64>,
     pub tty: Option<(u16, u16)>,
-    /// The process whose namespaces are entered, and when it started: in clock ticks since boot.
+    /// The process whose namespaces `exec` enters, and its start time in clock ticks since boot.
     pub join_pid: Option<u32>,
     pub join_start_time: Option<u64>,
 }
 
-/// Reads a spec; the error names the record.
+/// Parses a spec. The error names the invalid record.
 pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
     let mut records = bytes.split_inclusive(|it| *it == 0).map(|record| {
         CStr::from_bytes_with_nul(record).map_err(|_| "spec: truncated before `end`".to_owned())
@@ -208,7 +212,7 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
     Ok(spec)
 }
 
-/// The grace of a `control` file, in milliseconds.
+/// Parses a `control` file and returns its grace period in milliseconds.
 pub fn parse_control(bytes: &[u8]) -> Option<u64> {
     std::str::from_utf8(bytes)
         .ok()?
@@ -218,7 +222,7 @@ pub fn parse_control(bytes: &[u8]) -> Option<u64> {
         .ok()
 }
 
-/// Splits at the first `=`; the value keeps its NUL.
+/// Splits a record at the first `=`. The value keeps its NUL terminator.
 fn split_record(record: &CStr) -> Result<(&[u8], &CStr), String> {
     let bytes = record.to_bytes_with_nul();
     let separator = bytes.iter().position(|it| *it == b'=').ok_or_else(|| {

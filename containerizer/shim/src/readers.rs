@@ -1,12 +1,12 @@
-//! Who reads the task's output at this moment, and how far.
+//! Tracks the active readers of the task's output and their positions, for backpressure.
 //!
-//! The agent writes `readers` into the shim's folder, renamed into place: a line
-//! `<stream> <position> <until> <name>` for each stream of each reader, where `until` is in
-//! milliseconds of the machine's monotonic clock, with `owner` behind it where the task was
-//! started for this reader. What lies behind a reader's position is kept
-//! for it until then. An agent that lives moves `until` on while the reader is there, so a dead
-//! reader, or a dead agent, holds a task up for some seconds and no longer. Nor does a living
-//! one that is no owner, see [`Patience`].
+//! The agent atomically writes the file `readers` to the container's runtime directory. It has a
+//! line `<stream> <position> <until> <name>` for each stream of each reader, followed by `owner` if
+//! the task was started for that reader. `until` is the expiry of a lease, in milliseconds of the
+//! host's monotonic clock: output after the reader's position is retained until then. The agent
+//! renews the lease while the reader is connected, so a dead reader or agent blocks the task for a
+//! few seconds at most. A live reader that is not an owner can block it only within the
+//! [`WaitBudget`].
 
 use crate::sys;
 use std::{
@@ -14,13 +14,14 @@ use std::{
     os::fd::{AsRawFd, RawFd},
 };
 
-/// Bytes of the file that are looked at: more than the agent writes.
+/// Maximum number of bytes read from the file; more than the agent ever writes.
 const MAX_FILE_SIZE: usize = 8 << 10;
 
-/// For how long a task waits for readers that it was not started for: a minute, and a tenth of the time in which it
-/// does not. Anybody who may read its output could stop it otherwise.
+/// Limits how long non-owning readers can block a task: one minute, plus a tenth of the time during
+/// which it is not blocked. Otherwise any client that may read the output could stall the task.
 pub struct WaitBudget {
-    /// In tenths of milliseconds. A wait ends a little late, and what it took too much counts.
+    /// In tenths of a millisecond. Can be negative: a wait ends slightly late, and the overrun is
+    /// charged.
     remaining: i64,
     updated_ms: u64,
     is_waiting: bool,
@@ -29,7 +30,7 @@ pub struct WaitBudget {
 impl WaitBudget {
     const MAX: i64 = 600_000;
 
-    /// All of it.
+    /// Creates a full budget.
     pub fn new() -> WaitBudget {
         WaitBudget {
             remaining: WaitBudget::MAX,
@@ -38,8 +39,8 @@ impl WaitBudget {
         }
     }
 
-    /// Whether there is any left at `now`, in milliseconds. Until the next look the task does not wait, unless
-    /// [`Patience::wait`] says so.
+    /// Updates the budget to `now`, in milliseconds, and returns whether any is left. The time
+    /// until the next update refills the budget, unless [`WaitBudget::start_waiting`] is called.
     pub fn update(&mut self, now: u64) -> bool {
         let elapsed = now
             .saturating_sub(self.updated_ms)
@@ -55,21 +56,22 @@ impl WaitBudget {
         self.remaining > 0
     }
 
-    /// The task waits from the last look to the next one.
+    /// Charges the time between the last update and the next one to the budget.
     pub fn start_waiting(&mut self) {
         self.is_waiting = true;
     }
 }
 
-/// Where a reader is.
+/// A reader's position in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputReader {
     pub position: u64,
-    /// The task was started for it.
+    /// Whether the task was started for this reader.
     pub is_owner: bool,
 }
 
-/// The slowest reader of a stream, if it has any: of all, or of its owners.
+/// Returns the slowest active reader of a stream, if any. Only owners count unless
+/// `include_non_owners` is set.
 pub fn slowest_reader(
     runtime_dir_fd: RawFd,
     stream: &CStr,
@@ -134,7 +136,7 @@ mod tests {
     fn wait_is_limited_to_one_minute_plus_a_tenth_of_run_time() {
         let mut budget = WaitBudget::new();
         let mut blocked_ms = |from: u64, to: u64| {
-            // The shim looks every 5 ms.
+            // The shim polls every 5 ms.
             let waits = (from..to).step_by(5).filter(|now| {
                 let waits = budget.update(*now);
                 if waits {

@@ -1,17 +1,19 @@
-//! `tepui-shim relay`: the output of a Docker container, from the engine into the sandbox.
+//! `tepui-shim relay`: copies a Docker container's output from the engine to the sandbox.
 //!
-//! The agent starts it between the container's creation and its start, so that it sees the
-//! first byte, and may then die: the relay goes on. What it does not take, the engine does not
-//! take from the container either, so nothing is lost when the container is faster than the
-//! disk or than a reader. The engine's own log would be no source: it rotates away what was not
-//! read in time, replaces bytes that are no text, and adds a newline at the end.
+//! The agent starts the relay after creating the container and before starting it, so that no
+//! output is missed. The relay keeps running if the agent dies. The engine applies the relay's
+//! backpressure to the container, so nothing is lost when the container is faster than the disk or
+//! a reader. The engine's own log is not a usable source: it rotates away output that was not read
+//! in time, replaces bytes that are not valid text, and appends a final newline.
 //!
-//! `relay` in the folder is a spec as of [`protocol`]: `program` is the engine's socket, the
-//! first `arg` the container's name, the second what to ask for (`&stdout=1&stderr=1`), and a third,
-//! `tty`, says that the container writes to a terminal; of the rest only `log_*` and `user` count. The relay writes
-//! `relay.state` (`<pid> <start>`) before it says `started`, and `relay.end` (milliseconds since
-//! the epoch) when the engine has closed the stream. A file `drain` tells it that the container
-//! has ended: it waits for no reader then.
+//! The file `relay` in the directory is a spec as defined in [`protocol`]. `program` is the
+//! engine's socket, the first `arg` is the container name, and the second is the attach query
+//! (`&stdout=1&stderr=1`). A third, `tty`, means that the container writes to a terminal. Of the
+//! other keys only `log_*` and `user` apply.
+//!
+//! The relay writes `relay.state` (`<pid> <start>`) before it replies `started`, and `relay.end`
+//! (milliseconds since the epoch) when the engine closes the stream. A file named `drain` signals
+//! that the container has exited; the relay then stops waiting for readers.
 
 use crate::{
     interleave_index::TaskOutput,
@@ -32,12 +34,12 @@ use std::{
     },
 };
 
-/// Read from the engine in one go.
+/// Bytes read from the engine at a time.
 const CHUNK_SIZE: usize = 16 << 10;
-/// The engine's answer before the stream begins is shorter.
+/// Maximum size of the HTTP response headers that precede the stream.
 const MAX_RESPONSE_HEADER_LEN: usize = 4 << 10;
 
-/// Copies until the container has ended; the exit code says whether it could.
+/// Copies output until the container exits. Returns exit code 1 if the relay could not start.
 pub fn run(dir: OsString) -> i32 {
     match attach_and_copy(dir) {
         Ok(()) => 0,
@@ -49,7 +51,7 @@ pub fn run(dir: OsString) -> i32 {
 }
 
 fn attach_and_copy(dir: OsString) -> Result<(), String> {
-    // SAFETY: plain system call. The agent's terminal does not reach us from here on.
+    // SAFETY: the call takes no pointers. Detaches from the agent's terminal.
     unsafe { libc::setsid() };
     let path = CString::new(dir.into_vec()).map_err(|_| "directory name contains a NUL byte")?;
     let flags = libc::O_RDONLY | libc::O_DIRECTORY;
@@ -76,13 +78,13 @@ fn attach_and_copy(dir: OsString) -> Result<(), String> {
     if copy_output(stream, output, dir, framed).is_ok() {
         content.clear();
         let _ = writeln!(content, "{}", sys::wall_ms());
-        // Without it the agent looks for the rest in the engine's log.
+        // If this file is missing, the agent reads the remaining output from the engine's log.
         let _ = sys::write_file(dir, c"relay.end", content.as_bytes());
     }
     Ok(())
 }
 
-/// Asks the engine for what the container is going to write.
+/// Attaches to the container's output streams through the Docker API.
 fn attach(socket: &CStr, name: &CStr, query: &CStr) -> io::Result<UnixStream> {
     let socket = std::ffi::OsStr::from_bytes(socket.to_bytes());
     let mut stream = UnixStream::connect(socket)?;
@@ -92,7 +94,7 @@ fn attach(socket: &CStr, name: &CStr, query: &CStr) -> io::Result<UnixStream> {
         "POST /containers/{name}/attach?stream=1{query} HTTP/1.1\r\nHost: docker\r\n\
          Connection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 0\r\n\r\n"
     )?;
-    // Byte by byte, since what follows the headers belongs to the container.
+    // Read one byte at a time, because the container's output directly follows the headers.
     let mut headers = Vec::with_capacity(MAX_RESPONSE_HEADER_LEN);
     while !headers.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
@@ -112,8 +114,8 @@ fn attach(socket: &CStr, name: &CStr, query: &CStr) -> io::Result<UnixStream> {
     }
 }
 
-/// Copies frames: the stream's number, three zeros, the length in four bytes, the bytes. A
-/// terminal's output comes without frames and is one stream.
+/// Demultiplexes the attach stream into the log files. A frame consists of the stream number, three
+/// zero bytes, a four-byte length and the payload. Terminal output is a single unframed stream.
 fn copy_output(
     mut stream: UnixStream,
     mut output: TaskOutput,
@@ -150,7 +152,7 @@ fn copy_output(
     }
 }
 
-/// The head of the next frame: which log it goes to, and its length.
+/// Reads the next frame header and returns the log index and payload length, or `None` at EOF.
 fn read_frame_header(stream: &mut UnixStream) -> io::Result<Option<(usize, usize)>> {
     let mut header = [0; 8];
     loop {
@@ -197,7 +199,7 @@ mod tests {
         let read = |name| std::fs::read(dir.path().join(name)).unwrap_or_default();
         assert_eq!(read("stdout"), [b"a\xff\0b", &long[..]].concat());
         assert_eq!(read("stderr"), b"error");
-        // What is long came after it.
+        // The long stdout frame came after the stderr frame.
         assert_eq!(read("output.order"), b"4 5\n");
     }
 }

@@ -1,4 +1,4 @@
-//! One task from its start to its exit status in a file: what a shim is for.
+//! Supervises one task, from its launch until its exit status is written to a file.
 
 use crate::{
     child::{self, StdioFds, move_above_stdio},
@@ -21,29 +21,31 @@ use std::{
     },
 };
 
-/// Read from the task's pipes in one go.
+/// Bytes read from the task's pipes at a time.
 const CHUNK_SIZE: usize = 16 << 10;
 
-/// Chunks that a pipe may hold when its task has ended: root can make one of some MB.
+/// Maximum number of chunks drained from a pipe after the task exits. Root can enlarge a pipe to
+/// many MB.
 const MAX_DRAIN_CHUNKS: usize = (64 << 20) / CHUNK_SIZE;
 
-/// How often a reader that is waited for is looked at, in milliseconds.
+/// Poll interval while the output is blocked by a slow reader.
 pub const READER_POLL_INTERVAL_MS: c_int = 5;
 
-/// Bytes of why a task could not be started.
+/// Maximum length of a launch error message, in bytes.
 const MAX_ERROR_LEN: usize = 512;
 
-/// Room kept for `exit` while the task runs: more than its longest text without a failure's.
+/// Bytes reserved for `exit` while the task runs; more than its longest content, not counting a
+/// launch error.
 const EXIT_FILE_SIZE: usize = 256;
 
-/// A container's folder: open, and the path where agents look for it.
+/// A container's runtime directory: an open descriptor, and the path at which agents look for it.
 pub struct ContainerDir {
     pub path: CString,
     pub fd: OwnedFd,
 }
 
-/// Runs a task to its end. Whoever waits for it hears by `answer` that it runs, or why not. The signals
-/// have been taken.
+/// Runs a task to completion and returns the shim's exit code. Calls `reply` once the task has
+/// started or failed to start. Signals must already be blocked.
 pub fn run_task(container_dir: &ContainerDir, spec: &[u8], mut reply: impl FnMut(&str)) -> i32 {
     match launch_and_supervise(container_dir, spec, &mut reply) {
         Ok(()) => 0,
@@ -54,13 +56,13 @@ pub fn run_task(container_dir: &ContainerDir, spec: &[u8], mut reply: impl FnMut
     }
 }
 
-/// Tells the agent that waits on our standard output, and lets go of it.
+/// Sends a reply to the agent on stdout, then redirects stdio to `/dev/null`.
 pub fn reply_and_detach(line: &str) {
-    // The agent may be dead already: then nobody waits.
+    // The write fails if the agent has already died, which is harmless.
     let _ = sys::write(1, line.as_bytes());
     if let Ok(null) = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDWR, 0) {
         for target in 0..3 {
-            // SAFETY: both descriptors are open or about to be.
+            // SAFETY: the source descriptor is open, and `dup2` opens the target.
             unsafe { libc::dup2(null.as_raw_fd(), target) };
         }
     }
@@ -72,13 +74,14 @@ fn launch_and_supervise(
     reply: &mut impl FnMut(&str),
 ) -> Result<(), String> {
     let spec = protocol::parse(spec)?;
-    // An older agent leaves the namespace to its shim. Outside of one of its own this would kill the whole machine.
+    // An older agent expects the shim to create the pid namespace. Outside its own namespace,
+    // `kill(-1)` would kill every process on the host.
     if spec.pid_namespace && std::process::id() != 1 {
         return Err("the agent is older than its shim; restart the agent".into());
     }
     if !spec.pid_namespace {
-        // Orphans of the task become our children, as they do an init's.
-        // SAFETY: a plain system call.
+        // Adopt the task's orphaned processes, as an init process would. SAFETY: the call takes no
+        // pointers.
         sys::check_errno(unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1) })
             .map_err(|error| format!("cannot become a subreaper: {error}"))?;
     }
@@ -110,20 +113,20 @@ fn launch_and_supervise(
 
 struct LaunchedTask {
     pid: pid_t,
-    /// What is in the file `state`.
+    /// Content of the `state` file.
     state: String,
     signals: OwnedFd,
     pipes: [Option<OwnedFd>; 2],
     output: TaskOutput,
 }
 
-/// Opens both output files of the sandbox.
+/// Opens `stdout` and `stderr` in the sandbox.
 pub fn open_output(spec: &ShimSpec<'_>) -> Result<TaskOutput, String> {
     let log_dir = spec.log_dir.ok_or("spec: log_dir is missing")?;
     let flags = libc::O_RDONLY | libc::O_DIRECTORY | libc::O_NOFOLLOW;
     let sandbox_fd = sys::openat(libc::AT_FDCWD, log_dir, flags, 0)
         .map_err(|error| format!("cannot open {}: {error}", log_dir.to_string_lossy()))?;
-    // Held open until the shim ends; the logs are opened relative to it.
+    // Stays open until the shim exits, because the logs are opened relative to it.
     let sandbox_fd = std::os::fd::IntoRawFd::into_raw_fd(sandbox_fd);
     let open = |name| {
         RotatingLog::open(sandbox_fd, name, spec.log_bytes, spec.log_rotated).map_err(|error| {
@@ -140,7 +143,7 @@ pub fn open_output(spec: &ShimSpec<'_>) -> Result<TaskOutput, String> {
     ))
 }
 
-/// Starts the task, which writes down who it is before it executes anything.
+/// Forks the task's main process, which writes the `state` file before it executes the program.
 fn launch(
     container_dir: &ContainerDir,
     spec: &ShimSpec<'_>,
@@ -161,9 +164,9 @@ fn launch(
     let out_write = move_above_stdio(out_write).map_err(pipe_error)?;
     let err_write = move_above_stdio(err_write).map_err(pipe_error)?;
     if let Some((uid, gid)) = spec.user {
-        // Programs open `/dev/stdout` and `/dev/stderr` by name, and pipes have owners.
+        // Programs reopen `/dev/stdout` and `/dev/stderr` by path, which checks the pipe's owner.
         for pipe in [&out_write, &err_write] {
-            // SAFETY: an open descriptor. Where it is refused, they have what they had.
+            // SAFETY: the descriptor is open. On failure the pipe keeps its owner.
             unsafe { libc::fchown(pipe.as_raw_fd(), uid, gid) };
         }
     }
@@ -178,7 +181,7 @@ fn launch(
     }
     let shim_pid = sys::own_pid_in_proc().ok_or("cannot find the shim process in /proc")?;
     let parent = std::process::id() as pid_t;
-    // What the task's first process does, while `hear` listens.
+    // Runs in the child, and reports to `read_launch_report` in the parent.
     let child_main = |in_cgroups: bool| {
         let joined = match in_cgroups {
             true => Ok(()),
@@ -195,7 +198,7 @@ fn launch(
             }
             Err(failure) => failure,
         };
-        // Nobody reads yet, so it has to have room in the pipe.
+        // The parent may not be reading yet, so the message must fit in the pipe buffer.
         let report = format!("\0{step}: {error}").into_bytes();
         let _ = sys::write(
             report_writer.as_raw_fd(),
@@ -203,26 +206,27 @@ fn launch(
         );
         127
     };
-    // The end has to be told on a full disk, too: no task starts that could not tell it.
+    // The exit status must be recorded even on a full disk, so no task starts without reserved
+    // space.
     let reserved = sys::reserve_file(container_dir.fd.as_raw_fd(), c"exit", EXIT_FILE_SIZE);
     let forked =
         reserved.map_err(|error| format!("cannot reserve space for the exit file: {error}"));
     let forked = forked.and_then(|()| {
-        // Where that cannot be, the task moves to its cgroups by itself.
+        // If `CLONE_INTO_CGROUP` is unavailable, the child joins its cgroups itself.
         let cloned = spec
             .cgroup_dir
             .and_then(|it| sys::fork_into_cgroup(it).ok());
         let forked = match cloned {
-            // SAFETY: ends the child without running anything of the parent's.
+            // SAFETY: exits the child without running the parent's exit handlers.
             Some(0) => unsafe { libc::_exit(child_main(true)) },
             Some(pid) => Ok(pid),
             None if child::runs_as_root(spec) => {
                 let argument_count = spec.args.len().max(spec.direct_argv.len());
                 sys::vfork_spawn(argument_count, &mut || child_main(false))
             }
-            // Who takes another user's rights must not have memory of ours.
+            // A child that switches to another user must not share the shim's memory.
             None => match sys::fork() {
-                // SAFETY: as above.
+                // SAFETY: exits the child without running the parent's exit handlers.
                 Ok(0) => unsafe { libc::_exit(child_main(false)) },
                 forked => forked,
             },
@@ -257,8 +261,8 @@ fn launch(
     })
 }
 
-/// What the task's first process says until it executes something, which ends the pipe: what it wrote down, and then
-/// perhaps why it goes no further.
+/// Reads the child's report until its exec or exit closes the pipe. The report is the content of
+/// `state`, followed by a NUL and an error message if the launch failed.
 fn read_launch_report(report_reader: &OwnedFd) -> Result<String, String> {
     let report = sys::read_to_end(report_reader.as_raw_fd())
         .map_err(|error| format!("cannot read the task's launch status: {error}"))?;
@@ -270,9 +274,10 @@ fn read_launch_report(report_reader: &OwnedFd) -> Result<String, String> {
     }
 }
 
-/// Writes `state` for this process, the task's first, and gives what is in it. The folder that we were given gets it
-/// under a name that only this task uses, and it is renamed by the folder's path: that fails when an agent has moved
-/// the folder away, also if there is another one in its place by now.
+/// Writes `state` from within the task's main process and returns its content. The file is created
+/// through the directory's descriptor, under a name unique to this task, and renamed through the
+/// directory's path. The rename fails if an agent has moved the directory away, even if a new one
+/// has replaced it.
 fn write_state_file(container_dir: &ContainerDir, shim_pid: pid_t) -> io::Result<String> {
     let mut content = String::with_capacity(160);
     content.push_str("version=1\n");
@@ -300,11 +305,11 @@ struct TaskSupervisor<'a> {
     tree: ProcessTree<'a>,
     task_pid: pid_t,
     signals: OwnedFd,
-    /// Of stdout and stderr, until their end.
+    /// The stdout and stderr pipes; `None` after EOF.
     pipes: [Option<OwnedFd>; 2],
     output: TaskOutput,
     grace_ms: u64,
-    /// When SIGKILL follows; set by a kill.
+    /// When SIGKILL is sent; set once the task is being killed.
     sigkill_deadline: Option<u64>,
     completion_deadline: Option<u64>,
     kill_requested: bool,
@@ -312,9 +317,10 @@ struct TaskSupervisor<'a> {
 }
 
 impl TaskSupervisor<'_> {
-    /// Waits for the end of the task, whose status is that of its first process. Left to
-    /// itself the task ends with that process. Behind a kill the others have their grace,
-    /// too: a shell dies of the signal at once, the server that it started closes down.
+    /// Waits for the task to end and returns the wait status of its main process. Normally the task
+    /// ends with that process. After a kill request the other processes get the grace period too: a
+    /// shell dies from SIGTERM immediately, while the server that it started is still shutting
+    /// down.
     fn supervise(&mut self) -> c_int {
         let mut exit_status = None;
         let mut blocked = [false; 2];
@@ -326,7 +332,7 @@ impl TaskSupervisor<'_> {
             });
             for ((poll_fd, pipe), blocked) in poll_fds[1..].iter_mut().zip(&self.pipes).zip(blocked)
             {
-                // poll leaves out negative descriptors.
+                // `poll` ignores negative descriptors.
                 let open = pipe.as_ref().filter(|_| !blocked);
                 poll_fd.fd = open.map_or(-1, AsRawFd::as_raw_fd);
             }
@@ -336,14 +342,14 @@ impl TaskSupervisor<'_> {
                 (false, deadline) => deadline,
             };
             sys::poll(&mut poll_fds, timeout);
-            // To ask the disk for room costs more than a read: not for a pipe that has nothing.
+            // Checking free disk space costs more than a read, so skip pipes that have no data.
             let should_read = [0, 1].map(|it| blocked[it] || poll_fds[it + 1].revents != 0);
             blocked = self.copy_output(should_read.map(usize::from), false);
             while let Some((signal, sender)) = sys::next_signal(self.signals.as_raw_fd()) {
                 match signal {
                     libc::SIGCHLD => {}
-                    // Whoever sent it: the agent's may have been dropped beside one of the task's, and the order is
-                    // in a file of the agent.
+                    // Accepted from any sender: the agent's signal may have been coalesced with one
+                    // from the task, and the request itself is in a file that the agent writes.
                     libc::SIGUSR1 => self.handle_control_file(),
                     _ if self.tree.accepts_signal_from(sender) => self.terminate(self.grace_ms),
                     _ => {}
@@ -368,7 +374,7 @@ impl TaskSupervisor<'_> {
         }
     }
 
-    /// Milliseconds until the next deadline, for poll.
+    /// Returns the milliseconds until the next deadline, or -1 if there is none.
     fn poll_timeout(&self) -> c_int {
         match [self.sigkill_deadline, self.completion_deadline]
             .into_iter()
@@ -386,13 +392,14 @@ impl TaskSupervisor<'_> {
         let now = sys::monotonic_ms();
         if self.completion_deadline.is_some_and(|it| it <= now) {
             self.completion_deadline = None;
-            // A kill that came first stays the reason.
+            // An earlier kill request remains the reported reason.
             self.completion_expired = !self.kill_requested;
             self.sigkill_deadline = Some(now);
         }
         if self.sigkill_deadline.is_some_and(|it| it <= now) {
             self.tree.kill();
-            // Without a pid namespace a process may have forked past the walk: again soon.
+            // Without a pid namespace, a process forked during the scan may have been missed. Retry
+            // soon.
             self.sigkill_deadline = Some(now + 50);
         }
     }
@@ -412,21 +419,21 @@ impl TaskSupervisor<'_> {
         );
         if !self.kill_requested && !self.completion_expired {
             self.kill_requested = true;
-            // With no grace at all the signal would only race with SIGKILL.
+            // Without a grace period, SIGTERM would only race with SIGKILL.
             if grace_ms > 0 {
                 self.tree.terminate();
             }
         }
     }
 
-    /// Copies what the pipes hold, at most so many chunks of either before looking elsewhere.
-    /// Says which of them have to wait for a reader; the `last` copy waits for nobody, and
-    /// makes the file longer by what a pipe holds instead.
+    /// Copies up to `max_chunks` chunks from each pipe to its log. Returns which pipes are blocked
+    /// by a slow reader. The final copy never blocks; it lets the file exceed its size limit by the
+    /// pipe's content instead.
     fn copy_output(&mut self, max_chunks: [usize; 2], is_final: bool) -> [bool; 2] {
         let mut blocked = [false; 2];
         let mut chunk = [std::mem::MaybeUninit::<u8>::uninit(); CHUNK_SIZE];
-        // SAFETY: u8 has no invalid values and only what read() filled is looked at; leaving
-        // the rest untouched keeps those pages of the stack out of memory.
+        // SAFETY: u8 has no invalid values, and only the bytes filled by read() are used. Leaving
+        // the rest untouched keeps those stack pages from becoming resident.
         let chunk = unsafe { &mut *(&raw mut chunk as *mut [u8; CHUNK_SIZE]) };
         for (stream, (pipe, blocked)) in self.pipes.iter_mut().zip(&mut blocked).enumerate() {
             for _ in 0..max_chunks[stream] {
@@ -451,12 +458,12 @@ impl TaskSupervisor<'_> {
         blocked
     }
 
-    /// After the task's end: nobody of it may be left, its output goes to disk, then its
-    /// status.
+    /// Cleans up after the task: kills its remaining processes, drains its output, and writes the
+    /// `exit` file.
     fn finish(mut self, status: c_int) {
         self.tree.kill_and_reap_all(self.signals.as_raw_fd());
-        // All writers are dead: what is in the pipes is all there will be. Unless the task has given its output to
-        // another one, whose words are nobody's.
+        // All of the task's processes are dead, so the pipes hold all remaining output. If the task
+        // passed a pipe to an outside process, that process's later output is dropped.
         self.copy_output([MAX_DRAIN_CHUNKS; 2], true);
         let content = format!(
             "version=1\nstatus={status}\nkilled={}\ncompletion={}\nfinished_ms={}\n",
@@ -464,11 +471,11 @@ impl TaskSupervisor<'_> {
             u8::from(self.completion_expired),
             sys::wall_ms()
         );
-        // Empty lines fill the room that was kept: cutting it off would cost more.
+        // Pad the reserved space with empty lines, which is cheaper than truncating the file.
         let content = format!("{content:\n<EXIT_FILE_SIZE$}");
         while let Err(error) = sys::write_file(self.runtime_dir_fd, c"exit", content.as_bytes()) {
-            // The status would be lost if we went away. Wait for better times; a folder that
-            // is gone means that nobody wants to know any more.
+            // Exiting would lose the status, so retry until the write succeeds. If the directory is
+            // gone, the status is not needed.
             if error.kind() == io::ErrorKind::NotFound {
                 break;
             }
@@ -477,7 +484,7 @@ impl TaskSupervisor<'_> {
     }
 }
 
-/// The content of a file of our folder.
+/// Reads a whole file in the container's runtime directory.
 pub fn read_file(dir_fd: RawFd, name: &CStr) -> io::Result<Vec<u8>> {
     use std::io::Read;
     let fd = sys::openat(dir_fd, name, libc::O_RDONLY, 0)?;
@@ -497,7 +504,7 @@ mod tests {
             path: c"/".to_owned(),
             fd: File::open("/")?.into(),
         };
-        // Without a sandbox: nothing would be forked, whatever is asked before.
+        // The spec has no sandbox, so nothing is forked even if the check is missing.
         let spec = b"tepui-shim 1\0program=true\0pid_namespace=1\0end\0";
         let error = launch_and_supervise(&container_dir, spec, &mut |_| ())
             .err()
@@ -506,8 +513,8 @@ mod tests {
         Ok(())
     }
 
-    /// An agent was killed behind its order to launch a task, and the next one gives the order again,
-    /// before the first shim has come far.
+    /// An agent is killed after sending a launch request, and the next agent repeats the request
+    /// before the first shim has written `state`.
     #[test]
     fn state_is_not_written_after_directory_is_moved() -> io::Result<()> {
         let root = tempfile::tempdir()?;
@@ -527,7 +534,7 @@ mod tests {
         assert_eq!(fs::read_dir(&path)?.count(), 0);
         let text = write_state_file(&open()?, shim_pid)?;
         assert_eq!(fs::read_to_string(path.join("state"))?, text);
-        // Nor does one that is gone.
+        // The write also fails if the directory has been deleted.
         fs::remove_dir_all(root.path().join("container.abandoned"))?;
         assert!(write_state_file(&stale_dir, shim_pid).is_err());
         Ok(())

@@ -1,4 +1,4 @@
-//! The few system calls that the shim makes, with errors as `io::Error`.
+//! Wrappers for the system calls that the shim uses, with errors as `io::Error`.
 
 use libc::{c_int, pid_t};
 use std::{
@@ -10,7 +10,7 @@ use std::{
     ptr,
 };
 
-/// `-1` to an error.
+/// Converts a negative return value to the error in `errno`.
 pub fn check_errno(result: c_int) -> io::Result<c_int> {
     if result < 0 {
         Err(io::Error::last_os_error())
@@ -19,47 +19,47 @@ pub fn check_errno(result: c_int) -> io::Result<c_int> {
     }
 }
 
-/// Milliseconds of a clock.
+/// Reads a clock, in milliseconds.
 fn clock_ms(clock: libc::clockid_t) -> u64 {
     let mut now = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: `now` is a valid place for the answer.
+    // SAFETY: `now` is a valid output buffer.
     unsafe { libc::clock_gettime(clock, &mut now) };
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }
 
-/// For deadlines.
+/// Returns the monotonic time in milliseconds, for deadlines.
 pub fn monotonic_ms() -> u64 {
     clock_ms(libc::CLOCK_MONOTONIC)
 }
 
-/// Since the epoch.
+/// Returns the milliseconds since the Unix epoch.
 pub fn wall_ms() -> u64 {
     clock_ms(libc::CLOCK_REALTIME)
 }
 
-/// A pipe: reading end, writing end, closed on exec.
+/// Creates a close-on-exec pipe and returns its read and write ends.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut ends = [0; 2];
-    // SAFETY: `ends` has room for two descriptors, which are ours alone on success.
+    // SAFETY: `ends` holds two descriptors, which have no other owner on success.
     unsafe {
         check_errno(libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC))?;
         Ok((OwnedFd::from_raw_fd(ends[0]), OwnedFd::from_raw_fd(ends[1])))
     }
 }
 
-/// Makes reads return at once.
+/// Sets `O_NONBLOCK` on a descriptor.
 pub fn set_nonblocking(fd: &OwnedFd) -> io::Result<()> {
-    // SAFETY: fcntl on a descriptor that we own.
+    // SAFETY: the descriptor is open.
     check_errno(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK) })?;
     Ok(())
 }
 
-/// Opens relative to a directory.
+/// Opens a file relative to a directory, with `O_CLOEXEC`.
 pub fn openat(directory: RawFd, name: &CStr, flags: c_int, mode: u32) -> io::Result<OwnedFd> {
-    // SAFETY: `name` ends in NUL; the descriptor is ours alone on success.
+    // SAFETY: `name` is NUL-terminated, and the new descriptor has no other owner.
     unsafe {
         let fd = check_errno(libc::openat(
             directory,
@@ -71,13 +71,13 @@ pub fn openat(directory: RawFd, name: &CStr, flags: c_int, mode: u32) -> io::Res
     }
 }
 
-/// Makes a folder the working directory.
+/// Changes the working directory.
 pub fn trampoline(dir: &CStr) -> io::Result<()> {
-    // SAFETY: the path ends in NUL.
+    // SAFETY: the path is NUL-terminated.
     check_errno(unsafe { libc::chdir(dir.as_ptr()) }).map(drop)
 }
 
-/// The innermost of some folders that a path leads through, as far as its letters say, and the rest of the path.
+/// Returns the innermost of `dirs` that lexically contains `path`, and the rest of the path.
 pub fn innermost_dir<'a>(path: &'a CStr, dirs: &[&'a CStr]) -> Option<(&'a CStr, &'a [u8])> {
     let ancestors = dirs.iter().filter_map(|dir| {
         let name = dir.to_bytes();
@@ -89,8 +89,8 @@ pub fn innermost_dir<'a>(path: &'a CStr, dirs: &[&'a CStr]) -> Option<(&'a CStr,
     ancestors.min_by_key(|(_, rest)| rest.len())
 }
 
-/// Finds a path for a mount. From a folder of `beneath` on, where a task may put links at any
-/// moment, none is followed.
+/// Opens a mount source or target with `O_PATH`. No symlinks are followed below
+/// `task_writable_dirs`, where a task can create them at any time.
 pub fn open_mount_path(path: &CStr, task_writable_dirs: &[&CStr]) -> io::Result<OwnedFd> {
     let Some((base_dir, rest)) = innermost_dir(path, task_writable_dirs) else {
         return openat(libc::AT_FDCWD, path, libc::O_PATH, 0);
@@ -111,13 +111,13 @@ pub fn open_mount_path(path: &CStr, task_writable_dirs: &[&CStr]) -> io::Result<
     Ok(current)
 }
 
-/// Closes whatever the agent was given by who started it: no task is to have that. Comes before anything of ours
-/// is open but the standard descriptors.
+/// Closes the descriptors that the agent inherited from its own parent, so that they do not leak to
+/// tasks. Must be called before the shim opens any file.
 pub fn close_inherited_fds() {
-    // SAFETY: plain system calls; nobody uses these descriptors.
+    // SAFETY: the calls take no pointers, and nothing uses these descriptors.
     unsafe {
         if libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0) != 0 {
-            // Linux before 5.9. Shells and services use low numbers.
+            // Fallback for Linux before 5.9. Shells and service managers use low numbers.
             for fd in 3..1024 {
                 libc::close(fd);
             }
@@ -125,13 +125,14 @@ pub fn close_inherited_fds() {
     }
 }
 
-/// Does something with the rights that a user has to files. This process has one thread, and is root's.
+/// Runs `action` with a user's filesystem permissions. The process must be single-threaded and run
+/// as root.
 pub fn with_fs_user<T>(
     (uid, gid): (u32, u32),
     groups: &[u32],
     action: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<T> {
-    // SAFETY: plain system calls; the slices are valid for their lengths.
+    // SAFETY: the slices are valid for their lengths.
     unsafe {
         let mut original_groups =
             vec![0; check_errno(libc::getgroups(0, ptr::null_mut()))? as usize];
@@ -142,7 +143,7 @@ pub fn with_fs_user<T>(
         check_errno(libc::setgroups(groups.len(), groups.as_ptr()))?;
         libc::setfsgid(gid);
         libc::setfsuid(uid);
-        // They answer with what was, and say so when it is as we want it.
+        // These calls return the previous id, so repeating them verifies the switch.
         let switched = libc::setfsuid(uid) as u32 == uid && libc::setfsgid(gid) as u32 == gid;
         let result = match switched {
             true => action(),
@@ -158,10 +159,11 @@ pub fn with_fs_user<T>(
     }
 }
 
-/// Takes away from the mount at a path what the flags name (`MS_RDONLY`, `MS_NOSUID`, `MS_NODEV`), as far as it had
-/// that; whatever else was taken away stays so.
+/// Remounts the mount at `path` with additional restrictions (`MS_RDONLY`, `MS_NOSUID`,
+/// `MS_NODEV`), keeping its existing ones.
 pub fn add_mount_flags(path: &CStr, flags: libc::c_ulong) -> io::Result<()> {
-    // The kernel replaces all flags, and has other numbers for some of those that it tells.
+    // A remount replaces all flags, and some `statvfs` flags have different values than the mount
+    // flags.
     let preserved = [
         (libc::ST_RDONLY, libc::MS_RDONLY),
         (libc::ST_NOSUID, libc::MS_NOSUID),
@@ -173,7 +175,8 @@ pub fn add_mount_flags(path: &CStr, flags: libc::c_ulong) -> io::Result<()> {
     ];
     let null = ptr::null::<libc::c_char>();
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path ends in NUL, absent arguments are NULL, and the answer is read only when there is one.
+    // SAFETY: the path is NUL-terminated, unused arguments are NULL, and `stat` is read only on
+    // success.
     unsafe {
         check_errno(libc::statvfs(path.as_ptr(), stat.as_mut_ptr()))?;
         let current_flags = stat.assume_init().f_flag;
@@ -184,12 +187,13 @@ pub fn add_mount_flags(path: &CStr, flags: libc::c_ulong) -> io::Result<()> {
     }
 }
 
-/// The same for all mounts at and below a path, with the flags of `mount_setattr` (`MOUNT_ATTR_NOSUID`...). Linux has
-/// it since 5.12.
+/// Adds `mount_setattr` flags (such as `MOUNT_ATTR_NOSUID`) to all mounts at and below `path`.
+/// Requires Linux 5.12.
 pub fn add_mount_flags_recursive(path: &CStr, flags: u64) -> io::Result<()> {
-    // `struct mount_attr` of the kernel: what is set, what is cleared, and two more that zero leaves alone.
+    // The kernel's `struct mount_attr`: flags to set, flags to clear, and two fields where zero
+    // means no change.
     let attributes = [flags, 0, 0, 0];
-    // SAFETY: the path ends in NUL, and the array is valid for its length.
+    // SAFETY: the path is NUL-terminated, and the array is valid for its length.
     let result = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,
@@ -203,7 +207,7 @@ pub fn add_mount_flags_recursive(path: &CStr, flags: u64) -> io::Result<()> {
     check_errno(result as c_int).map(drop)
 }
 
-/// What is known of an open file.
+/// Returns the metadata of an open file.
 pub fn fstat(file: &impl AsRawFd) -> io::Result<libc::stat> {
     // SAFETY: all-zero is a valid `stat`, and the descriptor is open.
     unsafe {
@@ -213,10 +217,10 @@ pub fn fstat(file: &impl AsRawFd) -> io::Result<libc::stat> {
     }
 }
 
-/// Bytes that are free on the disk of a folder, and all that it has, if it says so.
+/// Returns the available and total bytes of the filesystem that contains `dir`, if it reports them.
 pub fn disk_space(dir: RawFd) -> Option<(u64, u64)> {
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: a valid place for the answer, which is read only when there is one.
+    // SAFETY: `stat` is a valid output buffer and is read only on success.
     let stat = unsafe {
         check_errno(libc::fstatvfs(dir, stat.as_mut_ptr())).ok()?;
         stat.assume_init()
@@ -225,9 +229,9 @@ pub fn disk_space(dir: RawFd) -> Option<(u64, u64)> {
     (total > 0).then_some((free, total))
 }
 
-/// The size of a file in a directory; links are not followed.
+/// Returns the size of a file in a directory, without following symlinks.
 pub fn file_size_at(directory: RawFd, name: &CStr) -> Option<u64> {
-    // SAFETY: all-zero is a valid `stat`, and `name` ends in NUL.
+    // SAFETY: all-zero is a valid `stat`, and `name` is NUL-terminated.
     unsafe {
         let mut stat: libc::stat = std::mem::zeroed();
         let flags = libc::AT_SYMLINK_NOFOLLOW;
@@ -236,7 +240,7 @@ pub fn file_size_at(directory: RawFd, name: &CStr) -> Option<u64> {
     }
 }
 
-/// Reads into a buffer; `Ok(0)` is the end.
+/// Reads into a buffer. Returns `Ok(0)` at EOF.
 pub fn read(fd: RawFd, buffer: &mut [u8]) -> io::Result<usize> {
     // SAFETY: the buffer is valid for its length.
     let count = unsafe { libc::read(fd, buffer.as_mut_ptr().cast(), buffer.len()) };
@@ -247,7 +251,7 @@ pub fn read(fd: RawFd, buffer: &mut [u8]) -> io::Result<usize> {
     }
 }
 
-/// Writes once; may write less than all.
+/// Calls `write` once, which may write only part of the buffer.
 pub fn write(fd: RawFd, buffer: &[u8]) -> io::Result<usize> {
     // SAFETY: the buffer is valid for its length.
     let count = unsafe { libc::write(fd, buffer.as_ptr().cast(), buffer.len()) };
@@ -258,68 +262,73 @@ pub fn write(fd: RawFd, buffer: &[u8]) -> io::Result<usize> {
     }
 }
 
-/// Forks; the shim has one thread, so the child may go on as usual.
+/// Forks. The shim is single-threaded, so the child is not limited to async-signal-safe calls.
 pub fn fork() -> io::Result<pid_t> {
-    // SAFETY: single-threaded, so no lock can be held by a thread that the child lacks.
+    // SAFETY: the process is single-threaded, so no other thread can hold a lock during the fork.
     check_errno(unsafe { libc::fork() })
 }
 
-/// The kernel's CLONE_INTO_CGROUP, which is cut off in the `libc` crate.
+/// Defined here because the value in the `libc` crate is truncated.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
-/// Forks a child that is in a cgroup of version 2 from its first moment on. To move a process there
-/// later has to wait for every processor of the machine.
+/// Forks a child directly into a v2 cgroup. Moving a process there later would have to wait for
+/// every CPU of the host.
 pub fn fork_into_cgroup(dir: &CStr) -> io::Result<pid_t> {
     let flags = libc::O_PATH | libc::O_DIRECTORY;
     let dir = openat(libc::AT_FDCWD, dir, flags, 0)?;
     clone3(CLONE_INTO_CGROUP, dir.as_raw_fd())
 }
 
-/// Forks the init of a new pid namespace: whatever it forks dies with it.
+/// Forks a child that is the init of a new pid namespace. All of its descendants die with it.
 pub fn fork_into_pid_namespace() -> io::Result<pid_t> {
     clone3(libc::CLONE_NEWPID as u64, 0)
 }
 
 fn clone3(flags: u64, cgroup: RawFd) -> io::Result<pid_t> {
-    // `struct clone_args` of the kernel: these three, and zero is none of the others.
+    // The kernel's `struct clone_args`. Only three fields are set; zero disables the others.
     let mut arguments = [0_u64; 11];
     arguments[0] = flags;
     arguments[4] = libc::SIGCHLD as u64;
     arguments[10] = cgroup as u64;
-    // SAFETY: as for `fork`. The C library does not notice, and so would give a wrong thread id;
-    // nobody asks for one in a process that has one thread.
+    // SAFETY: the process is single-threaded, as for `fork`. The call bypasses libc, whose cached
+    // thread id is then stale, but a single-threaded process never uses it.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &arguments, size_of_val(&arguments)) };
     check_errno(pid as c_int)
 }
 
-/// Begins a session: without a terminal, and with a process group of its own. Of who leads one already nothing changes.
+/// Starts a new session with its own process group and no controlling terminal. Has no effect on a
+/// session leader.
 pub fn start_session() {
-    // SAFETY: a plain system call.
+    // SAFETY: the call takes no pointers.
     unsafe { libc::setsid() };
 }
 
-/// Bytes of the stack on which a child runs until it executes something, beside pointers to its arguments: of a script
-/// that does not say who reads it the C library puts them there.
+/// Size of the stack that a child uses until exec. Space for the argument pointers is added,
+/// because libc copies them to the stack to run a script without a shebang line.
 const CHILD_STACK_SIZE: usize = 256 << 10;
-/// Below it: who needs more ends there.
+/// Size of the guard page below that stack; a stack overflow kills the child.
 const STACK_GUARD_SIZE: usize = 4 << 10;
 
-/// Starts a child in our own memory, as `posix_spawn` does: nothing is copied for it. It runs on a stack of its own, while
-/// we wait until it has executed a program with so many arguments, or ended. What it returns is its exit status.
+/// Starts a child that shares this process's memory, like `posix_spawn`, so that nothing is copied.
+/// The child runs on its own stack, and the caller is suspended until the child exits or executes a
+/// program with up to `argument_count` arguments. The closure's return value is the child's exit
+/// status.
 ///
-/// The child may read everything and allocate. What it drops must be its own: it is still there when we go on. It must
-/// not take another user's rights, whose other processes could reach our memory through it.
+/// The child may read any memory and allocate, but must drop only values that it created, because
+/// the parent continues with the same memory. It must not switch to another user, whose other
+/// processes could then access the shim's memory through it.
 pub fn vfork_spawn<F: FnMut() -> c_int>(argument_count: usize, child: &mut F) -> io::Result<pid_t> {
     extern "C" fn trampoline<F: FnMut() -> c_int>(child: *mut libc::c_void) -> c_int {
-        // SAFETY: `spawn` waits below, and nobody else uses it.
+        // SAFETY: `vfork_spawn` is suspended below, and nothing else uses the closure.
         unsafe { (*child.cast::<F>())() }
     }
     let argv_size = (argument_count * size_of::<usize>()).next_multiple_of(STACK_GUARD_SIZE);
     let length = STACK_GUARD_SIZE + CHILD_STACK_SIZE + argv_size;
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
     let map_flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_STACK;
-    // SAFETY: the stack is ours until the child has left it. There is one thread, which waits, and all signals that
-    // have handlers are blocked, so nothing runs here at the same time.
+    // SAFETY: the stack stays mapped until the child has stopped using it. The only thread is
+    // suspended and all signals with handlers are blocked, so nothing runs concurrently with the
+    // child.
     unsafe {
         let protection = libc::PROT_READ | libc::PROT_WRITE;
         let stack = libc::mmap(ptr::null_mut(), length, protection, map_flags, -1, 0);
@@ -339,7 +348,7 @@ pub fn vfork_spawn<F: FnMut() -> c_int>(argument_count: usize, child: &mut F) ->
     }
 }
 
-/// Everything up to the end of a pipe.
+/// Reads a pipe until EOF.
 pub fn read_to_end(fd: RawFd) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     let mut chunk = [0; 512];
@@ -351,16 +360,16 @@ pub fn read_to_end(fd: RawFd) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Sends a signal; a process that is gone is no error.
+/// Sends a signal, ignoring errors such as a process that has already exited.
 pub fn kill(pid: pid_t, signal: c_int) {
-    // SAFETY: no memory is involved.
+    // SAFETY: the call takes no pointers.
     unsafe { libc::kill(pid, signal) };
 }
 
-/// Sends a signal to the process of a descriptor; one that is gone is no error.
+/// Sends a signal through a pidfd, ignoring errors such as a process that has already exited.
 pub fn pidfd_send_signal(pidfd: &OwnedFd, signal: c_int) {
     let null = ptr::null::<libc::siginfo_t>();
-    // SAFETY: an open descriptor, and an absent argument is NULL.
+    // SAFETY: the descriptor is open, and the unused argument is NULL.
     unsafe {
         libc::syscall(
             libc::SYS_pidfd_send_signal,
@@ -372,30 +381,31 @@ pub fn pidfd_send_signal(pidfd: &OwnedFd, signal: c_int) {
     };
 }
 
-/// Whether a child has ended. It is not reaped: its number stays its own.
+/// Returns whether a child has exited. Does not reap it, so its pid cannot be reused.
 pub fn has_exited(child: pid_t) -> bool {
     let flags = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
-    // SAFETY: all-zero is a valid `siginfo_t`, in which the kernel names the child if it has ended.
+    // SAFETY: all-zero is a valid `siginfo_t`. The kernel sets its pid only if the child has
+    // exited.
     unsafe {
         let mut info: libc::siginfo_t = std::mem::zeroed();
         libc::waitid(libc::P_PID, child as libc::id_t, &mut info, flags) < 0 || info.si_pid() != 0
     }
 }
 
-/// One waiting child, if there is one: its pid and status.
+/// The result of [`reap`].
 pub enum ReapResult {
-    /// This one ended with this status.
+    /// A child was reaped: its pid and wait status.
     Exited(pid_t, c_int),
-    /// Children there are, but none has ended.
+    /// There are children, but none has exited.
     Running,
-    /// There is no child at all.
+    /// There are no children.
     NoChildren,
 }
 
-/// Reaps at most one child without waiting.
+/// Reaps at most one child without blocking.
 pub fn reap() -> ReapResult {
     let mut status = 0;
-    // SAFETY: `status` is a valid place for the answer.
+    // SAFETY: `status` is a valid output buffer.
     match unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG) } {
         0 => ReapResult::Running,
         pid if pid > 0 => ReapResult::Exited(pid, status),
@@ -403,11 +413,11 @@ pub fn reap() -> ReapResult {
     }
 }
 
-/// Waits for one child.
+/// Waits for a child to exit and returns its wait status.
 pub fn wait(pid: pid_t) -> io::Result<c_int> {
     loop {
         let mut status = 0;
-        // SAFETY: `status` is a valid place for the answer.
+        // SAFETY: `status` is a valid output buffer.
         match check_errno(unsafe { libc::waitpid(pid, &mut status, 0) }) {
             Ok(_) => return Ok(status),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -416,9 +426,9 @@ pub fn wait(pid: pid_t) -> io::Result<c_int> {
     }
 }
 
-/// The signals that the shim reads from its descriptor.
+/// Returns the signals that the shim reads from its signalfd.
 pub fn handled_signals() -> libc::sigset_t {
-    // SAFETY: an all-zero set is a valid value, and sigemptyset makes it a defined one.
+    // SAFETY: an all-zero set is a valid value, and `sigemptyset` initializes it.
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&mut set);
@@ -436,12 +446,13 @@ pub fn handled_signals() -> libc::sigset_t {
     }
 }
 
-/// Blocks the signals of [`signal_set`], and SIGPIPE: a write that nobody reads is an error. All others
-/// are as in a fresh process, whatever whoever started the agent had ignored, so that tasks need
-/// not look at each of them again.
+/// Blocks the [`handled_signals`], and SIGPIPE so that writing to a closed pipe returns an error.
+/// Also resets all dispositions to their defaults, including any that the agent inherited as
+/// ignored, so that this need not be repeated for each task.
 pub fn block_signals() {
     let mut set = handled_signals();
-    // SAFETY: dispositions are plain numbers; `set` is initialised; the old mask is not asked for.
+    // SAFETY: dispositions are plain integers, `set` is initialized, and the old mask is not
+    // requested.
     unsafe {
         for signal in 1..=31 {
             libc::signal(signal, libc::SIG_DFL);
@@ -451,9 +462,10 @@ pub fn block_signals() {
     }
 }
 
-/// Gives a child the signal state of a fresh process; [`take_signals`] has seen to the rest.
+/// Clears the signal mask in a child. [`block_signals`] has already reset the dispositions, so the
+/// signal state is then that of a fresh process.
 pub fn unblock_signals() {
-    // SAFETY: an all-zero set is a valid value, and sigemptyset makes it a defined one.
+    // SAFETY: an all-zero set is a valid value, and `sigemptyset` initializes it.
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&mut set);
@@ -461,10 +473,10 @@ pub fn unblock_signals() {
     }
 }
 
-/// A descriptor that delivers the blocked signals.
+/// Creates a non-blocking signalfd for the [`handled_signals`].
 pub fn signal_fd() -> io::Result<OwnedFd> {
     let set = handled_signals();
-    // SAFETY: `set` is initialised; the descriptor is ours alone on success.
+    // SAFETY: `set` is initialized, and the new descriptor has no other owner.
     unsafe {
         let fd = check_errno(libc::signalfd(
             -1,
@@ -475,8 +487,8 @@ pub fn signal_fd() -> io::Result<OwnedFd> {
     }
 }
 
-/// The next waiting signal, with the number of who sent it: 0 is the kernel, or somebody outside of our pid
-/// namespace.
+/// Returns the next pending signal and the pid of its sender. The pid is 0 for the kernel and for
+/// processes outside the shim's pid namespace.
 pub fn next_signal(fd: RawFd) -> Option<(c_int, pid_t)> {
     let mut info = [0_u8; size_of::<libc::signalfd_siginfo>()];
     match read(fd, &mut info) {
@@ -492,10 +504,10 @@ pub fn next_signal(fd: RawFd) -> Option<(c_int, pid_t)> {
     }
 }
 
-/// Waits for one of the descriptors, at most so many milliseconds (-1: for ever).
+/// Waits up to `timeout_ms` for an event on one of the descriptors; -1 waits indefinitely.
 pub fn poll(descriptors: &mut [libc::pollfd], timeout_ms: c_int) {
-    // SAFETY: the slice is valid for its length. An interruption is as good as a timeout: the
-    // caller looks at everything again.
+    // SAFETY: the slice is valid for its length. EINTR is treated like a timeout, since callers
+    // recheck their state.
     unsafe {
         libc::poll(
             descriptors.as_mut_ptr(),
@@ -505,26 +517,29 @@ pub fn poll(descriptors: &mut [libc::pollfd], timeout_ms: c_int) {
     };
 }
 
-/// When a process started, in clock ticks since boot: field 22 of its `stat`.
+/// Returns the start time of a process in clock ticks since boot (field 22 of `/proc/<pid>/stat`).
 pub fn start_time(pid: pid_t) -> Option<u64> {
     stat_field(&pid.to_string(), 22)
 }
 
-/// Where the command line of this process is, and how long: the kernel shows it to others from there.
+/// Returns the address and length of this process's arguments, from which the kernel serves
+/// `/proc/<pid>/cmdline`.
 pub fn argv_range() -> Option<(usize, usize)> {
     let [start, end] = [48, 49].map(|it| stat_field("self", it));
     let (start, end) = (start? as usize, end? as usize);
     (start > 0 && end > start).then(|| (start, end - start))
 }
 
-/// A number from `/proc/<process>/stat`, behind the name; fields are counted as in proc(5).
+/// Returns a numeric field of `/proc/<process>/stat` that follows the name. Fields are numbered as
+/// in proc(5).
 fn stat_field(process: &str, number: usize) -> Option<u64> {
     let name = CString::new(format!("/proc/{process}/stat")).ok()?;
     let file = openat(libc::AT_FDCWD, &name, libc::O_RDONLY, 0).ok()?;
-    // More than the fields that we look at can take; the kernel fills it in one go.
+    // Large enough for all fields that the shim uses; the kernel returns them in a single read.
     let mut stat = [0; 1024];
     let length = read(file.as_raw_fd(), &mut stat).ok()?;
-    // The name, field 2, is in parentheses and may hold anything; fields go on after the last.
+    // The name (field 2) is in parentheses and may contain any character, so parse from the last
+    // `)`.
     let name_end = stat[..length].iter().rposition(|it| *it == b')')?;
     std::str::from_utf8(&stat[name_end + 1..length])
         .ok()?
@@ -534,7 +549,7 @@ fn stat_field(process: &str, number: usize) -> Option<u64> {
         .ok()
 }
 
-/// The number of this process where `/proc` is from.
+/// Returns the pid of this process in the pid namespace of the mounted `/proc`.
 pub fn own_pid_in_proc() -> Option<pid_t> {
     std::fs::read_link("/proc/self")
         .ok()?
@@ -543,44 +558,43 @@ pub fn own_pid_in_proc() -> Option<pid_t> {
         .ok()
 }
 
-/// A descriptor of a process, which becomes readable when it has ended.
+/// Opens a pidfd, which becomes readable when the process exits.
 pub fn pidfd_open(pid: pid_t) -> io::Result<OwnedFd> {
-    // SAFETY: a plain system call; the descriptor is ours alone on success.
+    // SAFETY: the call takes no pointers, and the new descriptor has no other owner.
     unsafe {
         let fd = libc::syscall(libc::SYS_pidfd_open, pid, libc::O_NONBLOCK);
         Ok(OwnedFd::from_raw_fd(check_errno(fd as c_int)?))
     }
 }
 
-/// The name under which a file is written before it is renamed.
+/// Returns the temporary name under which a file is written before it is renamed into place.
 fn temp_name(name: &CStr) -> io::Result<CString> {
     let mut bytes = name.to_bytes().to_vec();
     bytes.extend_from_slice(b".tmp");
     CString::new(bytes).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))
 }
 
-/// Takes the room that [`write_file`] will need for at most this many bytes of `name`, so that
-/// it can be written on a full disk.
+/// Preallocates `bytes` of disk space for `name`, so that [`write_file`] succeeds on a full disk.
 pub fn reserve_file(dir: RawFd, name: &CStr, bytes: usize) -> io::Result<()> {
     let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_TRUNC;
     let mut file = File::from(openat(dir, &temp_name(name)?, flags, 0o644)?);
-    // Real bytes: a hole takes no room.
+    // Write real data, because a hole allocates no blocks.
     file.write_all(&vec![b'\n'; bytes])
 }
 
-/// Writes a file under another name, into the room that [`reserve_file`] took if it did,
-/// and renames it into place. It is there for whoever outlives this process; a machine that
-/// crashes takes the task along, and then nobody asks how it stood.
+/// Writes a file atomically through a temporary file, using any space preallocated by
+/// [`reserve_file`]. There is no fsync: the file only has to outlive this process, because a host
+/// crash also ends the task and makes its state irrelevant.
 pub fn write_file(dir: RawFd, name: &CStr, content: &[u8]) -> io::Result<()> {
     let temp_path = temp_name(name)?;
-    // Not cut before it is written: that would give the room away.
+    // No `O_TRUNC`, which would release the reserved space.
     let flags = libc::O_WRONLY | libc::O_CREAT;
     let mut file = File::from(openat(dir, &temp_path, flags, 0o644)?);
     file.write_all(content)?;
     if file.metadata()?.len() > content.len() as u64 {
         file.set_len(content.len() as u64)?;
     }
-    // SAFETY: both names end in NUL.
+    // SAFETY: both names are NUL-terminated.
     check_errno(unsafe { libc::renameat(dir, temp_path.as_ptr(), dir, name.as_ptr()) })?;
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! When the task wrote what: `stdout.times` has a line `<seconds since the epoch> <position>` for some of the
-//! moments at which something came, so that a reader can begin at a time of day.
+//! Timestamp index of the task's output, which lets a reader seek to a point in time.
+//! `stdout.times` has a line `<seconds since the epoch> <position>` for a sample of the writes.
 //!
-//! It appears when output has gone on for a minute. A long life thins it out: half of the lines go when there
-//! are too many, and new ones come half as often.
+//! The file is created once output has continued for a minute. Whenever it is full, half of its
+//! lines are dropped and the sampling interval doubles.
 
 use crate::index_file::IndexFile;
 use std::{
@@ -10,23 +10,24 @@ use std::{
     os::fd::RawFd,
 };
 
-/// Until the first line. Whoever wants something of the first minute reads from the beginning.
+/// Delay before the first line. Readers that want output from the first minute start at the
+/// beginning.
 const INITIAL_DELAY_SECS: u64 = 60;
-/// Seconds between two lines, at first.
+/// Initial interval between two lines.
 const INITIAL_INTERVAL_SECS: u64 = 10;
 
-/// The lines of one stream.
+/// The timestamp index of one stream.
 pub struct TimeIndex {
     file: IndexFile,
-    /// When the next line is due; 0 before anything was written.
+    /// When the next line is due; 0 before the first write.
     next_due: u64,
     interval_secs: u64,
 }
 
 impl TimeIndex {
-    /// Of a stream that begins.
+    /// Creates an empty index for a new stream.
     pub fn new(stream: &CStr) -> TimeIndex {
-        // Neither has a NUL.
+        // Cannot fail: neither part contains a NUL.
         let name = CString::new([stream.to_bytes(), b".times"].concat()).unwrap_or_default();
         TimeIndex {
             file: IndexFile::new(&name, 0),
@@ -35,7 +36,8 @@ impl TimeIndex {
         }
     }
 
-    /// Something is about to be written at `position`, at `now` in seconds since the epoch.
+    /// Records an upcoming write at `position` if a line is due. `now` is in seconds since the
+    /// epoch.
     pub fn record_write(&mut self, sandbox_fd: RawFd, now: u64, position: u64) {
         if self.next_due == 0 {
             self.next_due = now + INITIAL_DELAY_SECS;
@@ -44,7 +46,7 @@ impl TimeIndex {
             return;
         }
         self.next_due = now + self.interval_secs;
-        // Without the line readers begin earlier than they asked for; it is tried again.
+        // If this fails, readers just start earlier than requested. The next interval tries again.
         if let Ok(true) = self.file.append(sandbox_fd, now, position) {
             self.interval_secs *= 2;
         }

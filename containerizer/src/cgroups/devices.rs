@@ -1,9 +1,10 @@
-//! Which devices of the machine a task may open that is not root's.
+//! Device access control for non-root tasks.
 //!
-//! The mode of a device's node is no fence: who is root in a container of the Docker engine can make a node of the
-//! machine's disk that everybody may open, and hand it to a process of any user. So such a process opens what the
-//! machine's own `/dev` lets everybody open, GPUs, and what `--allowed_devices` names. Version 1 of cgroups has a
-//! controller for that; with version 2 a small program decides, which the kernel runs at each opening.
+//! The permissions of a device node are not enough: a task that is root in a Docker container can
+//! create a world-accessible node for the host's disk and pass it to a process of any user.
+//! Non-root tasks are therefore restricted to the devices that are world-accessible in the host's
+//! `/dev`, GPUs, and those in `--allowed_devices`. cgroups v1 enforces this with the devices
+//! controller; with v2 the kernel runs an eBPF program on each open.
 
 use super::Cgroup;
 use std::{
@@ -16,11 +17,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Folders below `/dev` are as deep, such as `/dev/bus/usb/001`.
+/// Maximum directory depth scanned in `/dev`; enough for `/dev/bus/usb/001`.
 const MAX_DEV_DEPTH: u32 = 4;
 
-/// What is open to everybody on each machine, also where `/dev` lacks it: null, zero, full, random, urandom, tty, ptmx,
-/// and all terminals that it gives out.
+/// Major and minor numbers of the devices that are always allowed, even if missing from `/dev`:
+/// null, zero, full, random, urandom, tty, ptmx, and all pseudo-terminals.
 const STANDARD_DEVICES: [(u32, Option<u32>); 8] = [
     (1, Some(3)),
     (1, Some(5)),
@@ -32,33 +33,34 @@ const STANDARD_DEVICES: [(u32, Option<u32>); 8] = [
     (136, None),
 ];
 
-/// GPUs, to compute with: their nodes are often for members of a group alone.
+/// GPU compute devices. Always allowed, because their nodes are often restricted to a group.
 const GPU_PATH_PREFIXES: [&str; 2] = ["/dev/dri/renderD", "/dev/kfd"];
 
-/// Drivers whose nodes come into being when they are used first, by the hand of whoever uses them: all that are theirs.
+/// Name prefix of the drivers whose nodes are created on first use by the calling process. All of
+/// their devices are allowed.
 const ON_DEMAND_DRIVER_PREFIX: &str = "nvidia";
 
-/// A device that may be opened.
+/// An allowlist entry: a device and the access permitted to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeviceRule {
-    /// A block device; a character device otherwise.
+    /// Whether this is a block device rather than a character device.
     pub is_block: bool,
-    /// The driver's number.
+    /// The major number.
     pub major: u32,
-    /// The device's number there; `None` for all.
+    /// The minor number; `None` matches all.
     pub minor: Option<u32>,
-    /// How it may be used.
+    /// The permitted access.
     pub access: DeviceAccess,
 }
 
-/// Ways to use a device.
+/// Kinds of access to a device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeviceAccess {
-    /// Reading.
+    /// Read access.
     pub read: bool,
-    /// Writing.
+    /// Write access.
     pub write: bool,
-    /// Making a node of it.
+    /// Permission to create a node for the device.
     pub mknod: bool,
 }
 
@@ -73,7 +75,7 @@ impl DeviceAccess {
         self == DeviceAccess::default()
     }
 
-    /// What of this is not in the other.
+    /// Returns the permissions in `self` that are not in `other`.
     fn difference(self, other: DeviceAccess) -> DeviceAccess {
         DeviceAccess {
             read: self.read && !other.read,
@@ -90,7 +92,7 @@ impl DeviceAccess {
         }
     }
 
-    /// As version 1 has it: `rwm`.
+    /// Formats the permissions in cgroups v1 syntax, such as `rwm`.
     fn to_letters(self) -> String {
         let flags = [(self.read, 'r'), (self.write, 'w'), (self.mknod, 'm')];
         let granted = flags.iter().filter(|(is_set, _)| *is_set);
@@ -107,10 +109,10 @@ impl DeviceAccess {
 }
 
 impl DeviceRule {
-    /// The device that a node stands for.
+    /// Returns a rule for the device node at `path`.
     ///
     /// # Errors
-    /// There is no such node.
+    /// Fails if the path does not exist or is not a device node.
     pub fn from_node(path: &Path, access: DeviceAccess) -> io::Result<DeviceRule> {
         let node = fs::metadata(path)?;
         let kind = node.file_type();
@@ -125,7 +127,7 @@ impl DeviceRule {
         })
     }
 
-    /// As version 1 has it, without the access: `c 1:3`.
+    /// Formats the device in cgroups v1 syntax without the permissions, such as `c 1:3`.
     fn v1_name(&self) -> String {
         let kind = if self.is_block { 'b' } else { 'c' };
         let minor = self.minor.map_or("*".into(), |it| it.to_string());
@@ -133,8 +135,8 @@ impl DeviceRule {
     }
 }
 
-/// What every task may open: the usual devices, those that everybody may open by the modes of their nodes below `dev`,
-/// and GPUs.
+/// Returns the devices that every task may open: the standard devices, those with world-accessible
+/// nodes under `dev`, and GPUs.
 fn default_allowlist(dev: &Path) -> Vec<DeviceRule> {
     let character = |major, minor, access| DeviceRule {
         is_block: false,
@@ -158,7 +160,8 @@ fn default_allowlist(dev: &Path) -> Vec<DeviceRule> {
         };
         character(major, None, access)
     }));
-    // What is mounted below it is not the machine's alone: containers may share `/dev/shm`.
+    // Skip other filesystems mounted under it, which the host does not control alone: containers
+    // may share `/dev/shm`.
     let dev_filesystem = fs::metadata(dev).map(|it| it.dev()).ok();
     let mut pending_dirs = vec![(dev.to_owned(), MAX_DEV_DEPTH)];
     while let Some((dir, depth)) = pending_dirs.pop() {
@@ -186,20 +189,21 @@ fn default_allowlist(dev: &Path) -> Vec<DeviceRule> {
     allowed
 }
 
-/// Holds processes to some devices.
+/// Restricts processes to an allowlist of devices.
 #[derive(Debug)]
 pub enum DeviceFilter {
-    /// One group of version 1 for all of them: the file that a process joins it by.
+    /// cgroups v1: the `tasks` file of a devices cgroup that all restricted processes share.
     V1(PathBuf),
-    /// A program that each of their groups of version 2 gets.
+    /// cgroups v2: an eBPF program that is attached to each container's cgroup.
     V2(OwnedFd),
 }
 
 impl DeviceFilter {
-    /// Lets processes open what everybody may, and `more`. `root` names our folder, as for [`super::Tree::open`].
+    /// Builds a filter that allows the default devices plus `extra`. `root` is the agent's parent
+    /// cgroup, as for [`super::CgroupTree::open`].
     ///
     /// # Errors
-    /// In words for the log: the kernel does not offer it, or not to us.
+    /// Returns a message for the log if the kernel lacks support or access is denied.
     pub fn build(
         hierarchy: &Path,
         root: &str,
@@ -226,14 +230,15 @@ impl DeviceFilter {
         Ok(DeviceFilter::V1(dir.join("tasks")))
     }
 
-    /// The agent ends: the group goes with the last process in it, or with the last of a later agent.
+    /// Removes the v1 cgroup at agent shutdown. If it still contains processes, it is left for a
+    /// later agent run to remove.
     pub fn remove_if_empty(&self) {
         if let Some(group) = self.join_file().and_then(Path::parent) {
             let _ = fs::remove_dir(group);
         }
     }
 
-    /// Where a process has to go itself, by writing `0`.
+    /// Returns the file to which a process must write `0` to come under the filter (v1 only).
     pub fn join_file(&self) -> Option<&Path> {
         match self {
             DeviceFilter::V1(file) => Some(file),
@@ -241,10 +246,11 @@ impl DeviceFilter {
         }
     }
 
-    /// Puts it around a container's group, where processes cannot join one more.
+    /// Attaches the filter to a container's cgroup. Needed only for v2, where a process cannot join
+    /// a second cgroup.
     ///
     /// # Errors
-    /// The kernel refuses.
+    /// Fails if the kernel rejects the attachment.
     pub fn attach_to(&self, group: &Cgroup) -> io::Result<()> {
         match (self, group) {
             (DeviceFilter::V2(program), Cgroup::V2(group)) => attach_program(program, group.dir()),
@@ -253,8 +259,8 @@ impl DeviceFilter {
     }
 }
 
-/// Makes a group of version 1 hold to these devices. Tasks of an earlier agent may run in it, so what stays allowed is so at
-/// every moment.
+/// Updates the allowlist of a v1 cgroup to `allowed`. Tasks of an earlier agent run may be in the
+/// cgroup, so a device that remains allowed is never denied, even briefly.
 fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), String> {
     let list = || fs::read_to_string(dir.join("devices.list")).unwrap_or_default();
     if list().starts_with('a') {
@@ -277,7 +283,7 @@ fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), String> {
         }
         let rule = format!("{name} {}", missing.to_letters());
         match fs::write(dir.join("devices.allow"), &rule) {
-            // Not even the agent may open it.
+            // The agent itself is not allowed to open this device.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             other => other.map_err(|error| format!("cannot allow device {rule}: {error}"))?,
         }
@@ -292,12 +298,12 @@ fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), String> {
     Ok(())
 }
 
-/// An instruction of the kernel's virtual machine.
+/// An eBPF instruction.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct BpfInstruction {
     code: u8,
-    /// Target in the lower half, source in the upper.
+    /// Destination register in the low four bits, source register in the high four.
     registers: u8,
     offset: i16,
     value: i32,
@@ -312,12 +318,12 @@ const fn instruction(code: u8, target: u8, source: u8, offset: i16, value: i32) 
     }
 }
 
-/// The ways of access.
+/// Access bits (`BPF_DEVCG_ACC_*`).
 const ACCESS_MKNOD: i32 = 1;
 const ACCESS_READ: i32 = 2;
 const ACCESS_WRITE: i32 = 4;
 
-/// Says 1 for an access to one of the devices, and 0 for any other.
+/// Builds an eBPF program that returns 1 if an access is in the allowlist, and 0 otherwise.
 fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
     const LOAD: u8 = 0x61;
     const AND: u8 = 0x54;
@@ -326,7 +332,8 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
     const MOV_IMM: u8 = 0xb7;
     const JUMP_IF_NOT_EQUAL: u8 = 0x55;
     const EXIT: u8 = 0x95;
-    // Register 1 leads to three words: kind and access, major, minor. They go to 2 and 3, 4, and 5.
+    // r1 points to three words: device type and access, major, minor. Load the type into r2, the
+    // access into r3, the major into r4 and the minor into r5.
     let mut program = vec![
         instruction(LOAD, 2, 1, 0, 0),
         instruction(LOAD, 4, 1, 4, 0),
@@ -348,7 +355,7 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
             .map(|(_, bit)| bit)
             .sum();
         let kind = if device.is_block { 1 } else { 2 };
-        // Each condition that fails leads behind the two instructions that say 1.
+        // A failed condition jumps past the two instructions that return 1.
         let mut conditions = vec![(2, kind), (4, device.major as i32)];
         conditions.extend(device.minor.map(|it| (5, it as i32)));
         let skip_length = conditions.len() as i16 + 4;
@@ -376,7 +383,7 @@ fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
     program
 }
 
-/// The beginning of what `BPF_PROG_LOAD` takes.
+/// The leading fields of the `BPF_PROG_LOAD` attributes.
 #[repr(C)]
 #[derive(Default)]
 struct BpfProgLoadAttr {
@@ -384,11 +391,11 @@ struct BpfProgLoadAttr {
     count: u32,
     instructions: u64,
     license: u64,
-    /// The verifier's account, which nobody reads, and a version that old kernels wanted.
+    /// The verifier log, which is not used, and a kernel version that only old kernels require.
     unused: [u64; 3],
 }
 
-/// What `BPF_PROG_ATTACH` takes.
+/// The attributes of `BPF_PROG_ATTACH`.
 #[repr(C)]
 #[derive(Default)]
 struct BpfProgAttachAttr {
@@ -409,14 +416,14 @@ fn load_program(program: &[BpfInstruction]) -> io::Result<OwnedFd> {
         ..BpfProgLoadAttr::default()
     };
     let program = bpf(PROG_LOAD, &attr)?;
-    // SAFETY: the kernel has just opened it for us.
+    // SAFETY: the kernel has just returned this descriptor, and it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(program) })
 }
 
 fn attach_program(program: &OwnedFd, dir: &Path) -> io::Result<()> {
     const PROG_ATTACH: libc::c_int = 8;
     const CGROUP_DEVICE: u32 = 6;
-    // Beside those of the groups around it, which hold as well.
+    // Programs attached to ancestor cgroups still apply as well.
     const ALLOW_MULTI: u32 = 2;
     let dir = fs::File::open(dir)?;
     let attr = BpfProgAttachAttr {
@@ -429,7 +436,8 @@ fn attach_program(program: &OwnedFd, dir: &Path) -> io::Result<()> {
 }
 
 fn bpf<T>(command: libc::c_int, attr: &T) -> io::Result<RawFd> {
-    // SAFETY: the kernel reads `order`, of that size, and what it points to, which outlives the call.
+    // SAFETY: the kernel reads `size_of::<T>()` bytes of `attr` and the memory that it points to,
+    // which outlives the call.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, attr, size_of::<T>()) };
     match result {
         0.. => Ok(result as RawFd),
@@ -453,7 +461,7 @@ mod tests {
                 "{name} in {allowed:?}"
             );
         }
-        // Disks are nobody's but root's.
+        // Disks are accessible only to root.
         assert!(!allowed.iter().any(|it| it.is_block), "{allowed:?}");
         assert!(allowed.iter().all(|it| !it.access.is_empty()));
     }
@@ -469,7 +477,7 @@ mod tests {
             null(DeviceAccess::READ_WRITE),
             DeviceAccess::from_letters("r"),
         );
-        // What is there, what is wanted, and the last that is said of each kind.
+        // Current rules, desired rule, and the last write to `devices.allow` and to `devices.deny`.
         for (current, desired, allow, deny) in [
             ("a *:* rwm\n", read_write, "c 1:3 rw", "a"),
             ("c 1:3 rw\nb 8:0 rw\n", read_write, "", "b 8:0 rw"),

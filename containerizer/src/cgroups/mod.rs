@@ -1,8 +1,8 @@
-//! Control groups: limits, accounting, and the news of an out-of-memory kill.
+//! Control groups: resource limits, usage accounting and out-of-memory notifications.
 //!
-//! One folder per agent and container in each hierarchy: `<root>/<owner>/<container>`. Version
-//! 1 has a hierarchy per controller, version 2 one for all; which is there is found out from
-//! what is mounted. The mount point is a setting, so tests use a directory of plain files.
+//! Each container has a directory `<root>/<owner>/<container>` in each hierarchy. cgroups v1 has
+//! one hierarchy per controller and v2 a unified one; the version is detected from what is mounted.
+//! The mount point is configurable, so that tests can use a directory of plain files.
 
 pub mod devices;
 mod v1;
@@ -16,40 +16,40 @@ use std::{
     time::Duration,
 };
 
-/// Least memory limit, as in Mesos.
+/// Minimum memory limit, as in Mesos.
 pub const MIN_MEMORY: u64 = 32 << 20;
-/// Least number of cpu shares that the kernel takes.
+/// Minimum CPU shares that the kernel accepts.
 pub const MIN_SHARES: u64 = 2;
-/// Shares of one whole processor.
+/// CPU shares per CPU.
 pub const SHARES_PER_CPU: f64 = 1024.0;
-/// Shares of one whole processor that may be taken back, as in Mesos.
+/// CPU shares per revocable CPU, as in Mesos.
 pub const SHARES_PER_REVOCABLE_CPU: f64 = 10.0;
-/// Least quota, in microseconds, as in Mesos.
+/// Minimum CFS quota in microseconds, as in Mesos.
 pub const MIN_QUOTA_US: u64 = 1000;
-/// Period of the quota, in microseconds.
+/// CFS period in microseconds.
 pub const PERIOD_US: u64 = 100_000;
 
-/// Processes that are killed together where the kernel does not do it: each takes a descriptor.
+/// Number of processes killed per batch when `cgroup.kill` is unavailable; each needs a pidfd.
 const KILL_BATCH_SIZE: usize = 64;
 
-/// What a container may use. `None` sets nothing.
+/// Resource limits of a container. `None` leaves a limit unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CgroupLimits {
-    /// Share of the processors when they are contended; 1024 is one.
+    /// Relative CPU weight under contention; 1024 is one CPU.
     pub cpu_shares: Option<u64>,
-    /// Processor time per [`PERIOD_US`], in microseconds.
+    /// CPU time per [`PERIOD_US`], in microseconds.
     pub cpu_quota_us: Option<u64>,
-    /// Hard limit of memory, in bytes.
+    /// Hard memory limit, in bytes.
     pub memory: Option<u64>,
-    /// Memory that is kept when the machine runs short, in bytes.
+    /// Memory that is protected from reclaim when the host is under memory pressure, in bytes.
     pub memory_reservation: Option<u64>,
-    /// Whether the hard limit is for memory and swap together.
+    /// Whether the hard limit applies to memory plus swap.
     pub limit_swap: bool,
-    /// Most processes and threads.
+    /// Maximum number of processes and threads.
     pub pids: Option<u64>,
 }
 
-/// `--cpu-shares` of a number of processors; next to nothing for one that comes last.
+/// Converts a number of CPUs to `--cpu-shares`. Revocable CPUs get almost none.
 pub fn cpu_shares(cpus: f64, revocable: bool) -> u64 {
     let per_cpu = match revocable {
         true => SHARES_PER_REVOCABLE_CPU,
@@ -58,28 +58,28 @@ pub fn cpu_shares(cpus: f64, revocable: bool) -> u64 {
     ((cpus * per_cpu) as u64).max(MIN_SHARES)
 }
 
-/// `--cpu-quota` of a number of processors, in microseconds.
+/// Converts a number of CPUs to `--cpu-quota`, in microseconds.
 pub fn cpu_quota_us(cpus: f64) -> u64 {
     ((cpus * PERIOD_US as f64) as u64).max(MIN_QUOTA_US)
 }
 
-/// Bytes of a memory amount in megabytes, at least [`MIN_MEMORY`].
+/// Converts megabytes to a memory limit in bytes, of at least [`MIN_MEMORY`].
 pub fn memory_bytes(megabytes: f64) -> u64 {
     ((megabytes * (1 << 20) as f64) as u64).max(MIN_MEMORY)
 }
 
-/// What a container has used.
+/// Resource usage of a container.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CgroupUsage {
-    /// Processor time in user mode.
+    /// CPU time in user mode.
     pub cpu_user: Duration,
-    /// Processor time in the kernel.
+    /// CPU time in kernel mode.
     pub cpu_system: Duration,
-    /// Periods in which there was something to run.
+    /// CFS periods in which the container was runnable.
     pub periods: Option<u64>,
-    /// Periods in which the quota ran out.
+    /// CFS periods in which the container was throttled.
     pub throttled_periods: Option<u64>,
-    /// Time spent waiting for the next period.
+    /// Total time spent throttled.
     pub throttled: Option<Duration>,
     /// Memory in use, page cache included, in bytes.
     pub memory_total: Option<u64>,
@@ -95,38 +95,38 @@ pub struct CgroupUsage {
     pub swap: Option<u64>,
     /// Memory that cannot be reclaimed, in bytes.
     pub unevictable: Option<u64>,
-    /// Hard limit in force, in bytes; `None` for no limit.
+    /// Effective hard memory limit, in bytes; `None` if unlimited.
     pub memory_limit: Option<u64>,
-    /// Processes.
+    /// Number of processes.
     pub processes: Option<u32>,
-    /// Threads.
+    /// Number of threads.
     pub threads: Option<u32>,
 }
 
 /// The cgroup tree of this agent.
 #[derive(Clone, Debug)]
 pub enum CgroupTree {
-    /// A hierarchy per controller.
+    /// cgroups v1: one hierarchy per controller.
     V1(v1::CgroupTreeV1),
-    /// One hierarchy.
+    /// cgroups v2: the unified hierarchy.
     V2(v2::CgroupTreeV2),
 }
 
 /// The cgroup of one container.
 #[derive(Clone, Debug)]
 pub enum Cgroup {
-    /// Version 1.
+    /// A cgroup in the v1 hierarchies.
     V1(v1::CgroupV1),
-    /// Version 2.
+    /// A cgroup in the v2 hierarchy.
     V2(v2::CgroupV2),
 }
 
 impl CgroupTree {
-    /// Finds out what is mounted at `hierarchy` and makes our folder (`root` names it, such as
-    /// `tepui/<owner>`) where containers go.
+    /// Detects the cgroup version mounted at `hierarchy` and creates `root` (such as
+    /// `tepui/<owner>`), the parent of all container cgroups.
     ///
     /// # Errors
-    /// In words for the log, when there is nothing usable or we may not use it.
+    /// Returns a message for the log if no usable hierarchy is mounted or access is denied.
     pub fn open(hierarchy: &Path, root: &str) -> Result<CgroupTree, String> {
         if hierarchy.join("cgroup.controllers").exists() {
             v2::CgroupTreeV2::open(hierarchy, root).map(CgroupTree::V2)
@@ -135,7 +135,7 @@ impl CgroupTree {
         }
     }
 
-    /// The group of a container, made or not.
+    /// Returns a container's cgroup, whether or not it exists.
     pub fn cgroup(&self, name: &str) -> Cgroup {
         match self {
             CgroupTree::V1(tree) => Cgroup::V1(tree.cgroup(name)),
@@ -158,12 +158,12 @@ impl CgroupTree {
             CgroupTree::V2(tree) => vec![tree.dir().to_owned()],
         };
         for dir in dirs {
-            // Fails while there are some.
+            // Fails if the directory still has child cgroups.
             let _ = fs::remove_dir(dir);
         }
     }
 
-    /// Names of all containers' groups that are there.
+    /// Returns the names of all existing container cgroups.
     pub fn list(&self) -> Vec<String> {
         let mut names: Vec<String> = match self {
             CgroupTree::V1(tree) => tree.dirs().flat_map(|it| subdirectories(&it)).collect(),
@@ -174,7 +174,7 @@ impl CgroupTree {
         names
     }
 
-    /// For the log: `version 1 (cpu, memory...)`.
+    /// Describes the tree for the log, such as `version 1 (cpu, memory)`.
     pub fn describe(&self) -> String {
         match self {
             CgroupTree::V1(tree) => format!("version 1 ({})", tree.controllers().join(", ")),
@@ -184,7 +184,7 @@ impl CgroupTree {
 }
 
 impl Cgroup {
-    /// The group that a process is in, whoever made it.
+    /// Returns the cgroup of a process, regardless of which program created it.
     pub fn for_process(hierarchy: &Path, pid: u32) -> Option<Cgroup> {
         let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
         if hierarchy.join("cgroup.controllers").exists() {
@@ -194,19 +194,20 @@ impl Cgroup {
         }
     }
 
-    /// Whether a wake-up of [`Group::oom_events`] means an out-of-memory kill.
+    /// Returns whether a notification from [`Cgroup::oom_events`] means an out-of-memory kill.
     pub fn is_out_of_memory(&self) -> bool {
         match self {
-            // The descriptor tells nothing else, and it tells before the kernel counts.
+            // The v1 eventfd signals only OOM conditions, and does so before the kernel counts the
+            // kill.
             Cgroup::V1(_) => true,
             Cgroup::V2(group) => group.oom_kills() > 0,
         }
     }
 
-    /// Makes the group with these limits.
+    /// Creates the cgroup with these limits.
     ///
     /// # Errors
-    /// Names the file that the kernel refused.
+    /// The message names the file that could not be created or written.
     pub fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
         match self {
             Cgroup::V1(group) => group.create(limits),
@@ -214,7 +215,7 @@ impl Cgroup {
         }
     }
 
-    /// Returns whether the group exists in at least one hierarchy.
+    /// Returns whether the cgroup exists in at least one hierarchy.
     pub fn exists(&self) -> bool {
         match self {
             Cgroup::V1(group) => group.dirs().any(|it| it.is_dir()),
@@ -222,7 +223,7 @@ impl Cgroup {
         }
     }
 
-    /// Files that tell which processes are in the group.
+    /// Returns the `cgroup.procs` files, which list the cgroup's processes.
     fn procs_files(&self) -> Vec<PathBuf> {
         match self {
             Cgroup::V1(group) => group.dirs().map(|it| it.join("cgroup.procs")).collect(),
@@ -230,8 +231,9 @@ impl Cgroup {
         }
     }
 
-    /// The files that a process of a single thread joins by writing `0`. Version 1 takes a thread alone, without
-    /// the lock on all processes that may wait for milliseconds.
+    /// Returns the files to which a single-threaded process writes `0` to join the cgroup. For v1
+    /// these are the `tasks` files, which move one thread without the global process lock that can
+    /// take milliseconds.
     pub fn join_files(&self) -> Vec<PathBuf> {
         match self {
             Cgroup::V1(group) => group.dirs().map(|it| it.join("tasks")).collect(),
@@ -239,8 +241,8 @@ impl Cgroup {
         }
     }
 
-    /// The folder, if a process may be born in the group instead of joining it: the kernel has that
-    /// for version 2 alone.
+    /// Returns the directory for `CLONE_INTO_CGROUP`, which starts a process directly in the
+    /// cgroup. The kernel supports this only for v2.
     pub fn clone_into_dir(&self) -> Option<&Path> {
         match self {
             Cgroup::V1(_) => None,
@@ -248,7 +250,7 @@ impl Cgroup {
         }
     }
 
-    /// The file that kills all processes of the group, where the kernel has it.
+    /// Returns the path of `cgroup.kill`, if the kernel provides it.
     pub fn kill_file(&self) -> Option<PathBuf> {
         match self {
             Cgroup::V1(_) => None,
@@ -256,7 +258,7 @@ impl Cgroup {
         }
     }
 
-    /// How many out-of-memory kills there were in the group.
+    /// Returns the number of out-of-memory kills in the cgroup.
     pub fn oom_kills(&self) -> u64 {
         match self {
             Cgroup::V1(group) => group.oom_kills(),
@@ -264,11 +266,12 @@ impl Cgroup {
         }
     }
 
-    /// A descriptor that becomes readable when the group may have run out of memory; look at
-    /// [`Group::oom_kills`] then.
+    /// Returns a descriptor that becomes readable when the cgroup may have run out of memory.
+    /// Confirm with [`Cgroup::oom_kills`].
     ///
     /// # Errors
-    /// When the kernel does not offer it; the count at the end still tells.
+    /// Fails if the kernel does not support notifications. The kill count can still be read after
+    /// the container exits.
     pub fn oom_events(&self) -> io::Result<OwnedFd> {
         match self {
             Cgroup::V1(group) => group.oom_events(),
@@ -276,7 +279,7 @@ impl Cgroup {
         }
     }
 
-    /// What was used so far.
+    /// Reads the current resource usage.
     pub fn usage(&self) -> CgroupUsage {
         match self {
             Cgroup::V1(group) => group.usage(),
@@ -284,7 +287,7 @@ impl Cgroup {
         }
     }
 
-    /// Processes in the group.
+    /// Returns the pids in the cgroup.
     pub fn processes(&self) -> Vec<i32> {
         let mut pids: Vec<i32> = self
             .procs_files()
@@ -301,7 +304,8 @@ impl Cgroup {
         pids
     }
 
-    /// SIGKILL to every process in it, in one go where the kernel can, by list otherwise.
+    /// Sends SIGKILL to every process in the cgroup: through `cgroup.kill` if available, otherwise
+    /// one by one.
     pub fn kill(&self) {
         if let Some(file) = self.kill_file()
             && fs::write(file, "1").is_ok()
@@ -312,22 +316,22 @@ impl Cgroup {
             let process = pidfd_open(Pid::from_raw(*pid)?, PidfdFlags::empty());
             Some((*pid, process.ok()?))
         };
-        // Not by number: that may be another process's by now. Who is in the group when the descriptors are open is
-        // who they stand for.
+        // Signal by pidfd, because a pid may have been reused. A pid that is still in the cgroup
+        // after its pidfd was opened proves that the pidfd is safe to signal.
         for batch in self.processes().chunks(KILL_BATCH_SIZE) {
             let pidfds: Vec<(i32, OwnedFd)> = batch.iter().filter_map(open).collect();
             let members = self.processes();
             for (_, process) in pidfds.iter().filter(|(pid, _)| members.contains(pid)) {
-                // Gone already is as good as killed.
+                // The process may have exited already.
                 let _ = pidfd_send_signal(process, Signal::KILL);
             }
         }
     }
 
-    /// Removes the group; no error when it is gone.
+    /// Removes the cgroup. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// When a process is still in it: kill first, then try again.
+    /// Fails if it still contains a process; kill it and retry.
     pub fn remove(&self) -> io::Result<()> {
         match self {
             Cgroup::V1(group) => group.dirs().try_for_each(|it| remove_recursive(&it)),
@@ -336,7 +340,7 @@ impl Cgroup {
     }
 }
 
-/// Removes a group and those that a task made below it.
+/// Removes a cgroup and any child cgroups that the task created.
 fn remove_recursive(dir: &Path) -> io::Result<()> {
     match fs::remove_dir(dir) {
         Ok(()) => Ok(()),
@@ -364,20 +368,20 @@ fn subdirectories(dir: &Path) -> Vec<String> {
         .collect()
 }
 
-/// A file of a line or a few, which the kernel gives in one go: half the system calls of who asks for its size and
-/// its end. Empty if it cannot be read.
+/// Reads a file of a few lines with a single `read`, which takes half the system calls of also
+/// querying its size and reading to EOF. Returns an empty string on error.
 fn read_small_file(file: &Path) -> String {
     let mut bytes = [0; 512];
     let length = fs::File::open(file).and_then(|mut it| io::Read::read(&mut it, &mut bytes));
     String::from_utf8_lossy(&bytes[..length.unwrap_or(0)]).into_owned()
 }
 
-/// A number alone in a file; `max` and anything else is `None`.
+/// Reads a file that contains a single number. Returns `None` for `max` or any other content.
 fn read_number(file: &Path) -> Option<u64> {
     read_small_file(file).trim().parse().ok()
 }
 
-/// The value of a `key value` line.
+/// Returns the value of the `key value` line with this key.
 fn keyed_value(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         line.strip_prefix(key)?
@@ -394,7 +398,7 @@ fn write_value(file: PathBuf, value: impl ToString) -> Result<(), String> {
         .map_err(|error| format!("cannot write {value} to {}: {error}", file.display()))
 }
 
-/// Lines of a file: processes or threads.
+/// Counts the lines of a process or thread list.
 fn count_lines(file: &Path) -> Option<u32> {
     Some(fs::read_to_string(file).ok()?.lines().count() as u32)
 }

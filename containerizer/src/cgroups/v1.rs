@@ -1,4 +1,4 @@
-//! Version 1: one hierarchy per controller, each mounted below the mount point.
+//! cgroups v1: one hierarchy per controller, each mounted under the cgroup mount point.
 
 use super::{
     CgroupLimits, CgroupUsage, count_lines, keyed_value, read_number, read_small_file, write_value,
@@ -10,19 +10,19 @@ use std::{
     time::Duration,
 };
 
-/// Controllers that we use, when they are there.
+/// Controllers that are used if available.
 const CONTROLLERS: [&str; 4] = ["cpu", "cpuacct", "memory", "pids"];
 
-/// Length of the clock tick in which `cpuacct.stat` counts.
+/// The clock tick, which is the unit of `cpuacct.stat`.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Our folder in each hierarchy.
+/// The agent's parent cgroup in each hierarchy.
 #[derive(Clone, Debug)]
 pub struct CgroupTreeV1 {
     dirs: Vec<(&'static str, PathBuf)>,
 }
 
-/// The folders of one container.
+/// A container's cgroup directory in each hierarchy.
 #[derive(Clone, Debug)]
 pub struct CgroupV1 {
     dirs: Vec<(&'static str, PathBuf)>,
@@ -36,14 +36,15 @@ impl CgroupTreeV1 {
             if !mount.join("cgroup.procs").exists() {
                 continue;
             }
-            // `cpu` and `cpuacct` are often two links to one hierarchy.
+            // `cpu` and `cpuacct` are often symlinks to the same hierarchy.
             let mount = mount.canonicalize().unwrap_or(mount);
             let dir = mount.join(root);
             tepui_beneath::create_shared_dir(&dir)
                 .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
             if controller == "memory" {
-                // Children count into parents; without it a task could hide memory in a group
-                // of its own. Refused where it is on already, which is everywhere by now.
+                // Charge child cgroups to their parents, or a task could hide memory in a cgroup of
+                // its own. The write is rejected where this is already on, as on all current
+                // kernels.
                 let _ = fs::write(dir.join("memory.use_hierarchy"), "1");
             }
             dirs.push((controller, dir));
@@ -87,7 +88,7 @@ impl CgroupTreeV1 {
 }
 
 impl CgroupV1 {
-    /// From the text of `/proc/<pid>/cgroup`: lines `<id>:<controllers>:<path>`.
+    /// Parses `/proc/<pid>/cgroup`, whose lines are `<id>:<controllers>:<path>`.
     pub(super) fn from_proc_cgroup(hierarchy: &Path, text: &str) -> Option<CgroupV1> {
         let dirs: Vec<_> = CONTROLLERS
             .into_iter()
@@ -100,7 +101,7 @@ impl CgroupV1 {
                         .any(|it| it == controller)
                         .then_some(path)
                 })?;
-                // The root of a hierarchy is no container's.
+                // The root cgroup does not belong to a container.
                 let path = path.strip_prefix('/').filter(|it| !it.is_empty())?;
                 Some((controller, hierarchy.join(controller).join(path)))
             })
@@ -131,7 +132,7 @@ impl CgroupV1 {
                 write_value(cpu.join("cpu.shares"), shares)?;
             }
             if let Some(quota) = limits.cpu_quota_us {
-                // Of a period of `PERIOD_US`, as every new group has.
+                // The period need not be set: every new cgroup has `PERIOD_US`.
                 write_value(cpu.join("cpu.cfs_quota_us"), quota)?;
             }
         }
@@ -146,7 +147,8 @@ impl CgroupV1 {
                     .limit_swap
                     .then(|| read_number(&memsw_limit_file))
                     .flatten();
-                // The kernel takes no limit of memory that is above that of both.
+                // Order matters: the kernel rejects a memory limit above the memory-plus-swap
+                // limit.
                 match memsw_limit {
                     Some(previous) if previous < bytes => {
                         write_value(memsw_limit_file, bytes)?;
@@ -173,12 +175,12 @@ impl CgroupV1 {
             .unwrap_or(0)
     }
 
-    /// An eventfd that the kernel counts up on each out-of-memory condition.
+    /// Returns an eventfd that the kernel increments on each out-of-memory condition.
     pub(super) fn oom_events(&self) -> io::Result<OwnedFd> {
         let memory = self
             .controller_dir("memory")
             .ok_or(io::ErrorKind::Unsupported)?;
-        // SAFETY: plain system call; the descriptor is ours alone on success.
+        // SAFETY: the call takes no pointers, and the new descriptor has no other owner.
         let event = unsafe {
             let fd = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
             if fd < 0 {
@@ -230,7 +232,7 @@ impl CgroupV1 {
             memory_mapped: keyed_value(&memory, "total_mapped_file"),
             swap: keyed_value(&memory, "total_swap"),
             unevictable: keyed_value(&memory, "total_unevictable"),
-            // "No limit" is a number of pages just below 2^63 here.
+            // v1 reports "unlimited" as a page-aligned value just below 2^63.
             memory_limit: number("memory", "memory.limit_in_bytes").filter(|it| *it < 1 << 62),
             processes: count_entries("cgroup.procs"),
             threads: count_entries("tasks"),

@@ -1,4 +1,4 @@
-//! Version 2: one hierarchy, controllers switched on folder by folder.
+//! cgroups v2: a unified hierarchy in which controllers are enabled per directory.
 
 use super::{
     CgroupLimits, CgroupUsage, PERIOD_US, count_lines, keyed_value, read_number, write_value,
@@ -14,25 +14,25 @@ use std::{
     time::Duration,
 };
 
-/// Controllers that we use, when they are there.
+/// Controllers that are used if available.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
-/// Our folder.
+/// The agent's parent cgroup.
 #[derive(Clone, Debug)]
 pub struct CgroupTreeV2 {
     dir: PathBuf,
     controllers: Vec<&'static str>,
 }
 
-/// The folder of one container.
+/// A container's cgroup.
 #[derive(Clone, Debug)]
 pub struct CgroupV2 {
     dir: PathBuf,
     controllers: Vec<&'static str>,
 }
 
-/// Weight of version 2 (1 to 10000, 100 is usual) that stands for shares of version 1 (2 to
-/// 262144, 1024 is usual): the conversion that container engines have agreed on.
+/// Converts v1 CPU shares (2 to 262144, default 1024) to a v2 weight (1 to 10000, default 100),
+/// with the formula that container engines use.
 pub(super) fn shares_to_weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }
@@ -46,7 +46,7 @@ impl CgroupTreeV2 {
             .into_iter()
             .filter(|it| available.split_ascii_whitespace().any(|name| name == *it))
             .collect();
-        // A controller must be switched on in every folder above those that use it.
+        // A controller must be enabled in every ancestor of the cgroups that use it.
         let mut dir = hierarchy.to_owned();
         enable_controllers(&dir, &controllers)?;
         for component in Path::new(root) {
@@ -96,7 +96,7 @@ fn enable_controllers(dir: &Path, controllers: &[&str]) -> Result<(), String> {
 }
 
 impl CgroupV2 {
-    /// From the text of `/proc/<pid>/cgroup`: a line `0::<path>`.
+    /// Parses the `0::<path>` line of `/proc/<pid>/cgroup`.
     pub(super) fn from_proc_cgroup(hierarchy: &Path, text: &str) -> Option<CgroupV2> {
         let path = text.lines().find_map(|it| it.strip_prefix("0::/"))?;
         (!path.is_empty()).then(|| CgroupV2 {
@@ -131,11 +131,13 @@ impl CgroupV2 {
             }
             if let Some(bytes) = limits.memory {
                 write_value(file("memory.max"), bytes)?;
-                // The limit of swap is apart here: none at all holds both to `memory.max`.
+                // v2 limits swap separately. Allowing none keeps memory plus swap within
+                // `memory.max`.
                 if limits.limit_swap && file("memory.swap.max").exists() {
                     write_value(file("memory.swap.max"), 0)?;
                 }
-                // A task without one of its processes is of no use; the kernel takes all.
+                // A task that has lost one process is useless, so let the OOM killer kill all of
+                // them.
                 if file("memory.oom.group").exists() {
                     write_value(file("memory.oom.group"), 1)?;
                 }
@@ -154,11 +156,12 @@ impl CgroupV2 {
             .unwrap_or(0)
     }
 
-    /// An inotify descriptor: the kernel reports a change of `memory.events` as a write.
+    /// Returns an inotify descriptor; the kernel reports each change of `memory.events` as a
+    /// modification.
     pub(super) fn oom_events(&self) -> io::Result<OwnedFd> {
         let file = self.dir.join("memory.events");
         let path = CString::new(file.as_os_str().as_bytes())?;
-        // SAFETY: the path ends in NUL; the descriptor is ours alone on success.
+        // SAFETY: the path is NUL-terminated, and the new descriptor has no other owner.
         unsafe {
             let fd = libc::inotify_init1(libc::IN_CLOEXEC | libc::IN_NONBLOCK);
             if fd < 0 {
@@ -203,7 +206,7 @@ impl CgroupV2 {
 mod tests {
     use super::*;
 
-    /// A tree of plain files in the place of the kernel's.
+    /// Creates a directory of plain files that stands in for the cgroup filesystem.
     fn fake_hierarchy() -> (tempfile::TempDir, CgroupV2) {
         let mount = tempfile::tempdir().expect("a temporary directory");
         fs::write(
@@ -251,7 +254,7 @@ mod tests {
         let (mount, _group) = fake_hierarchy();
         for dir in ["", "tepui", "tepui/owner"] {
             let file = mount.path().join(dir).join("cgroup.subtree_control");
-            // Plain files keep the last write only; the kernel would keep all three.
+            // A plain file keeps only the last write; the kernel would keep all three.
             assert_eq!(
                 fs::read_to_string(file).unwrap_or_default(),
                 "+pids",

@@ -1,8 +1,9 @@
-//! The file `checks`: what the next agent has to know of a task's checks.
+//! Checkpoints the state of a task's checks in the runtime file `checks`, for agent recovery.
 //!
-//! It has the last answer to each probe, and changes with each look, of which there may be hundreds in a second.
-//! So it is written once a second at most, and before anything is told: the next agent must not tell again what has
-//! changed since. What an agent that is killed had neither told nor written, the next one finds out anew.
+//! The file holds the last result of each probe and changes with every check, which can be hundreds
+//! of times per second. It is therefore written at most once per second, and also before any event
+//! is emitted, so that a restarted agent never repeats an outdated result. Results that were
+//! neither reported nor written before a crash are rediscovered by the next check.
 
 use super::{machine::HealthState, probe::ProbeState};
 use crate::{
@@ -19,10 +20,10 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Time between two writes.
+/// Minimum time between two writes, unless flushed explicitly.
 const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is in the file.
+/// The content of the `checks` file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct CheckCheckpoint {
     pub health: HealthState,
@@ -31,7 +32,7 @@ pub(super) struct CheckCheckpoint {
     pub probes: BTreeMap<String, ProbeState>,
 }
 
-/// Keeps the file.
+/// Holds the check state and coalesces writes to its file.
 pub(super) struct CheckCheckpointer {
     file: PathBuf,
     state: Mutex<CheckpointerState>,
@@ -45,7 +46,8 @@ struct CheckpointerState {
 }
 
 impl CheckCheckpointer {
-    /// Of a file that may be there; one that cannot be read costs a first delay, no more.
+    /// Loads the file if it exists. An unreadable file only causes the initial delay to be
+    /// repeated.
     pub fn new(file: PathBuf) -> CheckCheckpointer {
         let state = CheckpointerState {
             checkpoint: read_json(&file).unwrap_or_default().unwrap_or_default(),
@@ -59,12 +61,12 @@ impl CheckCheckpointer {
         }
     }
 
-    /// What an earlier agent has left.
+    /// Returns a copy of the current state, which initially is the recovered one.
     pub fn current(&self) -> CheckCheckpoint {
         lock(&self.state).checkpoint.clone()
     }
 
-    /// Changes it; the file follows at once, or within a second.
+    /// Updates the state. The file is written immediately or within a second.
     pub fn update(&self, change: impl FnOnce(&mut CheckCheckpoint)) {
         let mut state = lock(&self.state);
         change(&mut state.checkpoint);
@@ -78,12 +80,12 @@ impl CheckCheckpointer {
         }
     }
 
-    /// Writes what waits now.
+    /// Writes any pending changes now.
     pub fn flush(&self) {
         self.write_if_dirty(&mut lock(&self.state));
     }
 
-    /// Writes what waits, again and again. Never ends.
+    /// Writes deferred changes in a loop. Never returns.
     pub async fn run_flush_loop(&self) {
         loop {
             self.flush_needed.notified().await;
@@ -100,7 +102,7 @@ impl CheckCheckpointer {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(file = %self.file.display(), %error, "cannot checkpoint the state of the task's checks");
             }
-            // Its container is removed.
+            // `NotFound` means that the container has been removed.
             _ => {}
         }
         state.last_write = Some(Instant::now());
@@ -108,7 +110,7 @@ impl CheckCheckpointer {
     }
 }
 
-/// An agent that stops leaves the newest.
+/// Flushes the latest state when the agent shuts down.
 impl Drop for CheckCheckpointer {
     fn drop(&mut self) {
         self.flush();

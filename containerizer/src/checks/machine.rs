@@ -1,43 +1,45 @@
-//! When a check is due and what its results mean: behaviour 11.8. Pure; times are milliseconds
-//! since the epoch, handed in, so that a restarted agent goes on where the last one was.
+//! State machines for Mesos health checks and checks: when a check is due, and what its result
+//! means. They do no I/O. Times are passed in as milliseconds since the epoch, so that a restarted
+//! agent can resume the schedule.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_model::wire;
 
-/// Times of a check.
+/// The timing of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckSchedule {
-    /// From the task's start to the first check.
+    /// Time from the task's start to the first check.
     pub delay_ms: u64,
-    /// From the end of one check to the next.
+    /// Time from the end of one check to the start of the next.
     pub interval_ms: u64,
-    /// Longest time of one check; `None` for no limit.
+    /// Timeout of one check; `None` for no limit.
     pub timeout_ms: Option<u64>,
 }
 
 pub(super) fn seconds_to_ms(seconds: Option<f64>, default: f64) -> u64 {
-    // Validation has refused negative values; a cast of anything else saturates.
+    // Validation has rejected negative values, and the cast saturates for all others.
     (seconds.unwrap_or(default).max(0.0) * 1000.0) as u64
 }
 
 impl CheckSchedule {
-    /// From seconds; the defaults are the same for all kinds of checks.
+    /// Creates a schedule from values in seconds. All kinds of checks have the same defaults.
     pub fn new(delay: Option<f64>, interval: Option<f64>, timeout: Option<f64>) -> CheckSchedule {
         CheckSchedule {
             delay_ms: seconds_to_ms(delay, 15.0),
-            // Many a check starts a process, and a task may have dozens.
+            // Enforce a minimum: many checks start a process, and a task may have dozens of them.
             interval_ms: seconds_to_ms(interval, 10.0).max(100),
             timeout_ms: Some(seconds_to_ms(timeout, 20.0)).filter(|it| *it > 0),
         }
     }
 
-    /// Longest time of one look.
+    /// Returns the timeout of one check.
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout_ms.map(Duration::from_millis)
     }
 
-    /// When the next look is due; `last_ms` is the end of the last one, 0 before the first.
+    /// Returns when the next check is due. `last_ms` is when the previous one ended, or 0 before
+    /// the first.
     pub fn due_ms(&self, started_ms: u64, last_ms: u64) -> u64 {
         match last_ms {
             0 => started_ms.saturating_add(self.delay_ms),
@@ -46,34 +48,34 @@ impl CheckSchedule {
     }
 }
 
-/// What is kept over a restart of the agent.
+/// Health check state that survives an agent restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthState {
-    /// Last result that was told.
+    /// The last reported result.
     pub healthy: Option<bool>,
-    /// Failures in a row, those ignored left out.
+    /// Consecutive failures, excluding those ignored during the grace period.
     pub failures: u32,
-    /// End of the last check; 0 before the first.
+    /// When the last check ended; 0 before the first.
     pub last_ms: u64,
 }
 
-/// A result that the framework must hear of.
+/// A health check result that must be reported to the framework.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HealthCheckReport {
-    /// Healthy or not.
+    /// Whether the check passed.
     pub healthy: bool,
-    /// Failures in a row.
+    /// Number of consecutive failures.
     pub consecutive_failures: u32,
-    /// The task has to be killed.
+    /// Whether the task must be killed.
     pub kill: bool,
 }
 
-/// The health check of one task.
+/// State machine for a task's health check.
 #[derive(Clone, Debug)]
 pub struct HealthCheckMachine {
-    /// Its times.
+    /// The timing of the check.
     pub schedule: CheckSchedule,
-    /// What is kept.
+    /// The checkpointed state.
     pub state: HealthState,
     grace_ms: u64,
     failure_threshold: u32,
@@ -81,7 +83,7 @@ pub struct HealthCheckMachine {
 }
 
 impl HealthCheckMachine {
-    /// From the task's description; `state` is what was kept, or the default.
+    /// Creates the state machine from the task's health check and the recovered or default `state`.
     pub fn new(
         check: &wire::HealthCheck,
         started_ms: u64,
@@ -100,13 +102,13 @@ impl HealthCheckMachine {
         }
     }
 
-    /// When the next check is due.
+    /// Returns when the next check is due.
     pub fn due_ms(&self) -> u64 {
         self.schedule.due_ms(self.started_ms, self.state.last_ms)
     }
 
-    /// The success that an earlier agent has told, or was about to: it may have died in between.
-    /// Failures are told each time.
+    /// Returns the last success again after recovery, because the previous agent run may have died
+    /// before reporting it. Failures need no replay, since each one is reported.
     pub fn report_after_recovery(&self) -> Option<HealthCheckReport> {
         (self.state.healthy == Some(true)).then_some(HealthCheckReport {
             healthy: true,
@@ -115,10 +117,10 @@ impl HealthCheckMachine {
         })
     }
 
-    /// Takes a result that came in at `now_ms`.
+    /// Records a result at `now_ms` and returns the report to send, if any.
     ///
-    /// The first success, the change to healthy and every failure are reported; failures before
-    /// the first success within the grace period are not even counted.
+    /// The first success, each transition to healthy, and every failure are reported. Failures in
+    /// the grace period before the first success are neither reported nor counted.
     pub fn handle_result(&mut self, now_ms: u64, success: bool) -> Option<HealthCheckReport> {
         self.state.last_ms = now_ms;
         if success {
@@ -145,20 +147,20 @@ impl HealthCheckMachine {
     }
 }
 
-/// The `check` of one task: it only tells.
+/// State machine for a task's `check`, which only reports results and never kills the task.
 #[derive(Clone, Debug)]
 pub struct CheckMachine {
-    /// Its times.
+    /// The timing of the check.
     pub schedule: CheckSchedule,
     started_ms: u64,
-    /// End of the last check; 0 before the first.
+    /// When the last check ended; 0 before the first.
     pub last_ms: u64,
     last_status: Option<wire::CheckStatusInfo>,
 }
 
 impl CheckMachine {
-    /// From the task's description. What the last result was need not be kept: after a restart
-    /// the first one is told again.
+    /// Creates the state machine from the task's check. The last result is not checkpointed, so the
+    /// first result after a restart is always reported.
     pub fn new(check: &wire::CheckInfo, started_ms: u64, last_ms: u64) -> CheckMachine {
         CheckMachine {
             schedule: CheckSchedule::new(
@@ -172,12 +174,12 @@ impl CheckMachine {
         }
     }
 
-    /// When the next check is due.
+    /// Returns when the next check is due.
     pub fn due_ms(&self) -> u64 {
         self.schedule.due_ms(self.started_ms, self.last_ms)
     }
 
-    /// Takes a result; gives it back when it is news.
+    /// Records a result, and returns it if it differs from the previous one.
     pub fn handle_result(
         &mut self,
         now_ms: u64,
@@ -241,11 +243,11 @@ mod tests {
     fn grace_period_then_recovery_then_kill() {
         let mut machine = health_machine(HealthState::default());
         assert_eq!(machine.due_ms(), 101_000);
-        // Failures within the grace period do not even count.
+        // Failures in the grace period are not counted.
         assert_eq!(machine.handle_result(101_500, false), None);
         assert_eq!(machine.due_ms(), 103_500);
         assert_eq!(machine.handle_result(109_999, false), None);
-        // After it they do.
+        // Failures after the grace period are counted.
         assert_eq!(
             machine.handle_result(110_000, false),
             report(false, 1, false)
@@ -260,7 +262,7 @@ mod tests {
             machine.handle_result(118_000, false),
             report(false, 2, true)
         );
-        // Every failure is told, the task may be slow to die.
+        // Every failure is reported, because the task may be slow to die.
         assert_eq!(
             machine.handle_result(120_000, false),
             report(false, 3, true)

@@ -1,7 +1,7 @@
-//! Health checks, checks and probes of running tasks: behaviour 11.8, and what is ours.
+//! Runs the Mesos health checks and checks of a task, and its Tepui-specific probes.
 //!
-//! [`machine`] and [`probe`] decide when to look and what a result means; `look` looks; this file is
-//! the loop between them. It ends with its container.
+//! [`machine`] and [`probe`] decide when a check is due and what its result means, and `runner`
+//! executes it. This module is the loop that connects them, which ends with the container.
 
 mod checkpoint;
 pub mod machine;
@@ -25,13 +25,13 @@ use runner::CheckRunner;
 use std::{sync::Arc, time::Duration};
 use tepui_model::{probes, wire};
 
-/// Whether there is anything to look at.
+/// Returns whether the task has a health check, a check or any probes.
 pub(crate) fn has_checks(spec: &ContainerSpec) -> bool {
     spec.health_check.is_some() || spec.check.is_some() || !spec.probes.is_empty()
 }
 
-/// Runs the checks of a task until it is dropped or the task has to end: the failures of a
-/// dying task are no news.
+/// Runs a task's checks until the future is dropped or the task is being killed. Failures of a
+/// terminating task are not reported.
 pub(crate) async fn run(
     inner: Arc<ContainerizerInner>,
     handle: Arc<ContainerHandle>,
@@ -78,23 +78,24 @@ async fn sleep_until_ms(deadline_ms: u64) {
     tokio::time::sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms()))).await;
 }
 
-/// How long a failure waits for the news that the task has ended. A command inside dies
-/// with the task, and before the end of the task can be seen.
+/// Delay after a failure before testing whether the task has exited. A check command dies with the
+/// task, before the task's exit becomes visible.
 const EXIT_DETECTION_DELAY: Duration = Duration::from_millis(100);
 
-/// Whether the task is over: then a failure tells of its end, which comes by itself.
+/// Returns whether the task has exited. If so, the check failure is only a symptom, and the exit is
+/// reported separately.
 async fn has_task_exited(pid: u32) -> bool {
     tokio::time::sleep(EXIT_DETECTION_DELAY).await;
     !is_alive(pid)
 }
 
-/// Whether a process is there that has not ended; one whose id is not known (0) may be.
+/// Returns whether a process exists and has not exited. An unknown pid (0) counts as alive.
 fn is_alive(pid: u32) -> bool {
     if pid == 0 {
         return true;
     }
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    // The state follows the name, which is in parentheses and may hold some itself.
+    // The state follows the name, which is in parentheses and may itself contain parentheses.
     let state = stat.rsplit_once(") ").and_then(|(_, it)| it.chars().next());
     !matches!(state, None | Some('Z' | 'X'))
 }
@@ -138,7 +139,7 @@ async fn run_check(runner: &CheckRunner<'_>, check: &wire::CheckInfo, mut machin
     loop {
         sleep_until_ms(machine.due_ms()).await;
         let status = runner.run_check(check, machine.schedule.timeout()).await;
-        // A command that could not run or was killed; other results do not come of an end.
+        // Only a command that could not run or was killed can be a symptom of the task's exit.
         let was_aborted =
             |it: &wire::check_status_info::Command| it.exit_code.is_none_or(|it| it > 128);
         if status.command.as_ref().is_some_and(was_aborted)
@@ -200,7 +201,7 @@ mod tests {
         assert!(is_alive(std::process::id()) && is_alive(0));
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = child.id();
-        // Nobody has waited for it, so it stays as a zombie.
+        // The child has not been reaped, so it remains as a zombie.
         while is_alive(pid) {
             std::thread::yield_now();
         }

@@ -1,8 +1,8 @@
-//! One look at a task over the network: connect, or ask over HTTP.
+//! TCP and HTTP checks.
 //!
-//! The loopback address of the task's network namespace is asked first. Namespaces belong to threads
-//! in Linux, so a look at a container with its own network runs on a thread of its own that enters the
-//! namespace and dies afterwards.
+//! The loopback address in the task's network namespace is tried first. On Linux, namespaces are
+//! per thread, so a check of a container with its own network runs on a dedicated thread that
+//! enters the namespace and exits afterwards.
 
 use std::{
     error::Error,
@@ -15,49 +15,50 @@ use std::{
 };
 use tepui_model::wire;
 
-/// Redirections that are followed.
+/// Maximum number of redirects followed.
 const MAX_REDIRECTS: usize = 10;
-/// Longest time of a look, whatever its own limit is: its thread has to end some day.
+/// Upper limit on any check's timeout, so that its thread eventually exits.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Bytes of the name of a body's type. The task answers what it likes, and every status of it says so.
+/// Maximum length of the reported `Content-Type`, in bytes. The task controls the value, and it is
+/// included in every status update.
 const MAX_CONTENT_TYPE_LEN: usize = 255;
 
-/// What to look at over the network.
+/// The endpoint and protocol of a network check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CheckTarget {
     protocol: CheckProtocol,
     port: u16,
-    /// Where the task may listen, in the order in which they are tried; the next one when nobody
-    /// listens there.
+    /// Addresses at which the task may listen, in the order tried. The next is tried only if the
+    /// connection is refused.
     hosts: Vec<IpAddr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CheckProtocol {
-    /// Connect.
+    /// Open a TCP connection.
     Tcp,
-    /// GET.
+    /// Send an HTTP GET request.
     Http {
         scheme: String,
         path: String,
         follow_redirects: bool,
-        /// Bytes of the body that are wanted.
+        /// Maximum number of body bytes to return.
         max_body_len: usize,
     },
 }
 
-/// What came back.
+/// The response to a network check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckResponse {
-    /// Of HTTP; 0 for a connection.
+    /// The HTTP status code; 0 for a TCP check.
     pub status: u32,
-    /// What the body is, when it was wanted.
+    /// The `Content-Type` header, if the body was requested.
     pub content_type: Option<String>,
-    /// As much of it as was wanted.
+    /// The body, truncated to the requested length.
     pub body: Vec<u8>,
 }
 
-/// Why nothing came back.
+/// A failed attempt to reach one address.
 struct AttemptError {
     connection_refused: bool,
     message: String,
@@ -79,14 +80,15 @@ impl AttemptError {
     }
 }
 
-/// Whether an error comes of a port on which nobody listens.
+/// Returns whether an error was caused by a refused connection.
 fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
     let io = error.downcast_ref::<io::Error>();
     io.is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
         || error.source().is_some_and(is_connection_refused)
 }
 
-/// For tasks on our own network; those that follow redirections, and those that do not.
+/// HTTP clients for tasks in the agent's network namespace, indexed by whether they follow
+/// redirects.
 static CLIENTS: LazyLock<[Result<reqwest::Client, String>; 2]> =
     LazyLock::new(|| [build_client(false), build_client(true)]);
 
@@ -96,8 +98,8 @@ fn build_client(follow_redirects: bool) -> Result<reqwest::Client, String> {
         true => reqwest::redirect::Policy::limited(MAX_REDIRECTS),
         false => reqwest::redirect::Policy::none(),
     };
-    // As Mesos has it: whoever runs in the container answers for itself, so its certificate
-    // proves nothing.
+    // As in Mesos, certificates are not verified: the check talks to the container itself, so its
+    // certificate proves nothing.
     reqwest::Client::builder()
         .redirect(redirect_policy)
         .tls_danger_accept_invalid_certs(true)
@@ -114,16 +116,16 @@ fn loopback(ipv6: bool) -> IpAddr {
     }
 }
 
-/// Whether a health check asks by IPv6.
+/// Returns whether a health check uses IPv6.
 pub(crate) fn is_ipv6(protocol: Option<i32>) -> bool {
     protocol == Some(wire::network_info::Protocol::IPv6 as i32)
 }
 
 impl CheckTarget {
-    /// A connection to this port.
+    /// Creates a TCP check of this port.
     ///
     /// # Errors
-    /// It is not a port.
+    /// Fails if the port is out of range.
     pub fn tcp(port: u32, ipv6: bool) -> Result<CheckTarget, String> {
         let port = u16::try_from(port).map_err(|_| format!("port {port} is too large"))?;
         Ok(CheckTarget {
@@ -133,10 +135,10 @@ impl CheckTarget {
         })
     }
 
-    /// An answer to GET; the last one behind redirections.
+    /// Creates an HTTP GET check that follows redirects.
     ///
     /// # Errors
-    /// It is not a port.
+    /// Fails if the port is out of range.
     pub fn http(port: u32, ipv6: bool, scheme: &str, path: &str) -> Result<CheckTarget, String> {
         let tcp = CheckTarget::tcp(port, ipv6)?;
         Ok(CheckTarget {
@@ -150,7 +152,7 @@ impl CheckTarget {
         })
     }
 
-    /// Changes whether redirections are followed, and how much of the body is wanted.
+    /// Sets whether redirects are followed, and how many bytes of the body are returned.
     pub fn with_http_options(mut self, follow: bool, body_bytes: usize) -> CheckTarget {
         if let CheckProtocol::Http {
             follow_redirects,
@@ -163,7 +165,7 @@ impl CheckTarget {
         self
     }
 
-    /// Looks at these addresses as well when nobody listens at the ones before.
+    /// Adds addresses to try when the earlier ones refuse the connection.
     pub fn with_fallback_hosts(
         mut self,
         fallback_hosts: impl IntoIterator<Item = IpAddr>,
@@ -177,10 +179,10 @@ impl CheckTarget {
         self
     }
 
-    /// Looks once, in the network namespace of a process.
+    /// Runs the check once, in the network namespace of process `pid`.
     ///
     /// # Errors
-    /// Why nothing came back, for people.
+    /// Returns a human-readable message if there was no response.
     pub async fn run(self, pid: u32, timeout: Option<Duration>) -> Result<CheckResponse, String> {
         let namespace = match open_foreign_net_namespace(pid) {
             Ok(it) => it,
@@ -212,7 +214,7 @@ impl CheckTarget {
                 )
                 .map_err(|error| format!("cannot enter the task's network namespace: {error}"))
                 .and_then(|()| {
-                    // Its helper threads are born in the same namespace.
+                    // The runtime's helper threads inherit this namespace.
                     tokio::runtime::Builder::new_current_thread()
                         .enable_all()
                         .build()
@@ -222,7 +224,7 @@ impl CheckTarget {
                     runtime.block_on(async {
                         tokio::select! {
                             result = check => result,
-                            // The container has ended meanwhile.
+                            // The container has exited in the meantime.
                             () = sender.closed() => Err("the check was canceled".to_owned()),
                         }
                     })
@@ -235,7 +237,7 @@ impl CheckTarget {
             .unwrap_or_else(|_| Err("the check thread exited unexpectedly".into()))
     }
 
-    /// Asks one address after the other; the first one's reason is told when nobody listens at any.
+    /// Tries each address in turn. If all refuse the connection, returns the first error.
     async fn try_hosts(self, in_agent_network: bool) -> Result<CheckResponse, String> {
         let mut first_error = None;
         for host in &self.hosts {
@@ -273,7 +275,7 @@ impl CheckProtocol {
         };
         let client = match in_agent_network {
             true => CLIENTS[usize::from(*follow_redirects)].clone(),
-            // A client belongs to the runtime, hence to the network, that it was made in.
+            // A client is tied to the runtime that created it, and hence to that network namespace.
             false => build_client(*follow_redirects),
         };
         let url = format!("{scheme}://{address}{path}");
@@ -294,7 +296,7 @@ impl CheckProtocol {
             value.truncate(value.floor_char_boundary(MAX_CONTENT_TYPE_LEN));
             value
         });
-        // A body that breaks off, or never ends, has a beginning all the same.
+        // Keep the start of a body that is cut short or never ends.
         while result.body.len() < *max_body_len
             && let Ok(Some(chunk)) = response.chunk().await
         {
@@ -305,7 +307,7 @@ impl CheckProtocol {
     }
 }
 
-/// The network namespace of a process, unless it is our own.
+/// Opens the network namespace of a process. Returns `None` if it is the agent's own.
 fn open_foreign_net_namespace(pid: u32) -> io::Result<Option<File>> {
     let task_ns = File::open(format!("/proc/{pid}/ns/net"))?;
     let agent_ns = std::fs::metadata("/proc/self/ns/net")?;
@@ -341,7 +343,7 @@ mod tests {
         );
     }
 
-    /// The port of a task that answers every request so.
+    /// Starts a server that sends `response` to every request, and returns its port.
     async fn serve_response(response: String) -> u32 {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port().into();
@@ -367,7 +369,7 @@ mod tests {
 
     #[tokio::test]
     async fn redirect_can_be_returned_and_body_is_limited() {
-        // It promises more than it ever sends.
+        // The declared content length exceeds the body that is sent.
         let response = "HTTP/1.1 302 Found\r\nlocation: http://nowhere.invalid/\r\n\
                       content-type: text/plain\r\ncontent-length: 99\r\n\r\nhello, world";
         let port = serve_response(response.to_owned()).await;

@@ -1,5 +1,5 @@
-//! What the results of a probe mean: when they count, and which of them are news. Pure, as
-//! [`machine`](super::machine).
+//! State machine for probes: which results count, and which are reported. Like
+//! [`machine`](super::machine), it does no I/O.
 
 use super::machine::CheckSchedule;
 use crate::runtime::wire_field;
@@ -9,57 +9,57 @@ use tepui_model::{
     truncate,
 };
 
-/// Bytes of what is said of a failure. An error quotes the path that was asked for, and every status of the task has
-/// the messages of all its probes.
+/// Maximum length of a failure message, in bytes. An error quotes the requested path, and every
+/// status update of the task carries the messages of all its probes.
 const MAX_MESSAGE_LEN: usize = 1 << 10;
 
-/// What is kept over a restart of the agent.
+/// Probe state that survives an agent restart.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProbeState {
-    /// What was told last; `None` before the first result that counted.
+    /// The last reported status; `None` until a result has counted.
     #[serde(with = "wire_field::option")]
     pub told: Option<ProbeStatus>,
-    /// Failures in a row, also those that were not told.
+    /// Consecutive failures, including unreported ones.
     pub failures: u32,
-    /// End of the last look; 0 before the first.
+    /// When the probe last finished; 0 before the first run.
     pub last_ms: u64,
 }
 
-/// What one look has found.
+/// The outcome of one probe run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProbeOutcome {
-    /// `None` when it says neither.
+    /// `None` if the run was inconclusive.
     pub success: Option<bool>,
-    /// Why it failed.
+    /// The reason for a failure.
     pub message: String,
-    /// The answer, if there was one.
+    /// The HTTP response, if one was received.
     pub http: Option<probe_status::Http>,
-    /// Of a command that ran to its end.
+    /// The exit code, if a command ran to completion.
     pub exit_code: Option<i32>,
 }
 
-/// Something that the framework must hear of.
+/// A probe result that must be reported to the framework.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProbeReport {
-    /// What the probe says now.
+    /// The current status of the probe.
     pub status: ProbeStatus,
-    /// The task has to be killed.
+    /// Whether the task must be killed.
     pub kill: bool,
 }
 
-/// A probe of one task.
+/// State machine for one probe of a task.
 #[derive(Clone, Debug)]
 pub struct ProbeMachine<'a> {
-    /// Its times.
+    /// The timing of the probe.
     pub schedule: CheckSchedule,
-    /// What is kept.
+    /// The checkpointed state.
     pub state: ProbeState,
     config: &'a probes::Probe,
     started_ms: u64,
 }
 
 impl<'a> ProbeMachine<'a> {
-    /// From the task's description; `state` is what was kept, or the default.
+    /// Creates the state machine from the probe's definition and the recovered or default `state`.
     pub fn new(config: &'a probes::Probe, started_ms: u64, state: ProbeState) -> ProbeMachine<'a> {
         ProbeMachine {
             schedule: CheckSchedule::new(
@@ -73,27 +73,28 @@ impl<'a> ProbeMachine<'a> {
         }
     }
 
-    /// When the next look is due.
+    /// Returns when the next run is due.
     pub fn due_ms(&self) -> u64 {
         self.schedule.due_ms(self.started_ms, self.state.last_ms)
     }
 
-    /// Whether there is nothing more to look for.
+    /// Returns whether the probe is finished: it has `until_success` set and has succeeded.
     pub fn is_done(&self) -> bool {
         let succeeded = self.state.told.as_ref().is_some_and(|it| it.success);
         self.config.until_success() && succeeded
     }
 
-    /// What an earlier agent has told, or was about to: it may have died in between.
+    /// Returns the last report again after recovery, because the previous agent run may have died
+    /// before sending it.
     pub fn report_after_recovery(&self) -> Option<ProbeReport> {
         self.state.told.clone().map(|it| self.report(it))
     }
 
-    /// Takes what was found at `now_ms`. It is news when
-    /// - it differs from what was told: success or failure, the answer, the exit status;
-    /// - it is a failure that somebody counts, or one that doubles their number.
+    /// Records an outcome at `now_ms`. Returns a report if:
+    /// - the success flag, HTTP response or exit code differs from the last report; or
+    /// - it is a failure, and the failure count is within the threshold or a power of two.
     ///
-    /// Failures before the first success within the grace period are not even counted.
+    /// Failures in the grace period before the first success are neither reported nor counted.
     pub fn handle_result(&mut self, now_ms: u64, outcome: ProbeOutcome) -> Option<ProbeReport> {
         self.state.last_ms = now_ms;
         let success = outcome.success?;
@@ -182,7 +183,7 @@ mod tests {
         }
     }
 
-    /// Success, failures and whether to kill.
+    /// Returns a report's success flag, failure count and kill flag.
     fn summarize(report: Option<ProbeReport>) -> Option<(bool, u32, bool)> {
         let inner = report?;
         let failures = inner.status.consecutive_failures?;
@@ -239,7 +240,7 @@ mod tests {
         assert_eq!((first.first_success, first.last_failure), (Some(1.0), None));
         assert_eq!(machine.handle_result(2000, http_outcome(200)), None);
         assert!(machine.handle_result(3000, http_outcome(204)).is_some());
-        // Neither a success nor a failure.
+        // An inconclusive run.
         assert_eq!(machine.handle_result(4000, ProbeOutcome::default()), None);
         assert!(machine.handle_result(5000, http_outcome(500)).is_some());
         let last = machine

@@ -1,8 +1,9 @@
-//! How often a task may have news of its checks.
+//! Per-task rate limit on status updates caused by checks.
 //!
-//! Each news is a status with the findings of all its probes, which the agent writes down and a framework has to
-//! acknowledge. A hundred may come at once, when a task with many probes starts; a task whose answers never stay the
-//! same has ten a second, and its looks wait for that.
+//! Each update carries the results of all of the task's probes, and must be checkpointed by the
+//! agent and acknowledged by the framework. A burst of 100 is allowed, for the start of a task with
+//! many probes. A task whose results keep changing gets 10 updates per second, and its checks are
+//! delayed accordingly.
 
 use crate::containerizer::lock;
 use std::{
@@ -10,20 +11,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two news.
+/// Time between two updates at the sustained rate.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// News that come at once.
+/// Number of updates allowed in a burst.
 const BURST: u32 = 100;
 
-/// The pace of one task.
+/// The rate limiter of one task.
 #[derive(Default)]
 pub(super) struct CheckRateLimiter {
-    /// Until when all its turns are taken.
+    /// The time up to which slots have been reserved.
     reserved_until: Mutex<Option<Instant>>,
 }
 
 impl CheckRateLimiter {
-    /// Waits for the next turn.
+    /// Waits until the next update is allowed.
     pub async fn acquire(&self) {
         let wait = self.reserve(Instant::now());
         if !wait.is_zero() {
@@ -31,10 +32,10 @@ impl CheckRateLimiter {
         }
     }
 
-    /// Takes the next turn, and says how long it is until then.
+    /// Reserves the next slot and returns how long to wait for it.
     fn reserve(&self, now: Instant) -> Duration {
         let mut reserved_until = lock(&self.reserved_until);
-        // What was not used is there for a burst.
+        // Unused capacity accumulates, up to the burst size.
         let slot_end = reserved_until.map_or(now, |it| it.max(now)) + INTERVAL;
         *reserved_until = Some(slot_end);
         slot_end.saturating_duration_since(now + INTERVAL * BURST)

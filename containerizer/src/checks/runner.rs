@@ -1,4 +1,5 @@
-//! One look at a task: what its description asks for, by network or by a command inside.
+//! Executes a single health check, check or probe, over the network or as a command inside the
+//! container.
 
 use super::{
     checkpoint::CheckCheckpointer,
@@ -17,7 +18,7 @@ use tepui_model::{
     wire,
 };
 
-/// Looks at one container, and keeps what the next agent has to know.
+/// Runs the checks of one container and checkpoints their state.
 pub(super) struct CheckRunner<'a> {
     pub inner: &'a ContainerizerInner,
     pub handle: &'a ContainerHandle,
@@ -27,20 +28,20 @@ pub(super) struct CheckRunner<'a> {
 }
 
 impl CheckRunner<'_> {
-    /// Tells what a look has found, in its turn.
+    /// Emits a check event, after waiting for the rate limiter and flushing the checkpoint.
     pub async fn emit(&self, event: ContainerEvent) {
         self.rate_limiter.acquire().await;
         self.checkpointer.flush();
         self.inner.emit(event).await;
     }
 
-    /// A health check of Mesos; an error says why it failed.
+    /// Runs a Mesos health check once. The error is the reason for the failure.
     pub async fn run_health_check(
         &self,
         check: &wire::HealthCheck,
         timeout: Option<Duration>,
     ) -> Result<(), String> {
-        // The master infers a missing type; agents take what is there.
+        // The master infers a missing type; the agent goes by which field is set.
         if let Some(http) = &check.http {
             let target = CheckTarget::http(
                 http.port,
@@ -72,8 +73,8 @@ impl CheckRunner<'_> {
         }
     }
 
-    /// A check of Mesos: its result as a message; a check that itself failed leaves the inner
-    /// message empty.
+    /// Runs a Mesos check once and returns its status. If the check itself could not be performed,
+    /// the nested message is left empty.
     pub async fn run_check(
         &self,
         check: &wire::CheckInfo,
@@ -108,7 +109,7 @@ impl CheckRunner<'_> {
         status
     }
 
-    /// A probe.
+    /// Runs a probe once.
     pub async fn run_probe(
         &self,
         probe: &probes::Probe,
@@ -191,7 +192,8 @@ impl CheckRunner<'_> {
         })
     }
 
-    /// By which others reach the task: its own addresses, or the machine's name.
+    /// Returns the addresses at which clients reach the task: its own IP addresses, or else those
+    /// of the host name.
     async fn task_addresses(&self) -> Vec<IpAddr> {
         if self.started.ip_addresses.is_empty() {
             return self.inner.host_addresses().await;
@@ -201,7 +203,7 @@ impl CheckRunner<'_> {
     }
 }
 
-/// As a shell tells it.
+/// Returns the exit code as a shell reports it: 128 plus the number for a signal.
 fn exit_code(exit: Exit) -> Option<i32> {
     match exit {
         Exit::Code(code) => Some(code),

@@ -1,4 +1,4 @@
-//! The stored format of the check state, the runtime file `checks`.
+//! Tests the stored format of the check state in the runtime file `checks`.
 
 use super::checkpoint::CheckCheckpoint;
 use crate::stored_format_tests::samples_of;

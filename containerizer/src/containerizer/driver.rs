@@ -1,4 +1,5 @@
-//! The driver of one container: it launches it, watches it to its end, and tells both.
+//! The per-container driver task: launches the container, watches it until it exits, and emits an
+//! event for both.
 
 use super::{ContainerHandle, ContainerPhase, ContainerizerInner, lock};
 use crate::{
@@ -23,21 +24,23 @@ use std::{
 };
 use tokio::{io::unix::AsyncFd, sync::mpsc, task::AbortHandle, time::Instant};
 
-/// A task that ends earlier has nobody who waits for the news that it runs out of memory: they are
-/// found at its end.
+/// Delay before subscribing to a process task's OOM events. Shorter tasks skip the subscription;
+/// their OOM kills are detected when they exit.
 const OOM_WATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// So long a task that is killed waits for its files to arrive in their volumes. A disk may never answer.
+/// How long a killed launch waits for its fetched files to finish moving into the persistent
+/// volumes. A disk may hang forever.
 const VOLUME_MOVE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A container that runs, by either way.
+/// A running container, under either the Docker or the process containerizer.
 pub(super) enum RunningContainer {
     Docker(docker::AttachedContainer),
     Process(Box<Shim>),
 }
 
 impl ContainerizerInner {
-    /// A container from its launch to its end.
+    /// Launches a container and watches it until it exits. Cleans up and emits `LaunchFailed` if
+    /// the launch fails.
     pub(super) async fn run_container(self: Arc<Self>, handle: Arc<ContainerHandle>) {
         let id = handle.spec.container_id.clone();
         match self.launch(&handle).await {
@@ -46,7 +49,8 @@ impl ContainerizerInner {
                     RunningContainer::Docker(attached) => attached.started.clone(),
                     RunningContainer::Process(shim) => Some(process::started_event(shim)),
                 };
-                // An engine that started it and then fell silent has told nothing.
+                // `None` if the Docker engine started the container but did not respond to the
+                // inspect request.
                 let started = started.unwrap_or_else(|| StartedContainer {
                     pid: 0,
                     ip_addresses: Vec::new(),
@@ -74,7 +78,7 @@ impl ContainerizerInner {
                 *lock(&handle.phase) = ContainerPhase::Ended;
                 match self.delete_container(&handle).await {
                     Ok(()) => drop(lock(&self.containers).remove(&id)),
-                    // Who has it removed tries again.
+                    // Keep the entry, so that a later `remove` retries the cleanup.
                     Err(error) => {
                         tracing::warn!(container = id, %error, "failed to clean up after a failed launch");
                     }
@@ -95,7 +99,7 @@ impl ContainerizerInner {
         let mut kill = handle.kill.subscribe();
         let killed_error =
             || LaunchError::new(FailureClass::Killed, "Killed before the task was launched");
-        // Fetching and pulling may take long and may be given up at any point.
+        // Fetching and pulling can be slow and are cancel safe, so a kill aborts them.
         let user = tokio::select! {
             fetched = self.prepare_sandbox(spec) => fetched?,
             _ = kill.wait_for(Option::is_some) => return Err(killed_error()),
@@ -106,7 +110,7 @@ impl ContainerizerInner {
             _ = kill.wait_for(Option::is_some) => true,
         };
         if is_killed {
-            // It writes into volumes that others get next.
+            // Wait for the move to finish: it writes into volumes that other tasks may get next.
             let _ = tokio::time::timeout(VOLUME_MOVE_TIMEOUT, move_files).await;
             return Err(killed_error());
         }
@@ -123,7 +127,8 @@ impl ContainerizerInner {
                 let kill_state = kill.clone();
                 let is_killed = || kill_state.borrow().is_some();
                 let start = || engine.start(spec, &handle.folder, user.as_ref(), is_killed);
-                // Asking for the image first would cost every launch a call.
+                // Try to start first: checking for the image beforehand would add an API call to
+                // every launch.
                 let mut result = start().await;
                 if matches!(result, Err(StartError::ImageNotFound)) {
                     tokio::select! {
@@ -152,7 +157,7 @@ impl ContainerizerInner {
         }
     }
 
-    /// User, sandbox and URIs.
+    /// Resolves the task's user, creates the sandbox and fetches the URIs. Returns the user.
     async fn prepare_sandbox(&self, spec: &ContainerSpec) -> Result<Option<User>, LaunchError> {
         let mesos_semantics = has_mesos_semantics(spec);
         let user = match mesos_semantics {
@@ -162,8 +167,8 @@ impl ContainerizerInner {
         if mesos_semantics {
             privileged_rlimits::validate(spec.container.as_ref(), user.as_ref())?;
         }
-        // People look while something is fetched, and find the output empty. The shim makes its
-        // files otherwise.
+        // Create empty `stdout` and `stderr` files now, because users may read them during a fetch.
+        // For a process task without URIs the shim creates them.
         let created = match spec.kind == ContainerizerKind::Process && spec.command.uris.is_empty()
         {
             true => sandbox::create_dir(&spec.sandbox, user.as_ref()),
@@ -189,7 +194,8 @@ impl ContainerizerInner {
         Ok(user)
     }
 
-    /// Secrets and image. What is to be started has the secrets as files.
+    /// Writes the secrets to files and prepares the image. Returns the spec to start, in which
+    /// those files replace the secrets.
     async fn prepare_secrets_and_image<'a>(
         &self,
         spec: &'a ContainerSpec,
@@ -205,7 +211,8 @@ impl ContainerizerInner {
         Ok(spec)
     }
 
-    /// Gives the persistent volumes what was fetched into their places in the sandbox.
+    /// Moves files that were fetched to a persistent volume's mount point in the sandbox into that
+    /// volume.
     async fn move_fetched_files_into_volumes(
         &self,
         spec: &ContainerSpec,
@@ -215,7 +222,7 @@ impl ContainerizerInner {
         if resolver.volumes().is_empty() {
             return Ok(());
         }
-        // Between two disks files are copied.
+        // May be slow: a move across file systems copies the files.
         let moved = tokio::task::spawn_blocking(move || resolver.move_fetched_files());
         moved
             .await
@@ -227,9 +234,9 @@ impl ContainerizerInner {
         self.config.process.as_ref().is_none_or(|it| it.switch_user)
     }
 
-    /// The host's user who owns the sandbox of a Docker task and fetches its URIs: the command's,
-    /// else the framework's, as far as this machine knows them. Without either nothing may be
-    /// read from the agent's own disk.
+    /// Returns the host user that owns a Docker task's sandbox and fetches its URIs: the command's
+    /// user or else the framework's, whichever exists on this host. If the task names users and
+    /// none of them exists, local URIs are rejected.
     async fn resolve_host_user(&self, spec: &ContainerSpec) -> Result<Option<User>, LaunchError> {
         if !self.switches_users() || !users::is_root() {
             return Ok(None);
@@ -259,12 +266,12 @@ impl ContainerizerInner {
                     uri.value
                 ),
             )),
-            // What is done for it on this machine is done without any rights, not with ours.
+            // Host-side work for an unknown user runs without any privileges, not with the agent's.
             None => Ok(has_user_name.then(User::unknown)),
         }
     }
 
-    /// Watches a running container to its end and tells it.
+    /// Watches a running container until it exits, then emits `Exited`.
     pub(super) async fn watch(
         self: Arc<Self>,
         handle: Arc<ContainerHandle>,
@@ -308,7 +315,7 @@ impl ContainerizerInner {
 
     async fn watch_process(&self, handle: &ContainerHandle, mut shim: Shim) -> Termination {
         let mut kill = handle.kill.subscribe();
-        // A kill from before we subscribed counts as a change.
+        // Also handle a kill that was requested before this subscription.
         kill.mark_changed();
         let (mut oom_events, mut oom_watch_pending) = (None, true);
         let oom_watch_delay = tokio::time::sleep(OOM_WATCH_DELAY);
@@ -332,14 +339,15 @@ impl ContainerizerInner {
                         .as_ref()
                         .and_then(|it| it.oom_events().ok())
                         .and_then(|it| crate::async_fd::register_readable(it).ok());
-                    // Until now nobody listened, perhaps not even an agent was there.
+                    // Catch up on OOM kills from before the subscription, including any while the
+                    // agent was down.
                     if shim.cgroup.as_ref().is_some_and(|it| it.oom_kills() > 0) {
                         let limitation = process::memory_limitation(shim.cgroup.as_ref());
                         handle.kill(Duration::ZERO, Some(limitation));
                     }
                 }
                 () = wait_readable(oom_events.as_ref()) => {
-                    // One is enough: the container ends of it.
+                    // One event is enough, because an OOM terminates the container.
                     oom_events = None;
                     if shim.cgroup.as_ref().is_some_and(Cgroup::is_out_of_memory) {
                         let limitation = process::memory_limitation(shim.cgroup.as_ref());
@@ -377,7 +385,7 @@ impl ContainerizerInner {
         started: Option<StartedContainer>,
     ) -> Option<Termination> {
         let engine = self.docker.as_ref()?;
-        // Two orders are all there are.
+        // At most two requests are ever sent: `Terminate` and `Kill`.
         let (sender, mut stop_requests) = mpsc::channel(2);
         let started_ms = started.map_or_else(now_ms, |it| it.started_ms);
         let end = tokio::select! {
@@ -391,7 +399,7 @@ impl ContainerizerInner {
         Some(DockerBackend::build_termination(end, limitation, killed))
     }
 
-    /// Deletes what is left of a container that does not run.
+    /// Deletes all remaining state of a container that is not running.
     pub(super) async fn delete_container(
         &self,
         handle: &ContainerHandle,
@@ -403,12 +411,14 @@ impl ContainerizerInner {
             .map_err(ContainerizerError::file("remove", handle.folder.path()))
     }
 
-    /// The same for one that has run, but its folder is deleted when there is time.
+    /// Releases the resources of an exited container and queues its runtime directory for deferred
+    /// deletion.
     pub(super) async fn move_to_trash(
         &self,
         handle: &ContainerHandle,
     ) -> Result<(), ContainerizerError> {
-        // The variables of its checks are on the disk, or nothing is.
+        // Delete at once if the directory holds the environment of a command check, or if it is on
+        // tmpfs.
         if handle.spec.has_command_check() || self.runtime_dirs.is_in_memory(&handle.folder) {
             return self.delete_container(handle).await;
         }
@@ -418,7 +428,7 @@ impl ContainerizerInner {
             .map_err(ContainerizerError::file("remove", handle.folder.path()))
     }
 
-    /// Deletes all of it but its folder.
+    /// Releases everything that a container holds, except its runtime directory.
     async fn release_resources(&self, handle: &ContainerHandle) -> Result<(), ContainerizerError> {
         let id = &handle.spec.container_id;
         self.readers.remove_container(id);
@@ -443,7 +453,8 @@ impl ContainerizerInner {
     }
 }
 
-/// Whether it runs as Mesos' own containerizer would have it.
+/// Returns whether the task follows the semantics of the Mesos containerizer: it is a process, or a
+/// `MESOS` container with an image.
 fn has_mesos_semantics(spec: &ContainerSpec) -> bool {
     spec.kind == ContainerizerKind::Process || docker::is_unified(spec)
 }
@@ -465,7 +476,8 @@ async fn wait_readable(fd: Option<&AsyncFd<std::os::fd::OwnedFd>>) {
     }
 }
 
-/// Turns kills and the completion deadline into orders for the engine. Never ends.
+/// Translates kills and `max_completion_time` into stop requests for the Docker backend. Never
+/// returns.
 async fn send_stop_requests(
     handle: &ContainerHandle,
     started_ms: u64,
@@ -491,7 +503,7 @@ async fn send_stop_requests(
             let Some(deadline) = deadline else { continue };
             if deadline <= Instant::now() {
                 let _ = stop_requests.send(StopRequest::Kill).await;
-                // The engine's side repeats it from here on.
+                // From here on the Docker backend repeats SIGKILL by itself.
                 return std::future::pending::<()>().await;
             }
             if !terminated {
@@ -508,10 +520,10 @@ async fn send_stop_requests(
     std::future::pending().await
 }
 
-/// What a container that has ended wrote last, as far as its spec asks for it.
+/// Returns the tail of an exited container's output, up to `spec.last_output` bytes.
 pub(super) async fn read_last_output(spec: &ContainerSpec) -> Vec<u8> {
     let length = spec.last_output as usize;
-    // Most short tasks write nothing, and are not kept waiting for a thread.
+    // Most short tasks write nothing; skip the wait for a blocking thread.
     if length == 0 || !sandbox::has_output(&spec.sandbox) {
         return Vec::new();
     }
@@ -519,7 +531,7 @@ pub(super) async fn read_last_output(spec: &ContainerSpec) -> Vec<u8> {
     let read = tokio::task::spawn_blocking(move || output_interleaved::tail(&sandbox, length));
     match read.await {
         Ok(Ok(output)) => output,
-        // How it ended is told all the same.
+        // The termination is still reported, without the output.
         other => {
             tracing::warn!(
                 container = spec.container_id,
@@ -531,7 +543,8 @@ pub(super) async fn read_last_output(spec: &ContainerSpec) -> Vec<u8> {
     }
 }
 
-/// Looks at the sandbox's size every period. Never ends.
+/// Measures the sandbox's disk usage once per `period` and kills the container if it exceeds its
+/// quota. Never returns.
 async fn enforce_disk_quota(handle: &ContainerHandle, period: Option<Duration>) {
     let Some(period) = period else {
         return std::future::pending().await;

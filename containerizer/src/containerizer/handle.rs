@@ -1,4 +1,5 @@
-//! What everybody but its driver knows of a container: whether it runs, and that it has to end.
+//! Per-container state shared between the driver task and its callers: the lifecycle phase and any
+//! pending kill.
 
 use super::lock;
 use crate::{
@@ -13,12 +14,12 @@ use std::{
 };
 use tokio::{sync::watch, task::AbortHandle, time::Instant};
 
-/// One container.
+/// Shared state of one container.
 pub(crate) struct ContainerHandle {
     pub spec: ContainerSpec,
-    /// What it may use now: executors get more with their tasks.
+    /// Current resource allocation. An executor's grows as it receives tasks.
     pub(super) amounts: Mutex<ResourceAmounts>,
-    /// Bytes of its sandbox, as they were counted last.
+    /// Disk usage of the sandbox in bytes, as of the last measurement.
     pub(super) disk_used: AtomicU64,
     pub folder: ContainerDir,
     pub(super) kill: watch::Sender<Option<KillRequest>>,
@@ -27,14 +28,14 @@ pub(crate) struct ContainerHandle {
     pub(super) driver: Mutex<Option<AbortHandle>>,
 }
 
-/// That a container has to end.
+/// A pending kill of a container.
 #[derive(Clone, Debug)]
 pub(super) struct KillRequest {
     /// When SIGKILL is due.
     pub(super) deadline: Instant,
-    /// Somebody asked; otherwise a limit was passed.
+    /// Whether a caller requested the kill. If not, only an exceeded limit caused it.
     pub(super) requested: bool,
-    /// The limit that was passed first.
+    /// The limit that was exceeded first, if that started the kill.
     pub(super) limitation: Option<Limitation>,
 }
 
@@ -68,7 +69,8 @@ impl ContainerHandle {
         }
     }
 
-    /// Asks for the end. Only what makes it stricter has an effect.
+    /// Requests that the container be killed. A repeated call can shorten the grace period but not
+    /// extend it.
     pub(super) fn kill(&self, grace: Duration, limitation: Option<Limitation>) {
         if *self.ended.borrow() {
             return;
@@ -77,7 +79,7 @@ impl ContainerHandle {
         self.kill.send_modify(|kill| match kill {
             Some(kill) => {
                 kill.deadline = kill.deadline.min(deadline);
-                // What came first stays the reason; a later request still was one.
+                // Keep the first limitation, but record a later explicit request too.
                 kill.requested |= limitation.is_none();
             }
             None => {
@@ -105,13 +107,14 @@ impl ContainerHandle {
     ) {
         let mut progress = self.folder.read_progress();
         change(&mut progress);
-        // Lost on a full disk: then only a restart before the end would not know of the kill.
+        // This can fail on a full disk. The kill is then forgotten only if the agent restarts
+        // before the container exits.
         if let Err(error) = self.folder.write_progress(&progress) {
             tracing::warn!(container = self.spec.container_id, %error, "failed to checkpoint the container's progress");
         }
     }
 
-    /// Waits until the container has to end.
+    /// Waits until a kill is pending.
     pub(crate) async fn wait_for_kill(&self) {
         // The sender lives in `self`, so this cannot fail.
         let _ = self.kill.subscribe().wait_for(Option::is_some).await;

@@ -1,8 +1,8 @@
-//! The face of the crate: the map of containers and a driver task for each.
+//! The crate's entry point: the container map, and a driver task for each container.
 //!
-//! A driver owns its container from launch (or re-attach) to its end and is the only one that
-//! emits its events. Others reach it through its [`Handle`]: a kill is a value that only gets
-//! stricter, so repeating one is harmless and none can be lost.
+//! A driver owns its container from launch (or reattach) until exit, and is the only source of its
+//! events. Other code reaches it through its [`ContainerHandle`]. A kill request is a value that
+//! only ever becomes stricter, so kills are idempotent and cannot be lost.
 
 mod driver;
 mod handle;
@@ -34,19 +34,19 @@ use std::{
 use tepui_model::wire;
 use tokio::sync::{OnceCell, mpsc};
 
-/// How long the engine gets at start to say that it is there.
+/// Timeout for the ping to the Docker engine at startup.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a look at a task may wait for the machine's own name to be looked up.
+/// How long a probe waits for the host name to be resolved.
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs containers. Cheap to clone; all clones are one.
+/// Launches and manages containers. Clones are cheap and share the same state.
 #[derive(Clone)]
 pub struct Containerizer {
     inner: Arc<ContainerizerInner>,
 }
 
-/// What all containers share.
+/// State shared by all containers.
 pub(crate) struct ContainerizerInner {
     config: ContainerizerConfig,
     events: mpsc::Sender<ContainerEvent>,
@@ -62,19 +62,19 @@ pub(crate) struct ContainerizerInner {
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No critical section here can panic half-way through a change.
+    // No critical section in this crate can panic in the middle of an update.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Containerizer {
-    /// Looks what is there (engine, cgroups, namespaces) and gets ready. Call
-    /// [`recover`](Containerizer::recover) next, before any launch.
+    /// Detects the available features (Docker engine, cgroups, namespaces) and creates the
+    /// containerizer. Call [`recover`](Containerizer::recover) next, before any launch.
     ///
-    /// A containerizer that is wanted and not there is no error; see
-    /// [`unavailable`](Containerizer::unavailable).
+    /// An enabled containerizer that is unavailable is not an error; see
+    /// [`unavailable_reason`](Containerizer::unavailable_reason).
     ///
     /// # Errors
-    /// When the runtime directory cannot be made.
+    /// Fails if the runtime directory cannot be created.
     pub async fn new(
         config: ContainerizerConfig,
         events: mpsc::Sender<ContainerEvent>,
@@ -144,22 +144,23 @@ impl Containerizer {
         })
     }
 
-    /// Why a containerizer is not there; `None` when it is.
+    /// Returns why the containerizer of this kind is unavailable, or `None` if it is available.
     pub fn unavailable_reason(&self, kind: ContainerizerKind) -> Option<String> {
         self.inner.unavailable.get(kind_name(kind)).cloned()
     }
 
-    /// Why processes have no limits of cpus and memory; `None` when they have, or when there
-    /// are no processes.
+    /// Returns why CPU and memory limits cannot be enforced for process tasks. Returns `None` if
+    /// they can, or if process tasks are unavailable.
     pub fn no_limits_reason(&self) -> Option<&str> {
         self.inner.process.as_ref()?.cgroups_error()
     }
 
-    /// Starts to launch. The answer only says that the launch is on disk and under way;
-    /// `Started` or `LaunchFailed` follows as an event.
+    /// Starts launching a container. Success only means that the launch is checkpointed and in
+    /// progress; a `StartedContainer` or `LaunchFailed` event follows.
     ///
     /// # Errors
-    /// A bad or known id, a containerizer that is not there, or a full disk. No event follows.
+    /// Fails if the id is invalid or in use, the containerizer is unavailable, or the disk is full.
+    /// No event follows an error.
     pub async fn launch(&self, spec: ContainerSpec) -> Result<(), ContainerizerError> {
         validate_id(&spec.container_id)?;
         let is_available = match spec.kind {
@@ -181,12 +182,13 @@ impl Containerizer {
             containers.insert(id.clone(), handle.clone());
         }
         if let Err(error) = handle.folder.create(&handle.spec) {
-            // On a full disk the folder may be there without its record.
+            // On a full disk, the directory may have been created without its launch record.
             let _ = handle.folder.remove();
             lock(&self.inner.containers).remove(&id);
             return Err(error);
         }
-        // Refused ones do not count: on a full disk, what waits has to go.
+        // Rejected launches must not postpone deletion: on a full disk, the trash has to be
+        // emptied.
         self.inner.trash.record_launch();
         let inner = self.inner.clone();
         let driver = tokio::spawn(inner.run_container(handle.clone()));
@@ -194,23 +196,24 @@ impl Containerizer {
         Ok(())
     }
 
-    /// Sends SIGTERM to the whole process tree and SIGKILL after the grace (the spec's
-    /// `kill_grace` when `None`). Repeated, it can only shorten a running grace. The end comes
-    /// as an event, with `killed` set. No effect on a container that has ended.
+    /// Sends SIGTERM to the whole process tree, then SIGKILL after the grace period (the spec's
+    /// `kill_grace` if `None`). Repeated calls can only shorten the grace period. The exit is
+    /// reported as an event with `killed` set. Has no effect on a container that has exited.
     ///
     /// # Errors
-    /// An unknown container.
+    /// Fails if the container is unknown.
     pub async fn kill(&self, id: &str, grace: Option<Duration>) -> Result<(), ContainerizerError> {
         let handle = self.inner.handle(id)?;
         handle.kill(grace.unwrap_or(handle.spec.kill_grace), None);
         Ok(())
     }
 
-    /// Gives a running container other amounts. As with Mesos, its hard limit of memory only rises: what it has it may be
-    /// using.
+    /// Updates the resources of a running container. As in Mesos, the hard memory limit is never
+    /// lowered, because the container may be using that memory.
     ///
     /// # Errors
-    /// Unknown or not running, or the engine or the kernel refuses.
+    /// Fails if the container is unknown or not running, or if the engine or kernel rejects the
+    /// update.
     pub async fn resize(
         &self,
         id: &str,
@@ -229,20 +232,20 @@ impl Containerizer {
         result.map_err(ContainerizerError::Engine)
     }
 
-    /// Kills at once, without grace.
+    /// Kills a container immediately, without a grace period.
     ///
     /// # Errors
-    /// An unknown container.
+    /// Fails if the container is unknown.
     pub async fn destroy(&self, id: &str) -> Result<(), ContainerizerError> {
         self.kill(id, Some(Duration::ZERO)).await
     }
 
-    /// Forgets a container: kills it if it still runs, then deletes its Docker container, its
-    /// cgroup and its runtime files; the sandbox stays. Call it once the end is durable at the
-    /// agent. May be called twice and for unknown ids.
+    /// Removes a container: kills it if it is still running, then deletes its Docker container,
+    /// cgroup and runtime files. The sandbox is kept. Call this once the agent has checkpointed the
+    /// exit. Idempotent, and succeeds for unknown ids.
     ///
     /// # Errors
-    /// When something could not be deleted; call again later.
+    /// Fails if something could not be deleted; retry later.
     pub async fn remove(&self, id: &str) -> Result<(), ContainerizerError> {
         let Ok(handle) = self.inner.handle(id) else {
             return Ok(());
@@ -250,7 +253,7 @@ impl Containerizer {
         let mut ended = handle.ended.subscribe();
         if !*ended.borrow_and_update() {
             handle.kill(Duration::ZERO, None);
-            // The sender lives in the handle that we hold.
+            // Cannot fail: the sender is owned by `handle`.
             let _ = ended.wait_for(|it| *it).await;
         }
         self.inner.move_to_trash(&handle).await?;
@@ -258,11 +261,12 @@ impl Containerizer {
         Ok(())
     }
 
-    /// Runs a command inside a running container, as its user and in its namespaces, and waits
-    /// for it; it is killed when `timeout` passes.
+    /// Runs a command inside a running container, as its user and in its namespaces, and waits for
+    /// it to exit. The command is killed after `timeout`.
     ///
     /// # Errors
-    /// Unknown or not running, or the command cannot be started, or it took too long.
+    /// Fails if the container is unknown or not running, or if the command cannot be started or
+    /// times out.
     pub async fn exec(
         &self,
         id: &str,
@@ -277,25 +281,25 @@ impl Containerizer {
             .map_err(|cause| ContainerizerError::Exec(id.to_owned(), cause))
     }
 
-    /// Who reads the containers' output.
+    /// Returns the registry of readers of container output.
     pub fn readers(&self) -> &OutputReaders {
         &self.inner.readers
     }
 
-    /// Whether a container has ended, with all that it wrote in its sandbox; `None` for one that
-    /// is not known: not launched yet, or removed.
+    /// Returns whether a container has exited and all of its output is in the sandbox. Returns
+    /// `None` if it has not been launched yet or has been removed.
     pub fn has_ended(&self, id: &str) -> Option<bool> {
         let handle = self.inner.handle(id).ok()?;
         Some(*handle.ended.borrow())
     }
 
-    /// Ids of all containers that are known and not removed.
+    /// Returns the ids of all containers that have not been removed.
     pub fn containers(&self) -> Vec<String> {
         lock(&self.inner.containers).keys().cloned().collect()
     }
 
-    /// Lets go of every container without touching it, as the death of the agent would: no
-    /// more events come. [`recover`](Containerizer::recover) of another one finds them again.
+    /// Detaches from all containers and leaves them running, as an agent crash would. No more
+    /// events are emitted. Another instance can reattach with [`recover`](Containerizer::recover).
     pub fn detach(&self) {
         let containers = std::mem::take(&mut *lock(&self.inner.containers));
         for handle in containers.values() {
@@ -326,11 +330,12 @@ impl ContainerizerInner {
     }
 
     pub(crate) async fn emit(&self, event: ContainerEvent) {
-        // The receiver goes away with the agent only.
+        // The receiver is dropped only when the agent shuts down.
         let _ = self.events.send(event).await;
     }
 
-    /// The addresses behind [`Config::hostname`]; none while they cannot be found out.
+    /// Resolves [`ContainerizerConfig::hostname`]. Returns no addresses while the lookup fails or
+    /// times out.
     pub(crate) async fn host_addresses(&self) -> Vec<IpAddr> {
         let Some(name) = &self.config.hostname else {
             return Vec::new();

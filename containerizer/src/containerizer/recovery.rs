@@ -1,4 +1,5 @@
-//! After a restart of the agent: what still runs is attached to, what nobody expects is removed.
+//! Container recovery after an agent restart: reattaches to expected containers and removes
+//! orphans.
 
 use super::{
     ContainerHandle, ContainerPhase, Containerizer, ContainerizerInner,
@@ -16,16 +17,18 @@ use crate::{
 use futures_util::{StreamExt, stream};
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 
-/// Containers that are looked for at the same time; more would only queue at the engine.
+/// Maximum number of containers recovered concurrently. More would only queue in the Docker engine.
 const MAX_CONCURRENT_RECOVERIES: usize = 16;
 
 impl Containerizer {
-    /// Finds the containers of an earlier life of this agent: attaches to those expected and
-    /// kills and removes everything else that carries our `owner` or `legacy_owner`.
+    /// Recovers the containers of a previous run of this agent. Reattaches to those in `expected`,
+    /// and kills and removes all others that are labeled with the configured `owner` or
+    /// `legacy_owner`.
     ///
     /// # Errors
-    /// When the runtime directory cannot be read. An engine that does not answer is waited
-    /// for in the background; its containers count as running until it says otherwise.
+    /// Fails if the runtime directory cannot be read. An unresponsive Docker engine is not an
+    /// error: it is retried in the background, and its containers count as running until it reports
+    /// otherwise.
     pub async fn recover(
         &self,
         expected: &[String],
@@ -62,14 +65,15 @@ impl Containerizer {
         if inner.should_remove_orphans(ContainerizerKind::Docker) {
             let expected_ids: BTreeSet<String> = expected.iter().cloned().collect();
             let inner = inner.clone();
-            // An engine that is away must not hold up the processes.
+            // Run in the background, so that an unreachable Docker engine does not delay process
+            // tasks.
             tokio::spawn(async move { inner.remove_docker_orphans(expected_ids).await });
         }
         Ok(recovered)
     }
 }
 
-/// So long an orphan may take to die before the agent goes on without that.
+/// How long recovery waits for a killed orphan to exit before it continues.
 const ORPHAN_KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ContainerizerInner {
@@ -89,7 +93,8 @@ impl ContainerizerInner {
                 if let Err(error) = other {
                     tracing::warn!(container = id, %error, "failed to read the launch record");
                 }
-                // Without it nothing can be attached; what runs under this id is an orphan.
+                // Reattaching needs the launch record, so anything that runs under this ID is an
+                // orphan.
                 if let Some(engine) = &self.docker {
                     let _ = engine.remove(&id).await;
                 }
@@ -142,7 +147,8 @@ impl ContainerizerInner {
                     }
                 }
             }
-            // Nobody here could attach to it; an agent that can will find its files.
+            // This agent cannot reattach to it. Keep its files for a later run that has this
+            // containerizer.
             (kind, _, _) => {
                 tracing::error!(
                     container = id,
@@ -169,7 +175,7 @@ impl ContainerizerInner {
                 self.trim_launch_record(&folder, &handle);
                 *lock(&handle.phase) = ContainerPhase::Running(started.clone());
                 lock(&self.containers).insert(id.clone(), handle.clone());
-                // A grace that was running goes on.
+                // Resume a pending kill with the rest of its grace period.
                 if progress.killed || progress.limitation.is_some() {
                     let remaining =
                         |until: u64| Duration::from_millis(until.saturating_sub(now_ms()));
@@ -190,7 +196,7 @@ impl ContainerizerInner {
         }
     }
 
-    /// An agent of before may have written down more than the next one needs.
+    /// Removes launch-only data that an older agent release may have stored in the launch record.
     fn trim_launch_record(&self, folder: &ContainerDir, handle: &ContainerHandle) {
         if let Err(error) = folder.strip_launch_data(&handle.spec) {
             let id = &handle.spec.container_id;
@@ -198,7 +204,7 @@ impl ContainerizerInner {
         }
     }
 
-    /// Whether containers of this kind that nobody expects are ours to remove.
+    /// Returns whether this agent removes orphaned containers of the given kind.
     fn should_remove_orphans(&self, kind: ContainerizerKind) -> bool {
         match kind {
             ContainerizerKind::Docker => {
@@ -213,11 +219,12 @@ impl ContainerizerInner {
         }
     }
 
-    /// Kills and removes a container that nobody expects.
+    /// Kills and removes a container that the agent does not expect.
     async fn remove_orphan(self: Arc<Self>, id: String) {
         tracing::info!(container = id, "removing orphaned container");
         let folder = self.runtime_dirs.find(&id);
-        // A folder that was put aside is no container, and the one that it was may run again.
+        // A trashed directory holds the spec of a different ID, and a container with that ID may be
+        // running again.
         if let Ok(Some(spec)) = folder.read_spec()
             && spec.container_id == id
         {
@@ -230,11 +237,11 @@ impl ContainerizerInner {
                     launcher.find(&handle.spec, &folder)
             {
                 let _ = shim.kill(Duration::ZERO);
-                // One that waits for a disk that is gone cannot die.
+                // A process that is blocked on a failed disk cannot be killed.
                 let _ = tokio::time::timeout(ORPHAN_KILL_TIMEOUT, shim.wait()).await;
             }
             if let Err(error) = self.delete_container(&handle).await {
-                // The next start tries again.
+                // The next recovery retries.
                 tracing::warn!(container = id, %error, "failed to remove orphaned container");
             }
         } else {
@@ -242,9 +249,10 @@ impl ContainerizerInner {
         }
     }
 
-    /// Ends process tasks whose files are gone: nothing else would ever find them.
+    /// Kills process tasks whose runtime directory is gone, since nothing else would find them.
     async fn kill_orphaned_processes(&self) {
-        // One that has a folder is known, or is left to an agent that runs processes.
+        // A task with a runtime directory is either known, or left for an agent with the process
+        // containerizer.
         let has_files = |id: &str| self.runtime_dirs.find(id).path().exists();
         let orphans = process::orphans::find_all(&self.runtime_dirs);
         let orphans = orphans.iter().filter(|it| !has_files(&it.id));
@@ -279,7 +287,7 @@ impl ContainerizerInner {
             });
         }
         for id in container_ids {
-            // Launched meanwhile is no orphan.
+            // A container that was launched since recovery began is not an orphan.
             if expected.contains(&id) || lock(&self.containers).contains_key(&id) {
                 continue;
             }

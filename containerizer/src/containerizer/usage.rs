@@ -1,4 +1,4 @@
-//! What a running container uses, and where it is reached.
+//! Resource usage and network status of running containers.
 
 use super::{Containerizer, ContainerizerInner, lock};
 use crate::{
@@ -11,10 +11,11 @@ use std::{path::Path, sync::atomic::Ordering::Relaxed};
 use tepui_model::wire;
 
 impl Containerizer {
-    /// What a container uses now: processor, memory, processes and disk, read from its cgroup.
+    /// Returns a container's current CPU, memory and process usage, read from its cgroup, and its
+    /// last measured disk usage.
     ///
     /// # Errors
-    /// Unknown or not running.
+    /// Fails if the container is unknown or not running.
     pub async fn statistics(
         &self,
         id: &str,
@@ -46,7 +47,7 @@ impl Containerizer {
             cpus_throttled_time_secs: usage.throttled.map(|it| it.as_secs_f64()),
             mem_total_bytes: usage.memory_total,
             mem_total_memsw_bytes: usage.memory_swap_total,
-            // As Mesos has it, what was asked for stands here where nothing enforces it.
+            // As in Mesos, report the requested memory if no limit is enforced.
             mem_limit_bytes: usage.memory_limit.or(requested),
             mem_soft_limit_bytes: requested,
             mem_rss_bytes: usage.memory_rss,
@@ -64,11 +65,11 @@ impl Containerizer {
         })
     }
 
-    /// Process id and addresses of a container. A container on the host's network has no
+    /// Returns the PID and IP addresses of a container. A container on the host network has no
     /// address of its own.
     ///
     /// # Errors
-    /// Unknown or not running.
+    /// Fails if the container is unknown or not running.
     pub async fn status(&self, id: &str) -> Result<wire::ContainerStatus, ContainerizerError> {
         let handle = self.inner.handle(id)?;
         let started = handle.require_running()?;
@@ -99,7 +100,7 @@ impl Containerizer {
 }
 
 impl ContainerizerInner {
-    /// The processors that a container gets at most; `None` when nothing holds it back.
+    /// Returns the container's hard CPU limit, or `None` if none is enforced.
     fn cpus_limit(&self, kind: ContainerizerKind, amounts: &ResourceAmounts) -> Option<f64> {
         let enforced = match (kind, &self.config.docker, &self.process) {
             (ContainerizerKind::Docker, Some(config), _) => config.enable_cfs,

@@ -1,5 +1,5 @@
-//! Fields of `ContainerInfo` that are about processes and networks in general. Mesos leaves them
-//! out for Docker; here the engine is asked for the same, or the task is refused.
+//! Maps the generic process and network fields of `ContainerInfo` to Docker options. Mesos ignores
+//! these fields for Docker tasks; here they are either applied or rejected.
 
 use super::create_request::CreateRequest;
 use bollard::models::ResourcesUlimits;
@@ -11,7 +11,7 @@ use tepui_model::wire::{
 /// Applies `rlimit_info`, `tty_info` and `linux_info`.
 ///
 /// # Errors
-/// The field that Docker cannot do, and what to use instead.
+/// Names the field that Docker does not support, and the alternative.
 pub(super) fn apply(
     request: &mut CreateRequest,
     container: &wire::ContainerInfo,
@@ -48,7 +48,7 @@ fn to_ulimit(limit: &wire::r_limit_info::RLimit) -> Result<ResourcesUlimits, Str
             "container.rlimit_info: Docker does not support limits of type {name}"
         ));
     }
-    // Both or none; none is "no limit".
+    // Soft and hard are both set or both absent; absent means unlimited (-1).
     let to_limit = |it: u64| i64::try_from(it).unwrap_or(-1);
     let (soft, hard) = match (limit.soft, limit.hard) {
         (Some(soft), Some(hard)) if soft <= hard => (to_limit(soft), to_limit(hard)),
@@ -81,7 +81,7 @@ fn apply_linux_info(request: &mut CreateRequest, info: &LinuxInfo) -> Result<(),
         .or(info.capability_info.as_ref());
     let bounding = info.bounding_capabilities.as_ref().map(names);
     let capabilities = match (effective.map(names), bounding) {
-        // Docker has one set for both, so it gets the stricter of the two.
+        // Docker has a single capability set, so use the intersection.
         (Some(mut effective), Some(bounding)) => {
             effective.retain(|it| bounding.contains(it));
             Some(effective)
@@ -120,10 +120,10 @@ fn apply_linux_info(request: &mut CreateRequest, info: &LinuxInfo) -> Result<(),
     Ok(())
 }
 
-/// Applies what the one network of a task says beside its name.
+/// Applies the addresses and port mappings of the task's `NetworkInfo`.
 ///
 /// # Errors
-/// The field that Docker cannot do, and what to use instead.
+/// Names the field that Docker does not support, and the alternative.
 pub(super) fn apply_network_info(
     request: &mut CreateRequest,
     network: Network,
@@ -136,7 +136,7 @@ pub(super) fn apply_network_info(
     if !info.port_mappings.is_empty() && !matches!(network, Network::Bridge | Network::User) {
         return field_error("port_mappings need container.docker.network BRIDGE or USER");
     }
-    // As the network plugins of Mesos, which do not ask whose the port is.
+    // Like Mesos' network plugins, do not check that the host port is in the task's resources.
     for it in &info.port_mappings {
         request.publish_port(it.host_port, it.container_port, it.protocol.as_deref());
     }

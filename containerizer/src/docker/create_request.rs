@@ -1,4 +1,4 @@
-//! The engine's create call while it is put together.
+//! Builder for the Docker container create request.
 
 use super::parameters::PullPolicy;
 use crate::{environment::Environment, sandbox_paths::ResolvedPath};
@@ -13,73 +13,74 @@ use std::{
 };
 use tepui_model::wire;
 
-/// The engine's own log is for `docker logs`, and for an agent that was cut off from the engine:
-/// the sandbox gets its output from the container itself.
+/// Default options of the engine's own log. That log only serves `docker logs` and as a fallback if
+/// the connection to the engine breaks; the sandbox gets its output directly from the container.
 const DEFAULT_LOG_OPTIONS: [(&str, &str); 3] = [
     ("max-size", "10m"),
     ("max-file", "3"),
-    // The task does not wait for it.
+    // A slow log must not block the task.
     ("mode", "non-blocking"),
 ];
-/// The driver that keeps it.
+/// Log driver used unless the task or the engine configures another.
 pub(super) const DEFAULT_LOG_DRIVER: &str = "json-file";
 
-/// A create call, and what is to be done around it.
+/// A container create request, plus the settings that the agent applies itself.
 #[derive(Clone, Debug, Default)]
 pub struct CreateRequest {
-    /// What the engine is asked for, but for what this struct has fields for.
+    /// The request body, except for the settings held in the other fields.
     pub body: ContainerCreateBody,
-    /// Of the image.
+    /// Platform of the image, such as `linux/amd64`.
     pub platform: Option<String>,
-    /// Whether the image is pulled.
+    /// When to pull the image.
     pub pull: PullPolicy,
-    /// `None` for our own bounded log.
+    /// Log driver named by the task. `None` selects the default size-limited log.
     pub log_driver: Option<String>,
-    /// Options of that driver.
+    /// Options of the log driver.
     pub log_options: BTreeMap<String, String>,
-    /// Its place in the call has moved with the versions of the API.
+    /// MAC address. Kept apart because its position in the body depends on the API version.
     pub mac_address: Option<String>,
-    /// Bytes; only older engines know it.
+    /// Kernel memory limit in bytes. Only API versions before 1.42 support it.
     pub kernel_memory: Option<i64>,
-    /// How many of the machine's GPUs the task has.
+    /// Number of the host's GPUs allocated to the task.
     pub gpus: usize,
     pub(super) environment: Environment,
     pub(super) endpoint: Option<EndpointSettings>,
-    /// A parameter has named the network.
+    /// Whether a `network` parameter has been applied.
     pub(super) has_network: bool,
-    /// Further networks, and the container's end of each.
+    /// Networks after the first, each with its endpoint settings.
     pub(super) extra_networks: Vec<(String, EndpointSettings)>,
-    /// Volumes below a folder that is mounted: what the task itself mounts there covers them.
+    /// Persistent volumes nested in a mounted sandbox directory. The task's own mount at the same
+    /// target overrides one.
     pub(super) nested_mounts: Vec<Mount>,
-    /// Places of the sandbox and of its volumes that are mounted once more.
+    /// Locations in the sandbox or its volumes that are the source of an additional bind mount.
     pub(super) sandbox_sources: Vec<ResolvedPath>,
     pub(super) api_requirements: Vec<(&'static str, Bound<usize>, Bound<usize>)>,
 }
 
 impl CreateRequest {
-    /// The part of the body about the machine.
+    /// Returns the body's `HostConfig`, creating it if needed.
     pub fn host_config(&mut self) -> &mut HostConfig {
         self.body.host_config.get_or_insert_default()
     }
 
-    /// Whether the engine is to start it again after its end.
+    /// Returns whether the engine is configured to restart the container after it exits.
     pub(super) fn has_restart_policy(&mut self) -> bool {
         let policy = self.host_config().restart_policy.as_ref();
         let name = policy.and_then(|it| it.name);
         name.is_some_and(|it| it != RestartPolicyNameEnum::NO && it != RestartPolicyNameEnum::EMPTY)
     }
 
-    /// Everything that is mounted.
+    /// Returns the container's mounts.
     pub fn mounts(&mut self) -> &mut Vec<Mount> {
         self.host_config().mounts.get_or_insert_default()
     }
 
-    /// The container's end of its network.
+    /// Returns the endpoint settings of the container's first network.
     pub fn endpoint(&mut self) -> &mut EndpointSettings {
         self.endpoint.get_or_insert_default()
     }
 
-    /// Maps a port of the host to one of the container; `tcp` unless it says otherwise.
+    /// Maps a host port to a container port. The protocol defaults to `tcp`.
     pub(super) fn publish_port(
         &mut self,
         host_port: u32,
@@ -101,7 +102,7 @@ impl CreateRequest {
         }
     }
 
-    /// Asks for these GPUs of the machine, by their indices.
+    /// Requests the host's GPUs with the given indices.
     pub(super) fn assign_gpus(&mut self, ids: Vec<String>) {
         let request = DeviceRequest {
             device_ids: Some(ids),
@@ -112,14 +113,15 @@ impl CreateRequest {
         requests.push(request);
     }
 
-    /// Notes that something works with these minor versions of the API alone: engines silently
-    /// leave out what they do not know.
+    /// Records that `feature` works only with the given minor API versions. Engines silently ignore
+    /// fields that they do not know, so the agent has to check.
     pub fn require_api_version(&mut self, feature: &'static str, minor: impl RangeBounds<usize>) {
         let bounds = (minor.start_bound().cloned(), minor.end_bound().cloned());
         self.api_requirements.push((feature, bounds.0, bounds.1));
     }
 
-    /// Puts the parts together that can come in any order.
+    /// Assembles the settings that may arrive in any order: networks, ports, environment, mounts
+    /// and logging.
     pub(super) fn finish(&mut self) {
         super::parameters::finish_endpoints(self);
         if let Some(exposed) = &mut self.body.exposed_ports {
@@ -133,7 +135,8 @@ impl CreateRequest {
                 self.mounts().push(mount);
             }
         }
-        // Named volumes without a driver of their own, as `--volume-driver` of the command line.
+        // Like `docker run --volume-driver`, this applies to named volumes without a driver of
+        // their own.
         if let Some(driver) = self.host_config().volume_driver.clone() {
             let volumes = self.mounts().iter_mut();
             let volumes = volumes.filter(|it| it.typ == Some(bollard::models::MountType::VOLUME));
@@ -157,7 +160,7 @@ impl CreateRequest {
         self.host_config().log_config = Some(config);
     }
 
-    /// Has the engine's own driver keep the log, with the task's options.
+    /// Selects the engine's default log driver, with the task's log options.
     pub(super) fn use_engine_log_driver(&mut self) {
         let options = self.log_options.clone();
         let config = HostConfigLogConfig {
@@ -167,10 +170,10 @@ impl CreateRequest {
         self.host_config().log_config = Some(config);
     }
 
-    /// Refuses an engine whose API has this minor version when it does not know all that is asked for.
+    /// Checks that an engine with this minor API version supports every requested feature.
     ///
     /// # Errors
-    /// What the engine would leave out.
+    /// Names the first feature that the engine would ignore.
     pub fn check_api_version(&self, minor: usize) -> Result<(), String> {
         for (feature, from, to) in &self.api_requirements {
             if !(*from, *to).contains(&minor) {
@@ -182,10 +185,11 @@ impl CreateRequest {
         Ok(())
     }
 
-    /// The body of the call for an engine that [suits](Creation::suits) it.
+    /// Returns the request body for an API version that passed
+    /// [`CreateRequest::check_api_version`].
     ///
     /// # Errors
-    /// It cannot be written as JSON.
+    /// Fails if the body cannot be serialized as JSON.
     pub fn to_json(&self, minor: usize) -> Result<Value, String> {
         let mut body = self.body.clone();
         if minor < 42 {
@@ -193,7 +197,7 @@ impl CreateRequest {
         }
         let mut json = serde_json::to_value(&body).map_err(|error| error.to_string())?;
         if minor < 28 && self.log_driver.is_none() {
-            // Its engines refuse what they do not know of a log.
+            // Engines before API 1.28 reject `mode` as an unknown log option.
             let log = &mut json["HostConfig"]["LogConfig"]["Config"];
             let log = log.as_object_mut();
             log.and_then(|it| it.remove("mode"));
@@ -216,9 +220,10 @@ impl CreateRequest {
     }
 }
 
-/// Older engines make missing folders of the host only for volumes that are given as text. An
-/// agent cannot always make them itself: it may not be root's, or run in a container. What a text
-/// cannot say stays a structure.
+/// Converts bind mounts whose source should be created to `Binds` strings, because older engines
+/// create missing host directories only for those. The agent cannot always create them itself: it
+/// may be unprivileged or run in a container. Paths with a colon do not fit the string form and
+/// stay in `Mounts`.
 fn convert_mounts_to_binds(host: &mut HostConfig) {
     let mounts = host.mounts.take().unwrap_or_default();
     let (as_binds, as_mounts) = mounts.into_iter().partition::<Vec<_>, _>(|it| {
@@ -243,7 +248,7 @@ fn convert_mounts_to_binds(host: &mut HostConfig) {
     }
 }
 
-/// Which output of a container comes to its sandbox.
+/// Which output streams of a container are copied to its sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AttachedStreams {
     pub stdout: bool,
@@ -251,7 +256,7 @@ pub(super) struct AttachedStreams {
 }
 
 impl AttachedStreams {
-    /// Of a task.
+    /// Returns the streams selected by the task's `attach` parameters, or both if it has none.
     pub fn from_container(container: Option<&wire::ContainerInfo>) -> AttachedStreams {
         let parameters = container
             .and_then(|it| it.docker.as_ref())

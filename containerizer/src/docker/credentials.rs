@@ -1,8 +1,8 @@
-//! Credentials for registries, found where `docker pull` would find them: in a `config.json`, or
-//! with the programs that it names (`docker-credential-NAME`).
+//! Registry credentials, looked up as `docker pull` does: in a `config.json`, or through the
+//! credential helpers that it names (`docker-credential-NAME`).
 //!
-//! Nothing here ends a pull. A public image needs no credentials, whatever is wrong with those
-//! that are there; so what went wrong is told only if the registry then refuses.
+//! A lookup error never fails a pull, since a public image needs no credentials. Lookup errors are
+//! reported only if the pull itself fails.
 
 use super::pull::DOCKER_HUB;
 use crate::users::User;
@@ -20,36 +20,36 @@ use tokio::{
     process::Command,
 };
 
-/// What `docker login` calls Docker Hub.
+/// Key under which `docker login` stores Docker Hub credentials.
 const DOCKER_HUB_AUTH_KEY: &str = "https://index.docker.io/v1/";
-/// A helper's name for "the secret is a token".
+/// User name by which a helper indicates that the secret is an identity token.
 const TOKEN_USERNAME: &str = "<token>";
-/// What a helper prints when it has nothing for a registry, by the protocol's own library.
+/// Message that the `docker-credential-helpers` library prints if it has no entry for a registry.
 const NOT_FOUND: &str = "credentials not found";
-/// Bytes that a helper may say.
+/// Maximum number of bytes read from each output stream of a helper.
 const MAX_HELPER_OUTPUT: u64 = 64 << 10;
 
-/// Where helpers of tasks are looked for.
+/// `TASK_HELPER_PATH` for helpers named by a task's config.
 const TASK_HELPER_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The content of a Docker `config.json`, and in whose name its helpers run.
+/// The content of a Docker `config.json`, and the identity under which its helpers run.
 #[derive(Clone, Debug)]
 pub(super) struct CredentialSource {
-    /// What it is, for people: `--docker_config`.
+    /// Name of the source in error messages, such as `--docker_config`.
     pub name: &'static str,
     pub content: String,
-    /// `None` for one of the agent's own.
+    /// `None` for the agent's own config.
     pub task: Option<TaskIdentity>,
 }
 
-/// A task that brought a `config.json` of its own. What helpers read at home is the task's as
-/// well, so they must not run with the agent's rights.
+/// Identity of a task that supplied its own `config.json`. Whatever its helpers read from a home
+/// directory is used for the task, so they must not run with the agent's privileges.
 #[derive(Clone, Debug)]
 pub(super) struct TaskIdentity {
     pub user: Option<User>,
 }
 
-/// The part of a `config.json` that is about credentials. All of it may be missing.
+/// The credential fields of a `config.json`. All are optional.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct DockerConfigFile {
@@ -68,7 +68,7 @@ struct AuthEntry {
     registrytoken: Option<String>,
 }
 
-/// A helper's answer.
+/// Response of a credential helper.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct HelperResponse {
@@ -76,8 +76,8 @@ struct HelperResponse {
     secret: String,
 }
 
-/// The first credentials for a registry that any source has, and what went wrong on the way.
-/// `limit` is the time of one helper.
+/// Returns the first credentials that any source has for `registry`, and the errors encountered
+/// before. `timeout` applies to each helper.
 pub(super) async fn find_credentials(
     sources: &[CredentialSource],
     registry: &str,
@@ -124,8 +124,8 @@ pub(super) async fn find_credentials(
     (None, errors)
 }
 
-/// Reads a `config.json`, or the older `.dockercfg`, which is the map of its `auths` alone.
-/// Secrets are never part of the message.
+/// Parses a `config.json`, or a legacy `.dockercfg`, which consists of the `auths` map alone. The
+/// error never contains secrets.
 fn parse_config(text: &str) -> Result<DockerConfigFile, &'static str> {
     let invalid = "must be a JSON object such as {\"auths\": {\"registry\": {\"auth\": \"...\"}}}";
     let value: serde_json::Value = serde_json::from_str(text).map_err(|_| invalid)?;
@@ -141,7 +141,7 @@ fn parse_config(text: &str) -> Result<DockerConfigFile, &'static str> {
     serde_json::from_value(value).map_err(|_| invalid)
 }
 
-/// How a registry is called where credentials are kept.
+/// Returns the key under which credentials for `registry` are stored.
 fn server_address(registry: &str) -> &str {
     match registry {
         DOCKER_HUB => DOCKER_HUB_AUTH_KEY,
@@ -149,7 +149,7 @@ fn server_address(registry: &str) -> &str {
     }
 }
 
-/// The entry for a registry: under its very name, else under a URL of its host.
+/// Returns the entry for `registry`: an exact key match, or else a URL with the same host.
 fn find_registry_entry<'a, T>(
     entries: &'a BTreeMap<String, T>,
     registry: &str,
@@ -170,7 +170,7 @@ fn find_registry_entry<'a, T>(
 }
 
 impl AuthEntry {
-    /// `None` for an entry that only says that somebody has logged in: a helper has the secret.
+    /// Returns `None` for an entry that only marks a login whose secret is stored by a helper.
     fn to_credentials(&self, registry: &str) -> Result<Option<DockerCredentials>, &'static str> {
         let (mut username, mut password) = (self.username.clone(), self.password.clone());
         if let Some(encoded) = self.auth.as_ref().filter(|it| !it.is_empty()) {
@@ -216,14 +216,14 @@ impl HelperResponse {
     }
 }
 
-/// Asks a helper; `None` when it knows nothing of the server.
+/// Queries a credential helper. Returns `None` if it has no credentials for `server`.
 async fn query_helper(
     helper: &str,
     server: &str,
     task: Option<&TaskIdentity>,
     timeout: Duration,
 ) -> Result<Option<HelperResponse>, String> {
-    // It becomes a part of a program's name, and must not become a path.
+    // The name becomes part of a program name and must not turn it into a path.
     let is_allowed = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
     if !helper.chars().all(is_allowed) {
         return Err(format!("invalid credential helper name {helper:?}"));
@@ -237,7 +237,7 @@ async fn query_helper(
     run_helper(&program, command, server, timeout).await
 }
 
-/// The protocol: the server on standard input, JSON on standard output.
+/// Runs the credential helper protocol: the server address on stdin, JSON on stdout.
 async fn run_helper(
     program: &str,
     mut command: Command,
@@ -249,7 +249,7 @@ async fn run_helper(
     let exchange = async {
         let mut child = command.spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
-            // One that needs no question may have ended already.
+            // A helper that ignores its input may already have exited.
             let _ = stdin.write_all(server.as_bytes()).await;
         }
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
@@ -272,7 +272,7 @@ async fn run_helper(
     if output.status.success() {
         return match serde_json::from_slice(&output.stdout) {
             Ok(response) => Ok(Some(response)),
-            // The text may hold a secret.
+            // Do not quote the output: it may contain a secret.
             Err(_) => Err(format!(
                 "{program} did not return JSON with Username and Secret"
             )),
@@ -287,7 +287,8 @@ async fn run_helper(
     Err(format!("{program}: {}: {line}", output.status))
 }
 
-/// What a helper says, as far as any has to. It ends when it writes more.
+/// Reads up to [`MAX_HELPER_OUTPUT`] bytes, then closes the pipe, which terminates a helper that
+/// writes more.
 async fn read_limited(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(stream) = stream {
@@ -300,7 +301,8 @@ async fn read_limited(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<
 }
 
 fn drop_privileges(command: &mut Command, task: &TaskIdentity) {
-    // Some helpers run programs that files at home name. No task writes there.
+    // Some helpers run programs named by files in the home directory, so use one that no task can
+    // write to.
     command
         .env_clear()
         .env("PATH", TASK_HELPER_PATH)
@@ -309,9 +311,9 @@ fn drop_privileges(command: &mut Command, task: &TaskIdentity) {
     if let Some(user) = &task.user {
         command.gid(user.gid).uid(user.uid).env("USER", &user.name);
     }
-    // No program makes its caller root.
+    // Prevent privilege escalation through setuid programs.
     let set_no_new_privs = || rustix::thread::set_no_new_privs(true).map_err(io::Error::from);
-    // SAFETY: one system call, which allocates nothing and takes no lock.
+    // SAFETY: the closure makes one system call, does not allocate and takes no lock.
     unsafe { command.pre_exec(set_no_new_privs) };
 }
 

@@ -1,4 +1,4 @@
-//! Files as `docker login` and people write them, and helpers that work, refuse and hang.
+//! Tests of `config.json` variants, and of credential helpers that succeed, fail and hang.
 
 use super::*;
 
@@ -107,8 +107,8 @@ async fn invalid_source_is_reported_without_secrets_and_skipped() {
     }
 }
 
-/// Helpers are found by PATH, which belongs to the whole process: a task's is fixed, so this goes
-/// through the words of a helper that a shell plays.
+/// Returns a shell command that acts as a credential helper. A real helper cannot be installed for
+/// the test: the agent's `TASK_HELPER_PATH` is process-wide and a task's is fixed.
 fn shell_helper(script: &str) -> (tempfile::TempDir, Command) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("/bin/sh");

@@ -1,4 +1,4 @@
-//! Calls to the engine, each with a time limit.
+//! Docker Engine API client that applies a timeout to every call.
 
 use bollard::{
     API_DEFAULT_VERSION, Docker,
@@ -17,21 +17,22 @@ use std::{
 use tepui_errors::chain;
 use tokio::sync::OnceCell;
 
-/// Bollard's own limit on an answer; ours are shorter, but this one must not cut a slow pull.
+/// Bollard's own response timeout. The per-call timeouts are shorter; this one must not abort a
+/// slow pull.
 const BOLLARD_TIMEOUT_SECONDS: u64 = 3600;
-/// Longest wait for one call to an engine that answers others.
+/// Maximum duration of a slow call while the engine still responds to pings.
 const MAX_CALL_DURATION: Duration = Duration::from_secs(600);
 
-/// Why a call has failed.
+/// Error from a Docker Engine API call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EngineError {
-    /// The engine answered with a refusal.
+    /// The engine returned an error status.
     #[error("{message}")]
     Rejected { status: u16, message: String },
-    /// No answer in time.
+    /// The engine did not respond in time.
     #[error("Docker API call '{call}' timed out after {seconds} s")]
     TimedOut { call: &'static str, seconds: u64 },
-    /// No connection, or a broken one.
+    /// The connection failed or broke.
     #[error("{0}")]
     Unreachable(String),
 }
@@ -41,7 +42,7 @@ impl EngineError {
         matches!(self, EngineError::Rejected { status: 404, .. })
     }
 
-    /// Whether the engine may have done what was asked, or may still do it.
+    /// Returns whether the engine may have executed the request, or may still execute it.
     pub fn is_outcome_unknown(&self) -> bool {
         !matches!(self, EngineError::Rejected { .. })
     }
@@ -63,17 +64,18 @@ impl From<BollardError> for EngineError {
     }
 }
 
-/// What the engine or the registry said, without bollard's wrapping.
+/// Returns the engine's or registry's error message without Bollard's wrapping.
 pub(super) fn error_message(error: BollardError) -> String {
     match error {
         BollardError::DockerResponseServerError { message, .. } => message,
         BollardError::DockerStreamError { error } => error,
-        // The cause is often in the source only ("error trying to connect").
+        // Include the error chain: the top-level message often omits the cause ("error trying to
+        // connect").
         other => chain(&other),
     }
 }
 
-/// A connection to the engine, made when it is first there; every call opens its own socket.
+/// Docker Engine API client. It connects lazily, and every call opens its own socket.
 #[derive(Clone)]
 pub(crate) struct EngineClient {
     socket: PathBuf,
@@ -86,8 +88,8 @@ pub(crate) struct EngineClient {
 impl EngineClient {
     pub fn new(socket: PathBuf, timeout: Duration) -> EngineClient {
         tepui_tls::install_crypto();
-        // A kept connection may have died with the engine, and a create call must not be sent
-        // twice.
+        // Disable connection pooling: an idle connection may have died with the engine, and a
+        // create request must not be sent twice.
         let http = reqwest::Client::builder()
             .pool_max_idle_per_host(0)
             .tls_certs_only([])
@@ -102,11 +104,11 @@ impl EngineClient {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Docker>> {
-        // Nothing in a critical section here can panic.
+        // No critical section of this lock can panic.
         self.docker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The connection; asks the engine for its version the first time.
+    /// Returns the Bollard client, negotiating the API version on first use.
     pub async fn docker(&self) -> Result<Docker, EngineError> {
         let cached = self.lock().clone();
         if let Some(docker) = cached {
@@ -121,8 +123,8 @@ impl EngineClient {
         Ok(docker)
     }
 
-    /// The engine was restarted: it may be another release, which no longer speaks the version of
-    /// the API that was agreed on.
+    /// Discards the negotiated API version. A restarted engine may be a different release that does
+    /// not support it.
     pub fn reset_api_version(&self) {
         *self.lock() = None;
     }
@@ -141,8 +143,9 @@ impl EngineClient {
         }
     }
 
-    /// Waits longer for what may rightly take long, such as unpacking an image for its first
-    /// container on a slow disk, as long as the engine answers others and the task is wanted.
+    /// Awaits a call that may legitimately be slow, such as unpacking an image for its first
+    /// container on a slow disk. The timeout is extended up to [`MAX_CALL_DURATION`] while the
+    /// engine responds to pings and the task is not killed.
     async fn with_extended_timeout<T>(
         &self,
         call: &'static str,
@@ -162,14 +165,14 @@ impl EngineClient {
         }
     }
 
-    /// Whether the engine answers.
+    /// Checks that the engine responds.
     pub async fn ping(&self) -> Result<(), EngineError> {
         self.call("ping", async |docker| docker.ping().await)
             .await?;
         Ok(())
     }
 
-    /// The log driver of containers that name none, as the engine first told.
+    /// Returns the engine's default log driver, cached after the first successful query.
     pub async fn log_driver(&self) -> Result<Option<&str>, EngineError> {
         let query = async || {
             let info = self
@@ -181,7 +184,7 @@ impl EngineClient {
         Ok(driver.as_deref())
     }
 
-    /// All that the engine says of a container.
+    /// Inspects a container.
     pub async fn inspect(&self, name: &str) -> Result<ContainerInspectResponse, EngineError> {
         self.call("inspect", async |docker| {
             docker
@@ -200,13 +203,13 @@ impl EngineClient {
             .await??)
     }
 
-    /// The minor version of the API that is spoken.
+    /// Returns the minor number of the negotiated API version.
     pub async fn minor_version(&self) -> Result<usize, EngineError> {
         Ok(self.docker().await?.client_version().minor_version)
     }
 
-    /// Makes a container. Bollard's own call takes a fixed struct, and some options of older and
-    /// newer engines are not in it.
+    /// Creates a container. This bypasses Bollard, whose fixed request struct lacks some options of
+    /// older and newer engines.
     pub async fn create(
         &self,
         name: &str,
@@ -245,7 +248,7 @@ impl EngineClient {
         })
     }
 
-    /// One call with the time limit.
+    /// Runs one API call with the timeout. `name` identifies the call in errors.
     pub async fn call<T>(
         &self,
         name: &'static str,

@@ -1,8 +1,8 @@
-//! The engine's event stream: one for the agent, kept alive.
+//! The agent's single subscription to the Docker event stream, with automatic reconnection.
 //!
-//! An event is only a reason to look: whoever waits for a container registers here, inspects,
-//! and inspects again after each bump. So nothing depends on the content or the order of
-//! events, and after a broken connection everybody is bumped once.
+//! Events are only wake-ups: a watcher registers for a container, inspects it, and inspects it
+//! again after each notification. Nothing therefore depends on the content or order of events, and
+//! after a reconnect every watcher is notified once.
 
 use super::{engine::EngineClient, mapping::CONTAINER_LABEL};
 use crate::runtime::now_ms;
@@ -19,28 +19,30 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// First pause before a new connection; doubles up to [`LONGEST_PAUSE`].
+/// Initial reconnect backoff; doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// Longest pause before a new connection.
+/// Maximum reconnect backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// Milliseconds within which everybody on a busy machine notices that the engine is gone.
+/// Milliseconds within which all clients on a busy host are assumed to notice that the engine
+/// disconnected.
 const DISCONNECT_SLACK_MS: u64 = 10_000;
 
-/// Who waits for which container.
+/// Dispatches Docker events to the watchers of each container.
 #[derive(Clone, Default)]
 pub(crate) struct EventHub {
     watchers: Arc<Mutex<HashMap<String, watch::Sender<u64>>>>,
-    /// When the engine last broke the stream off, in milliseconds since the epoch.
+    /// When the event stream last disconnected, in milliseconds since the epoch.
     disconnected_at_ms: Arc<AtomicU64>,
 }
 
 impl EventHub {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<u64>>> {
-        // Nothing in a critical section here can panic half-way through a change.
+        // No critical section of this lock can panic midway through an update.
         self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers for a container; the receiver changes whenever it may have changed.
+    /// Registers a watcher. The receiver is notified whenever the container's state may have
+    /// changed.
     pub fn register(&self, id: &str) -> watch::Receiver<u64> {
         self.lock()
             .entry(id.to_owned())
@@ -48,7 +50,7 @@ impl EventHub {
             .subscribe()
     }
 
-    /// Ends a registration.
+    /// Removes a container's registration.
     pub fn unregister(&self, id: &str) {
         self.lock().remove(id);
     }
@@ -65,21 +67,22 @@ impl EventHub {
         }
     }
 
-    /// Whether the engine was cut off from us at this time or after it. Its other connections
-    /// broke at the same moment, but who held them may have noticed later.
+    /// Returns whether the event stream disconnected after `time_ms`, or at most
+    /// [`DISCONNECT_SLACK_MS`] before it. The engine's other connections break at the same moment,
+    /// but their clients may notice later.
     pub fn disconnected_since(&self, time_ms: u64) -> bool {
         self.disconnected_at_ms.load(Ordering::Relaxed) + DISCONNECT_SLACK_MS >= time_ms
     }
 
-    /// Reads events for ever.
+    /// Reads events forever, reconnecting with backoff.
     pub async fn run(self, client: EngineClient) {
         let mut backoff = INITIAL_BACKOFF;
         loop {
             client.reset_api_version();
             match client.docker().await {
                 Ok(docker) => {
-                    // The engine repeats what happened since a time, so nothing is missed
-                    // between the look that a bump causes and the first event read.
+                    // The engine replays events from `since`, so none is missed between the inspect
+                    // that a notification triggers and the first event read.
                     let since = now_ms() / 1000;
                     let stream = docker.events(Some(EventsOptions {
                         since: Some(since.to_string()),
@@ -90,8 +93,9 @@ impl EventHub {
                                 "event".into(),
                                 vec!["die".into(), "destroy".into(), "oom".into()],
                             ),
-                            // Those of other agents wake nobody. A container is ours by its id,
-                            // also when the work directory has moved since.
+                            // Do not filter by owner, which changes if the work directory moves.
+                            // Events of other agents' containers match no registered ID and are
+                            // ignored.
                             ("label".into(), vec![CONTAINER_LABEL.into()]),
                         ])),
                     }));

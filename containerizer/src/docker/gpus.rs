@@ -1,12 +1,12 @@
-//! Which GPUs belong to which container. An engine that is asked for a number of them gives every
-//! container the same first ones, so each is asked for by its index.
+//! Assigns GPUs to containers by index. Given only a count, the engine would assign the same first
+//! GPUs to every container.
 
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// The indices that containers hold.
+/// Tracks the GPU indices allocated to each container.
 #[derive(Default)]
 pub(super) struct GpuAllocator {
     allocations: Mutex<BTreeMap<String, Vec<usize>>>,
@@ -14,14 +14,14 @@ pub(super) struct GpuAllocator {
 
 impl GpuAllocator {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<usize>>> {
-        // Nothing in a critical section here can panic half-way through a change.
+        // No critical section of this lock can panic midway through an update.
         self.allocations
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The lowest free indices, or those that the container holds already. That there are as many
-    /// is for the agent to see to, which counts what its tasks have.
+    /// Allocates the `count` lowest free indices, replacing the container's previous allocation.
+    /// The agent's resource accounting ensures that enough GPUs exist.
     pub fn allocate(&self, container: &str, count: usize) -> Vec<String> {
         let mut allocations = self.lock();
         allocations.remove(container);
@@ -33,8 +33,9 @@ impl GpuAllocator {
         names
     }
 
-    /// A container of an earlier agent that has so many was asked for with these, beside devices that have names. Where
-    /// their number alone was said, the engine gave it the first ones.
+    /// Records the GPUs of a recovered container from the device IDs in its create request,
+    /// ignoring named devices. If the request gave only a count, the engine assigned the first
+    /// `count` GPUs.
     pub fn recover<'a>(
         &self,
         container: &str,
@@ -53,7 +54,7 @@ impl GpuAllocator {
         allocations.insert(container.to_owned(), ids);
     }
 
-    /// The container has ended.
+    /// Frees a container's GPUs.
     pub fn release(&self, container: &str) {
         self.lock().remove(container);
     }
@@ -74,7 +75,7 @@ mod tests {
         gpus.recover("older", 1, [].iter());
         assert_eq!(gpus.allocate("c", 1), ["2"]);
         gpus.release("older");
-        // A second attempt to create it.
+        // A retried create replaces the previous allocation.
         assert_eq!(gpus.allocate("c", 1), ["0"]);
     }
 }

@@ -1,13 +1,13 @@
-//! The output of a container in its sandbox: by its [relay](super::relay), and where that was cut
-//! off from the engine, from the engine's log.
+//! Copies a container's output into its sandbox: through its [relay](super::relay), or from the
+//! engine's log if the relay lost its connection to the engine.
 //!
-//! The log is copied neither lost nor doubled as far as the engine has kept it, which is some
-//! 30 MB.
-//! The cursor says how far `stdout` and `stderr` have been copied: the time stamp of the last
-//! entry, how many entries of that very stamp were copied, and how long the file was
-//! afterwards. After a restart the file is cut to that length and reading goes on behind that
-//! entry, so it does not matter whether the agent died before or after writing the cursor.
-//! A rotation changes which file that is; the cursor therefore names it by its inode.
+//! The log is copied exactly once, as far as the engine retains it (about 30 MB).
+//!
+//! The cursor records the progress of `stdout` and `stderr`: the timestamp of the last entry, the
+//! number of entries copied with that timestamp, and the resulting file length. After a restart the
+//! file is truncated to that length and reading resumes after that entry, so it does not matter
+//! whether the agent crashed before or after writing the cursor. Rotation renames the file, so the
+//! cursor identifies it by inode.
 
 use super::{
     create_request::AttachedStreams, engine::EngineClient, events::EventHub, relay::OutputRelay,
@@ -27,45 +27,46 @@ use std::{
 use tepui_beneath::SafeDir;
 use tokio::sync::watch;
 
-/// Pause before the engine is asked again after it broke off.
+/// Delay before the log is requested again after the stream ended or failed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// How often an engine that breaks off is asked for the log of a container that has ended.
+/// Maximum number of attempts to read the log of a container that has exited.
 const MAX_ATTEMPTS_AFTER_EXIT: u32 = 10;
 
-/// Quiet after which the cursor is written.
+/// Idle time after which the cursor is checkpointed.
 const CHECKPOINT_IDLE_DELAY: Duration = Duration::from_millis(50);
-/// Bytes after which it is written even if there is no quiet.
+/// Number of bytes after which the cursor is checkpointed even if output keeps arriving.
 const CHECKPOINT_BYTES: u64 = 1 << 20;
 
-/// How far one stream was copied.
+/// Copy progress of one output stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct StreamPosition {
-    /// Stamp of the last entry, as the engine wrote it (fixed width, so texts compare).
+    /// Timestamp of the last entry, as the engine formats it. It has a fixed width, so string order
+    /// is time order.
     stamp: String,
-    /// Entries of that stamp which were copied.
+    /// Number of entries copied with that timestamp.
     same: u64,
-    /// Length of the file then.
+    /// Length of the file after that entry.
     length: u64,
-    /// The file.
+    /// Inode of the file.
     inode: u64,
-    /// Bytes at the beginning of the engine's log that the relay has copied already.
+    /// Number of bytes at the start of the engine's log that the relay has already copied.
     #[serde(default)]
     skip: u64,
 }
 
-/// Both streams.
+/// Checkpointed copy progress of both streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct LogCursor {
     stdout: StreamPosition,
     stderr: StreamPosition,
 }
 
-/// What there is to copy, and where to.
+/// Source and destination of a container's output.
 pub(super) struct LogCopier {
     pub client: EngineClient,
     pub events: EventHub,
-    /// Of the container.
+    /// Name of the Docker container.
     pub name: String,
     pub sandbox: PathBuf,
     pub cursor_file: PathBuf,
@@ -73,8 +74,8 @@ pub(super) struct LogCopier {
     pub streams: AttachedStreams,
 }
 
-/// Waits until everything that the container writes is in the sandbox. `ended` tells when the
-/// container has ended, in milliseconds since the epoch.
+/// Returns once all of the container's output is in the sandbox. `ended` delivers the container's
+/// exit time in milliseconds since the epoch.
 pub(super) async fn copy_output(
     copier: LogCopier,
     relay: Option<OutputRelay>,
@@ -85,8 +86,8 @@ pub(super) async fn copy_output(
         (None, Some(mut relay)) => {
             let closed_ms = relay.wait_for_exit().await;
             let exit_ms = wait_for_exit_time(&copier, &mut ended).await;
-            // A stream that broke a moment before the end looks the same to a relay that had to
-            // wait for a processor.
+            // A relay that was waiting for CPU cannot tell a disconnect just before the exit from a
+            // normal close, so check the event stream too.
             let is_complete = closed_ms.zip(exit_ms).is_some_and(|(closed_ms, exit_ms)| {
                 closed_ms >= exit_ms && !copier.events.disconnected_since(closed_ms)
             });
@@ -116,11 +117,12 @@ pub(super) async fn copy_output(
         cursor_file,
         dirty: true,
     };
-    // Before the first byte: a next reader without a cursor would not know what to cut.
+    // Checkpoint before the first write: without a cursor, a restarted agent would not know where
+    // to truncate.
     sink.checkpoint();
     let mut attempts_left = MAX_ATTEMPTS_AFTER_EXIT;
     loop {
-        // Only a pass that began after the end has certainly seen everything.
+        // Only a pass that starts after the exit is guaranteed to see all output.
         let is_final_pass = ended.borrow().is_some();
         let result = copy_pass(&client, &name, streams, &mut sink, !is_final_pass).await;
         if let Err(error) = &result {
@@ -142,8 +144,9 @@ pub(super) async fn copy_output(
     }
 }
 
-/// When the container ended, whose stream has; `None` when it runs on. The engine closes the
-/// stream before it tells of the end, and answers no question about the container in between.
+/// Returns the exit time of a container whose output stream has closed, or `None` if it is still
+/// running. The engine closes the stream before it reports the exit, and does not respond to
+/// inspect requests in between.
 async fn wait_for_exit_time(
     copier: &LogCopier,
     ended: &mut watch::Receiver<Option<u64>>,
@@ -157,14 +160,14 @@ async fn wait_for_exit_time(
         if running == Some(true) {
             return None;
         }
-        // An engine that is away, or news on its way.
+        // Either the engine is unreachable or the exit is about to be reported.
         let _ = tokio::time::timeout(RETRY_DELAY, ended.wait_for(Option::is_some)).await;
     }
 }
 
-/// Where in the engine's log that begins which the relay has not copied. When the engine has
-/// dropped the log's beginning, that cannot be told: then the files say so, and what comes from
-/// now on is copied.
+/// Returns the position in the engine's log up to which the relay has copied. If the engine has
+/// already dropped the start of its log, that position is unknown: a notice is then written to the
+/// file, and only new output is copied.
 async fn cursor_after_relay(copier: &LogCopier) -> LogCursor {
     let summary = summarize_log(copier).await.unwrap_or_default();
     let position = |name: &'static str, summary: StreamSummary| {
@@ -192,11 +195,11 @@ async fn cursor_after_relay(copier: &LogCopier) -> LogCursor {
     }
 }
 
-/// What the engine's log holds of one stream.
+/// Size and last entry of one stream in the engine's log.
 #[derive(Default)]
 struct StreamSummary {
     bytes: u64,
-    /// Of the last entry, and how many have the same.
+    /// Timestamp of the last entry. The next field counts the entries that share it.
     timestamp: String,
     entries_at_timestamp: u64,
 }
@@ -238,7 +241,7 @@ fn logs_options(streams: AttachedStreams, follow: bool, since: i32) -> LogsOptio
     }
 }
 
-/// An entry is `<stamp> <bytes>`.
+/// Splits a log entry, `<timestamp> <bytes>`.
 fn split_entry(entry: &[u8]) -> Option<(String, &[u8])> {
     let at = entry.iter().position(|it| *it == b' ')?;
     let timestamp = String::from_utf8_lossy(&entry[..at]).into_owned();
@@ -260,8 +263,8 @@ async fn copy_pass(
         Some(logs_options(streams, follow, sink.since_seconds()))
     ));
     loop {
-        // A checkpoint when nothing came for a moment, not with each of the engine's little
-        // chunks: it costs far more than copying one, and a late one costs nothing but work.
+        // Checkpoint when the stream goes idle, not after each small chunk. A checkpoint costs far
+        // more than copying a chunk, and a late one only means repeated work after a restart.
         let item = match stream.next().now_or_never() {
             Some(item) => item,
             None if sink.dirty => {
@@ -313,11 +316,13 @@ impl LogSink {
             stdout: self.stdout.position.clone(),
             stderr: self.stderr.position.clone(),
         };
-        // On a full disk the older cursor stays: more is read again then, and the file is cut.
+        // On a full disk the old cursor remains; a restart then truncates the file and copies more
+        // again.
         let _ = runtime::write_json(&self.cursor_file, &cursor);
     }
 
-    /// Whole seconds are all that the engine is asked for; the rest is skipped by stamp.
+    /// Returns the `since` parameter of the logs request, in whole seconds. Entries already copied
+    /// within that second are skipped by timestamp.
     fn since_seconds(&self) -> i32 {
         let earliest = self
             .stdout
@@ -331,26 +336,26 @@ impl LogSink {
     }
 }
 
-/// One file of the sandbox.
+/// A rotating output file in the sandbox.
 pub(super) struct LogFile {
-    /// The sandbox; none when it is gone.
+    /// `None` if the sandbox no longer exists.
     sandbox: Option<SafeDir>,
     name: &'static str,
     limits: LogLimits,
     file: Option<File>,
     position: StreamPosition,
-    /// Entries of the cursor's stamp that this pass has skipped.
+    /// Number of entries with the cursor's timestamp that this pass has skipped.
     skipped: u64,
-    /// Where this pass began.
+    /// Timestamp and entry count at the start of this pass.
     pass_start: (String, u64),
     rotated: bool,
-    /// Bytes written since the cursor was.
+    /// Bytes written since the last checkpoint.
     unsaved_bytes: u64,
     lost_bytes: u64,
 }
 
 impl LogFile {
-    /// A file of which nothing but its name is known; what is in it stays.
+    /// Opens a file for appending without a cursor, keeping its content.
     pub fn append_to(dir: &Path, name: &'static str, limits: LogLimits) -> LogFile {
         LogFile::resume(dir, name, StreamPosition::default(), limits)
     }
@@ -380,8 +385,8 @@ impl LogFile {
         output
     }
 
-    /// Brings back the file that the cursor names, if it was rotated after the cursor was
-    /// written, and cuts it to the cursor's length.
+    /// Restores the file that the cursor refers to, if it was rotated after the checkpoint, and
+    /// truncates it to the cursor's length.
     fn undo_rotation(&mut self) {
         let cursor_inode = Some(self.position.inode);
         for number in 0..=self.limits.rotated {
@@ -398,7 +403,7 @@ impl LogFile {
             }
             return;
         }
-        // The task has removed it: what comes next starts a new file.
+        // The task has deleted the file, so further output starts a new one.
         self.position.length = 0;
     }
 
@@ -409,7 +414,7 @@ impl LogFile {
         self.position.length = metadata.map_or(0, |it| it.len());
     }
 
-    /// The newest file, at its end.
+    /// Opens the current file for appending, if it exists.
     fn open_existing(&self) -> Option<File> {
         self.sandbox
             .as_ref()?
@@ -430,7 +435,7 @@ impl LogFile {
         Some(file.metadata().ok()?.ino())
     }
 
-    /// Gives a file another number. There may be none.
+    /// Changes a file's rotation number. A missing file is ignored.
     fn rename(&self, from: u32, to: u32) {
         let [from, to] = [from, to].map(|it| output::file_name(self.name, it));
         if let Some(dir) = &self.sandbox {
@@ -443,7 +448,7 @@ impl LogFile {
         self.pass_start = (self.position.stamp.clone(), self.position.same);
     }
 
-    /// Takes one entry unless it was copied before.
+    /// Writes a log entry unless it was already copied.
     fn write_entry(&mut self, entry: &[u8]) {
         let Some((timestamp, bytes)) = split_entry(entry) else {
             return;
@@ -466,12 +471,13 @@ impl LogFile {
             self.position.stamp = timestamp;
             self.position.same = 1;
         } else {
-            // The clock went back: counted to the last stamp, so that none is skipped wrongly.
+            // The clock went backwards. Count the entry under the latest timestamp, so that none is
+            // wrongly skipped.
             self.position.same += 1;
         }
     }
 
-    /// Writes as they come, rotating the file when it is full.
+    /// Appends `bytes`, first rotating the file if they do not fit.
     pub fn write(&mut self, mut bytes: &[u8]) {
         if self.position.length > 0 && self.position.length + bytes.len() as u64 > self.limits.bytes
         {
@@ -521,7 +527,8 @@ impl LogFile {
                 self.position.inode = file.metadata().map_or(0, |it| it.ino());
                 self.file = Some(file);
             }
-            // The name is occupied by something of the task's that would not move.
+            // The task put something at this name that could not be renamed, so reuse the open
+            // file.
             None => {
                 if let Some(file) = &self.file {
                     let _ = file.set_len(0);
@@ -535,7 +542,7 @@ impl LogFile {
     }
 }
 
-/// Milliseconds since the epoch of a time as the engine writes it.
+/// Parses an engine timestamp into milliseconds since the epoch.
 pub(super) fn parse_millis(timestamp: &str) -> Option<u64> {
     let seconds = u64::try_from(parse_seconds(timestamp)?).ok()?;
     let fraction = timestamp.get(19..)?.strip_prefix('.').unwrap_or_default();
@@ -549,12 +556,12 @@ pub(super) fn parse_millis(timestamp: &str) -> Option<u64> {
     Some(seconds * 1000 + millis.0)
 }
 
-/// Seconds since the epoch of `2026-11-21T06:15:00.123456789Z`.
+/// Parses a timestamp such as `2026-11-21T06:15:00.123456789Z` into seconds since the epoch.
 fn parse_seconds(timestamp: &str) -> Option<i64> {
     let number = |range: std::ops::Range<usize>| timestamp.get(range)?.parse::<i64>().ok();
     let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
     let (hour, minute, second) = (number(11..13)?, number(14..16)?, number(17..19)?);
-    // Days since 1970 in the calendar that begins its years in March.
+    // Days since 1970, computed with years that start in March so that the leap day comes last.
     let shifted = if month <= 2 { year - 1 } else { year };
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     let days = shifted * 365 + shifted.div_euclid(4) - shifted.div_euclid(100)
@@ -574,10 +581,10 @@ mod tests {
         rotated: 2,
     };
 
-    /// The engine's log, as entries.
+    /// Returns `count` entries in the format of the engine's log.
     fn entries(count: usize) -> Vec<Vec<u8>> {
         (0..count)
-            // Three entries of each stamp.
+            // Three entries share each timestamp.
             .map(|it| format!("2026-11-21T06:15:00.{:09}Z line {it:04}\n", it / 3).into_bytes())
             .collect()
     }
@@ -605,8 +612,8 @@ mod tests {
                 let mut cursor = first.position.clone();
                 for (index, entry) in log[..crash_at].iter().enumerate() {
                     first.write_entry(entry);
-                    // A rotation is always followed by a checkpoint, as in `pass`, unless the
-                    // death came in between.
+                    // As in `copy_pass`, a checkpoint follows every rotation unless the crash comes
+                    // in between.
                     if index < saved || (first.rotated && index + 1 < crash_at) {
                         cursor = first.position.clone();
                         first.rotated = false;
@@ -617,7 +624,8 @@ mod tests {
                 second.start_pass();
                 log.iter().for_each(|it| second.write_entry(it));
                 let text = read_all_files(dir.path());
-                // The oldest lines may have been rotated away; the rest is in order, once.
+                // Rotation may have dropped the oldest lines; the rest must appear once and in
+                // order.
                 let expected: String = log
                     .iter()
                     .map(|it| String::from_utf8_lossy(&it[31..]).into_owned())

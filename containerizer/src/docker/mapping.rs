@@ -1,8 +1,8 @@
-//! From a [`ContainerSpec`] to the body of the engine's create call: the table of behaviour
-//! section 18, row by row. Whatever is invalid is refused with the field's name.
+//! Maps a [`ContainerSpec`] to a Docker container create request. Validation errors name the
+//! offending field.
 //!
-//! `command.user` is not in it: that user owns the sandbox, and the image says who runs, unless a
-//! parameter `user` does.
+//! `command.user` is not mapped: that user only owns the sandbox. The container runs as the image's
+//! user unless a `user` parameter overrides it.
 
 use super::{
     container_info,
@@ -21,26 +21,27 @@ use bollard::models::{ContainerCreateBody, HostConfig};
 use std::collections::HashMap;
 use tepui_model::wire::{self, container_info::docker_info::Network};
 
-/// Label that holds [`Config::owner`](crate::Config::owner).
+/// Label that holds [`ContainerizerConfig::owner`](crate::ContainerizerConfig::owner).
 pub const OWNER_LABEL: &str = "tepui.owner";
-/// Label that holds the container id.
+/// Label that holds the container ID.
 pub const CONTAINER_LABEL: &str = "tepui.container";
-/// Label that holds the task id.
+/// Label that holds the task ID.
 pub const TASK_LABEL: &str = "tepui.task";
-/// Label that holds the framework id.
+/// Label that holds the framework ID.
 pub const FRAMEWORK_LABEL: &str = "tepui.framework";
 
-/// What the mapping must know of the machine.
+/// Host properties that the mapping depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct HostInfo {
-    /// All memory in bytes, for the score that the out-of-memory killer goes by.
+    /// Total memory in bytes, used to compute `oom_score_adj`.
     pub memory: u64,
 }
 
-/// Builds the create call. `read` reads the files that parameters name, see [`Files::new`].
+/// Builds the create request for a task. `read` reads the files that parameters name; see
+/// [`ParameterFiles::new`].
 ///
 /// # Errors
-/// A text that names the field and what would be right.
+/// Returns a message that names the invalid field and what was expected.
 pub fn build_create_request(
     spec: &ContainerSpec,
     config: &DockerConfig,
@@ -59,7 +60,7 @@ pub fn build_create_request(
     if docker.image.is_empty() {
         return Err("container.docker.image must not be empty".into());
     }
-    // Deprecated in the messages, still what frameworks send.
+    // Deprecated in the protobuf, but frameworks still send it.
     #[allow(deprecated)]
     let volume_driver = docker.volume_driver.clone();
     let resolver = SandboxView::new(&spec.sandbox, &spec.volumes)?;
@@ -115,7 +116,7 @@ fn build_labels(spec: &ContainerSpec, owner: &str) -> HashMap<String, String> {
         (TASK_LABEL, &spec.task_id),
         (FRAMEWORK_LABEL, &spec.framework_id),
     ];
-    // Ours last: recovery depends on them.
+    // Built-in labels go last so that they take precedence: recovery depends on them.
     spec.labels
         .iter()
         .cloned()
@@ -137,7 +138,7 @@ fn apply_command(body: &mut ContainerCreateBody, command: &wire::CommandInfo) {
         .chain(&command.arguments)
         .cloned()
         .collect();
-    // Without any the image's own command runs.
+    // Without a command or arguments, the image's default command runs.
     body.cmd = (!argv.is_empty()).then_some(argv);
 }
 
@@ -171,8 +172,8 @@ fn apply_resources(
     }
 }
 
-/// The more of the machine a task has asked for, the later it is killed; never as late as the
-/// agent and never before tasks that asked for nothing.
+/// Returns the `oom_score_adj` of a burstable task. The larger its share of the host's memory, the
+/// later it is OOM-killed. The range 3 to 999 puts it before the agent and after best-effort tasks.
 fn burstable_oom_score_adj(request: u64, total: u64) -> i64 {
     let share = (u128::from(request) * 1000)
         .checked_div(u128::from(total))
@@ -200,7 +201,8 @@ fn apply_network(
                 .filter(|it| !it.is_empty())
                 .ok_or("container.network_infos[0].name is missing: a USER network needs it")
                 .and_then(|it| match it.contains(':') {
-                    // The engine would take `container:NAME` for another container's.
+                    // The engine would interpret `container:NAME` as another container's network
+                    // namespace.
                     true => {
                         Err("container.network_infos[0].name must be a network name, without ':'")
                     }
@@ -225,7 +227,7 @@ fn apply_network(
         request.body.hostname = Some(hostname.clone());
     }
     if network == Network::User {
-        // Present, though empty.
+        // A user-defined network needs an endpoint entry, even an empty one.
         request.endpoint();
     }
     if !docker.port_mappings.is_empty() && !matches!(network, Network::Bridge | Network::User) {
@@ -251,8 +253,8 @@ fn apply_network(
     Ok(())
 }
 
-/// `--default_container_dns`, unless parameters have set a server; only where the engine runs
-/// a resolver of its own: bridge and user networks.
+/// Applies `--default_container_dns` unless a parameter has set a DNS server. It applies only where
+/// the engine configures the resolver: on bridge and user-defined networks.
 fn apply_default_dns(body: &mut ContainerCreateBody, config: &DockerConfig) {
     let host = body.host_config.get_or_insert_default();
     let mode = host.network_mode.clone().unwrap_or_default();

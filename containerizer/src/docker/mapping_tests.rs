@@ -1,4 +1,4 @@
-//! The table of behaviour section 18, row by row.
+//! Tests of the mapping from task fields to the Docker create request.
 
 use super::*;
 use crate::{
@@ -207,7 +207,7 @@ fn command_environment_takes_precedence() {
     );
 }
 
-/// What is mounted where, without the sandbox itself: `kind source target mode`.
+/// Returns the mounts other than the sandbox, each as `type source target mode`.
 fn mounts(spec: &ContainerSpec) -> Vec<String> {
     let all = map(spec).1.mounts.expect("the sandbox is always mounted");
     let descriptions = all[1..].iter().map(|it| {

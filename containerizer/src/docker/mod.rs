@@ -1,4 +1,4 @@
-//! Tasks as Docker containers, through the engine's API.
+//! The Docker containerizer: runs tasks as Docker containers through the Docker Engine API.
 
 mod container_info;
 pub mod create_request;
@@ -59,21 +59,21 @@ use tokio::{
 };
 use volume_pins::VolumePinner;
 
-/// How long the end of a container waits for the rest of its output. The engine's buffer is
-/// bounded, so this is for an engine that stops answering.
+/// How long an exit waits for the container's remaining output. The engine's buffer is bounded, so
+/// this only matters if the engine stops responding.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long after a SIGKILL another one is tried.
+/// Interval between repeated SIGKILLs.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// Between two looks for a container of which it is not known whether it was made.
+/// Interval between attempts to remove a container whose creation had an unknown outcome.
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Times that the engine has to say that there is none before it is believed.
+/// Number of 404 responses after which such a container is assumed not to exist.
 const CLEANUP_NOT_FOUND_COUNT: u32 = 3;
-/// Most bytes that are read of a file which a task names.
+/// Maximum number of bytes read from a file that a task names.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// How long after an order, or a failed look, the engine is asked again.
+/// Delay before the container is inspected again after a stop request or a failed inspect.
 const INSPECT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The Docker side.
+/// Creates, watches, stops and recovers Docker containers.
 pub(crate) struct DockerBackend {
     client: EngineClient,
     events: EventHub,
@@ -93,19 +93,19 @@ impl Drop for DockerBackend {
     }
 }
 
-/// A container of ours on the engine.
+/// A Docker container whose events and output this agent follows.
 pub(crate) struct AttachedContainer {
     event_rx: watch::Receiver<u64>,
     log_task: Option<JoinHandle<()>>,
-    /// When the container ended, in milliseconds since the epoch.
+    /// Sends the container's exit time, in milliseconds since the epoch, to the log task.
     finished_tx: watch::Sender<Option<u64>>,
     container_dir: ContainerDir,
-    /// `None` when the engine has not told yet.
+    /// `None` if the container could not be inspected while running.
     pub started: Option<StartedContainer>,
 }
 
 impl AttachedContainer {
-    /// The container ended then: waits until its output is in the sandbox.
+    /// Waits until the output of a container that exited at `finished_ms` has reached the sandbox.
     async fn drain_output(&mut self, finished_ms: u64) {
         relay::request_drain(&self.container_dir);
         let _ = self.finished_tx.send(Some(finished_ms));
@@ -124,19 +124,19 @@ impl Drop for AttachedContainer {
     }
 }
 
-/// What the driver of a container wants done to it.
+/// A request from the driver task to stop its container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopRequest {
-    /// The stop signal.
+    /// Send the container's stop signal.
     Terminate,
-    /// SIGKILL.
+    /// Send SIGKILL.
     Kill,
 }
 
-/// What the engine says of a container.
+/// State of a container according to the engine's inspect endpoint.
 enum InspectedState {
     Running(Box<ContainerInspectResponse>),
-    /// Created, never started.
+    /// Created but never started.
     Created,
     Ended {
         exit: Exit,
@@ -147,15 +147,15 @@ enum InspectedState {
     Missing,
 }
 
-/// Why a container was not started.
+/// Error from starting a container.
 pub(crate) enum StartError {
-    /// The image is not here: pull it and try again.
+    /// The engine does not have the image. The caller should pull it and retry.
     ImageNotFound,
-    /// For good.
+    /// A permanent failure.
     Failed(LaunchError),
 }
 
-/// What recovery found.
+/// State in which recovery found a Docker container.
 pub(crate) enum RecoveredDockerContainer {
     Running(AttachedContainer),
     Ended(Termination),
@@ -163,7 +163,8 @@ pub(crate) enum RecoveredDockerContainer {
 }
 
 impl DockerBackend {
-    /// Gets ready; the engine need not be there yet. `shim` copies what containers write.
+    /// Creates the backend; the engine need not be running yet. `shim` is the program that relays
+    /// container output.
     pub fn new(
         config: &DockerConfig,
         owner: &str,
@@ -174,7 +175,7 @@ impl DockerBackend {
         let client = EngineClient::new(config.socket.clone(), config.call_timeout);
         let events = EventHub::default();
         let event_task = tokio::spawn(events.clone().run(client.clone()));
-        // Unknown counts as none: every burstable task is then killed last but one.
+        // 0 if unknown; every burstable task then gets an `oom_score_adj` of 999.
         let memory = total_memory();
         DockerBackend {
             client,
@@ -190,12 +191,12 @@ impl DockerBackend {
         }
     }
 
-    /// Whether the engine answers.
+    /// Checks that the engine responds.
     pub async fn ping(&self) -> Result<(), EngineError> {
         self.client.ping().await
     }
 
-    /// The create call of a task.
+    /// Builds the container create request for a task.
     async fn build_create_request(
         &self,
         spec: &ContainerSpec,
@@ -210,8 +211,7 @@ impl DockerBackend {
         run_blocking(create).await.map_err(LaunchError::invalid)
     }
 
-    /// Refuses what is invalid, and pulls the image if the task insists on a fresh one. May
-    /// take long, and may be dropped at any time.
+    /// Validates the task, and pulls the image if the task forces a pull. May be slow; cancel safe.
     pub async fn prepare(
         &self,
         spec: &ContainerSpec,
@@ -226,8 +226,8 @@ impl DockerBackend {
         Ok(())
     }
 
-    /// Pulls the image with the credentials of the task, else of the agent. May take long, and
-    /// may be dropped at any time.
+    /// Pulls the image with the task's registry credentials, or else the agent's. May be slow;
+    /// cancel safe.
     pub async fn pull(&self, spec: &ContainerSpec, user: Option<&User>) -> Result<(), LaunchError> {
         let docker = spec.container.as_ref().and_then(|it| it.docker.as_ref());
         let image = docker.map(|it| it.image.as_str()).unwrap_or_default();
@@ -293,8 +293,8 @@ impl DockerBackend {
         })
     }
 
-    /// Creates and starts the container. Not to be dropped half-way; an engine that takes its time is not waited for
-    /// any more when the task is killed.
+    /// Creates and starts the container. Not cancel safe. Once the task is killed, slow engine
+    /// calls are not given extra time.
     pub async fn start(
         &self,
         spec: &ContainerSpec,
@@ -318,7 +318,7 @@ impl DockerBackend {
         }
         let minor = self.client.minor_version().await.map_err(engine_error)?;
         let invalid = |it: String| StartError::Failed(LaunchError::invalid(it));
-        // Before anything is made for it.
+        // Check the API version before creating anything for the container.
         request.check_api_version(minor).map_err(invalid)?;
         let locations = std::mem::take(&mut request.sandbox_sources);
         let create_dirs = move || {
@@ -331,7 +331,7 @@ impl DockerBackend {
             .volume_pinner
             .pin_sources(id, &mut request, &locations)
             .await;
-        // Until the container has started.
+        // The pins must live until the container has started.
         let pins = pins.map_err(invalid)?;
         if !pins.is_empty() && request.has_restart_policy() {
             let reason = "docker parameter 'restart' cannot be combined with a volume from the sandbox: \
@@ -343,15 +343,15 @@ impl DockerBackend {
             request.assign_gpus(ids);
         }
         if request.log_driver.is_none() {
-            // Who has set another one on the engine collects the logs of all containers there. An
-            // engine that does not say so is asked for the container all the same.
+            // A non-default log driver on the engine means that the operator collects all container
+            // logs there, so keep it. If the query fails, create the container anyway.
             let default_driver = self.client.log_driver().await.ok().flatten();
             if default_driver.is_some_and(|it| it != DEFAULT_LOG_DRIVER) {
                 request.use_engine_log_driver();
             }
         }
         let body = request.to_json(minor).map_err(invalid)?;
-        // First, so that no event is missed.
+        // Register before creating the container, so that no event is missed.
         let event_rx = self.events.register(&spec.container_id);
         let name = spec.docker_name();
         let platform = request.platform.unwrap_or_default();
@@ -359,7 +359,8 @@ impl DockerBackend {
         let mut created = create().await;
         let mut is_outcome_known = !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
         if created.as_ref().is_err_and(EngineError::is_conflict) {
-            // Left by a launch that died with an earlier agent; its name is ours.
+            // The name belongs to this agent, so the container is left from a launch that an agent
+            // crash interrupted.
             self.remove(&spec.container_id)
                 .await
                 .map_err(engine_error)?;
@@ -381,7 +382,7 @@ impl DockerBackend {
             Err(error) => Err(engine_error(error)),
         };
         if let Err(failure) = result {
-            // Nothing was made; asking the engine to remove it would only take time.
+            // Without the image nothing was created, so skip the remove call.
             if !matches!(failure, StartError::ImageNotFound) {
                 is_outcome_known &= self.remove(&spec.container_id).await.is_ok();
             }
@@ -393,7 +394,7 @@ impl DockerBackend {
         }
         let started = match self.inspect_state(&name).await {
             Ok(InspectedState::Running(inspect)) => Some(started_from_inspect(&inspect, spec)),
-            // It ended at once: it ran all the same.
+            // The container has already exited, which still counts as a successful start.
             Ok(_) => Some(StartedContainer {
                 pid: 0,
                 ip_addresses: Vec::new(),
@@ -405,7 +406,8 @@ impl DockerBackend {
         Ok(self.attach(spec, container_dir, event_rx, started, relay))
     }
 
-    /// Gives a running container other amounts.
+    /// Updates the CPU and memory limits of a running container. The memory limit is only ever
+    /// raised.
     pub async fn resize(
         &self,
         spec: &ContainerSpec,
@@ -426,7 +428,7 @@ impl DockerBackend {
         let memory = cgroups::memory_bytes(amounts.mem) as i64;
         if amounts.mem > 0.0 && current_memory > 0 && memory > current_memory {
             update.memory = Some(memory);
-            // The engine's own measure for one that names none.
+            // Twice the memory limit is Docker's default for memory plus swap.
             update.memory_swap = Some(memory * 2);
         }
         let updated = self.client.call("update", async |docker| {
@@ -435,8 +437,8 @@ impl DockerBackend {
         updated.await.map_err(|error| error.to_string())
     }
 
-    /// Starts what copies the output of a container that was made and not started. Without it
-    /// the output comes from the engine's log.
+    /// Starts the output relay for a container that is created but not yet started. Without a
+    /// relay, the output is copied from the engine's log.
     async fn start_relay(
         &self,
         spec: &ContainerSpec,
@@ -528,8 +530,11 @@ impl DockerBackend {
         redacted_inspect_json(&inspect.await.ok()?, spec)
     }
 
-    /// Waits for the end of a container, carrying out orders meanwhile. `None` when `orders`
-    /// was closed: the containerizer goes away, the container stays.
+    /// Waits for a container to exit, executing stop requests meanwhile. Returns the exit status,
+    /// whether it was OOM-killed, and its memory limit.
+    ///
+    /// Returns `None` if `stop_requests` is closed: the containerizer is shutting down and the
+    /// container keeps running.
     pub async fn wait(
         &self,
         spec: &ContainerSpec,
@@ -539,8 +544,8 @@ impl DockerBackend {
         let name = spec.docker_name();
         let mut next_inspect_at: Option<Instant>;
         let (mut stop_requested, mut killing) = (false, false);
-        // To many a server a second stop signal means "at once": an agent that was restarted
-        // meanwhile does not repeat it.
+        // Many servers treat a second stop signal as "exit immediately". The marker file keeps a
+        // restarted agent from sending it again.
         let marker_file = attached.container_dir.file("told");
         let mut stop_signal_sent = marker_file.exists();
         let (outcome, finished_ms) = loop {
@@ -550,7 +555,7 @@ impl DockerBackend {
                     self.recover_gpus(spec, &inspect);
                     let state = inspect.state.unwrap_or_default();
                     let delay = match state.restarting {
-                        // Without an event an engine gives up a restart that is ahead.
+                        // The engine cancels a pending restart without emitting an event.
                         Some(true) if stop_requested => Some(INSPECT_RETRY_INTERVAL),
                         _ if killing => Some(KILL_RETRY_INTERVAL),
                         _ => {
@@ -568,7 +573,7 @@ impl DockerBackend {
                 Ok(InspectedState::Created | InspectedState::Missing) => {
                     break ((Exit::Unknown, false, 0), 0);
                 }
-                // Not polling: the engine has just refused to say.
+                // Retry the failed inspect. Otherwise exits are detected by events, not by polling.
                 Err(error) => {
                     tracing::warn!(container = name, %error, "failed to inspect the Docker container; retrying");
                     next_inspect_at = Some(Instant::now() + INSPECT_RETRY_INTERVAL);
@@ -578,7 +583,7 @@ impl DockerBackend {
                 tokio::select! {
                     changed = attached.event_rx.changed() => match changed {
                         Ok(()) => break,
-                        // Nobody keeps our registration: look without events, in time.
+                        // The event registration is gone, so fall back to polling.
                         Err(_) => {
                             tokio::time::sleep(INSPECT_RETRY_INTERVAL).await;
                             break;
@@ -588,7 +593,7 @@ impl DockerBackend {
                         stop_requested = true;
                         killing |= request? == StopRequest::Kill;
                         stop_signal_sent |= self.send_stop_signal(&name, killing, stop_signal_sent, &marker_file).await;
-                        // No event comes from an engine that was restarted meanwhile.
+                        // If the engine was restarted meanwhile, no event will arrive.
                         next_inspect_at = Some(Instant::now() + INSPECT_RETRY_INTERVAL);
                     }
                     () = sleep_until_opt(next_inspect_at) => {
@@ -600,14 +605,14 @@ impl DockerBackend {
                 }
             }
         };
-        // The next task may have them as soon as this one is known to have ended.
+        // Free the GPUs first: the next task may get them as soon as this exit is reported.
         self.gpu_allocator.release(&spec.container_id);
         attached.drain_output(finished_ms).await;
         Some(outcome)
     }
 
-    /// Sends SIGKILL, or the stop signal unless the container has had it, and writes that down in `told`. Whether the
-    /// engine has taken one.
+    /// Sends SIGKILL if `killing`, or else the stop signal unless it was already sent. Returns
+    /// whether the engine accepted a signal, and records that in `marker_file`.
     async fn send_stop_signal(
         &self,
         name: &str,
@@ -623,7 +628,7 @@ impl DockerBackend {
         is_sent
     }
 
-    /// Which GPUs a container has that this agent did not start.
+    /// Records the GPUs of a container that a previous run of the agent started.
     fn recover_gpus(&self, spec: &ContainerSpec, inspect: &ContainerInspectResponse) {
         if spec.amounts.gpus > 0.0 {
             let host = inspect.host_config.as_ref();
@@ -635,13 +640,14 @@ impl DockerBackend {
         }
     }
 
-    /// Sends a signal, the image's own stop signal by default. Whether the engine has taken it.
+    /// Sends `signal`, or the container's configured stop signal if `None`. Returns whether the
+    /// engine accepted it.
     async fn send_signal(&self, name: &str, signal: Option<&str>) -> bool {
         let signal = match signal {
             Some(signal) => signal.to_owned(),
             None => {
                 let inspect = self.client.inspect(name);
-                // Another signal than its own would end it in another way than it wishes.
+                // Do not guess the stop signal: a different one could skip the graceful shutdown.
                 let Ok(inspect) = inspect.await else {
                     return false;
                 };
@@ -658,7 +664,7 @@ impl DockerBackend {
         });
         match sent.await {
             Ok(()) => true,
-            // Ended already.
+            // The container has already exited.
             Err(error) if error.is_conflict() || error.is_not_found() => false,
             Err(error) => {
                 tracing::warn!(container = name, %error, "failed to signal the Docker container");
@@ -667,7 +673,8 @@ impl DockerBackend {
         }
     }
 
-    /// Builds the one end of a container.
+    /// Builds a container's [`Termination`]. `detected` is an exceeded limit that the containerizer
+    /// itself enforced.
     pub fn build_termination(
         (exit, out_of_memory, memory_limit): (Exit, bool, u64),
         detected: Option<Limitation>,
@@ -690,7 +697,7 @@ impl DockerBackend {
         }
     }
 
-    /// Finds a container of an earlier agent.
+    /// Recovers a container that a previous run of the agent launched.
     pub async fn recover(
         &self,
         spec: &ContainerSpec,
@@ -714,7 +721,7 @@ impl DockerBackend {
                 memory_limit,
                 finished_ms,
             }) => {
-                // What it wrote after the agent's death goes to the sandbox first.
+                // First copy the output written while the agent was down to the sandbox.
                 let relay = OutputRelay::recover(container_dir);
                 let mut attached = self.attach(spec, container_dir, event_rx, None, relay);
                 attached.drain_output(finished_ms).await;
@@ -751,7 +758,7 @@ impl DockerBackend {
         }
     }
 
-    /// Returns the ids of all containers that are labelled with this owner.
+    /// Returns the IDs of all containers that are labeled with `owner`.
     pub async fn list_owned(&self, owner: &str) -> Result<Vec<String>, EngineError> {
         let options = ListContainersOptions {
             all: true,
@@ -773,17 +780,17 @@ impl DockerBackend {
             .collect())
     }
 
-    /// Deletes a container, running or not; no error when it is gone.
+    /// Removes a container, whether running or not. Succeeds if it does not exist.
     pub async fn remove(&self, id: &str) -> Result<(), EngineError> {
         match force_remove(&self.client, id).await {
             Ok(()) => Ok(()),
-            // Gone, or going.
+            // Already removed, or removal is in progress.
             Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Ends the registration for events.
+    /// Unregisters a container from events and frees its GPUs.
     pub fn unregister(&self, id: &str) {
         self.events.unregister(id);
         self.gpu_allocator.release(id);
@@ -808,7 +815,7 @@ impl DockerBackend {
                     .map(|(name, value)| format!("{name}={value}"))
                     .collect(),
             ),
-            // Without a user: it runs as the container does, as the task itself.
+            // No user is set, so the command runs as the container's user, like the task.
             ..ExecConfig::default()
         };
         let exec = self
@@ -826,7 +833,7 @@ impl DockerBackend {
             .await
             .map_err(|it| it.to_string())?;
         if let bollard::exec::StartExecResults::Attached { mut output, .. } = output {
-            // Its end is the end of the command.
+            // The output stream ends when the command exits.
             let drained = async { while output.next().await.is_some() {} };
             let done = match timeout {
                 Some(limit) => tokio::time::timeout(limit, drained).await.is_ok(),
@@ -853,9 +860,9 @@ impl DockerBackend {
             .map_or(Exit::Unknown, |it| Exit::Code(it as i32)))
     }
 
-    /// The engine cannot kill an exec, but it tells its process.
+    /// Kills an exec by its PID, since the Engine API has no call for that.
     async fn kill_exec(&self, id: &str) {
-        // Asked again, it says whether the descriptor is that process's and not a later one's of its number.
+        // Query the PID again after opening the pidfd, to rule out PID reuse.
         if let Some(pid) = self.exec_pid(id).await
             && let Ok(process) = pidfd_open(pid, PidfdFlags::empty())
             && self.exec_pid(id).await == Some(pid)
@@ -864,7 +871,7 @@ impl DockerBackend {
         }
     }
 
-    /// The process of an exec that runs.
+    /// Returns the PID of an exec, if it is running.
     async fn exec_pid(&self, id: &str) -> Option<Pid> {
         let state = self
             .client
@@ -876,34 +883,36 @@ impl DockerBackend {
     }
 }
 
-/// Whether the engine refuses a container because its image is not here: not at all, or for
-/// another platform only.
+/// Returns whether an engine error means that the image is missing, or present only for another
+/// platform.
 fn is_missing_image_error(message: &str) -> bool {
     let message = message.to_lowercase();
     message.contains("no such image") || message.contains("does not match the specified platform")
 }
 
-/// The words that a check's command comes to inside of a container.
+/// Returns the argv that runs a check's command inside a container.
 fn exec_argv(command: &wire::CommandInfo) -> Result<Vec<String>, String> {
     let value = command.value.clone().ok_or("command.value is missing")?;
     if command.shell.unwrap_or(true) {
         return Ok(vec!["/bin/sh".into(), "-c".into(), value]);
     }
-    // arguments[0] is argv[0], which the engine takes from the program.
+    // Skip `arguments[0]`: the engine uses the program path as `argv[0]`.
     Ok([value]
         .into_iter()
         .chain(command.arguments.iter().skip(1).cloned())
         .collect())
 }
 
-/// Does what reads the disk where no other task waits for it: the disk may not answer.
+/// Runs disk I/O on a blocking thread with a timeout, so that a hung disk does not stall other
+/// tasks.
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     run_blocking_with_timeout(work).await.unwrap_or_else(Err)
 }
 
-/// Reads a file that a parameter names, with the rights of the task's user.
+/// Reads a file that a Docker parameter names. An absolute path is opened with the permissions of
+/// the task's user.
 fn read_parameter_file(location: &ResolvedPath, user: Option<&User>) -> Result<String, String> {
     let read_error = |error: std::io::Error| format!("a readable file: {error}");
     let file = match location.relative.as_os_str().is_empty() {
@@ -912,7 +921,7 @@ fn read_parameter_file(location: &ResolvedPath, user: Option<&User>) -> Result<S
             .and_then(|it| it.open_read(&location.relative))
             .map_err(|error| read_error(error.into()))?,
     };
-    // A device or a FIFO would never end.
+    // Reading a device or a FIFO might never finish.
     if !file.metadata().map_err(read_error)?.is_file() {
         return Err("a regular file".into());
     }
@@ -925,9 +934,9 @@ fn read_limited(file: File) -> std::io::Result<String> {
     Ok(text)
 }
 
-/// Credentials that the task fetched into its sandbox, as `docker pull` with the sandbox as
-/// home directory would find them. Not through links that leave it: those files are not the
-/// task's.
+/// Returns the Docker config that the task fetched into its sandbox, from where `docker pull` would
+/// look with the sandbox as home directory. Symlinks out of the sandbox are not followed, because
+/// those files do not belong to the task.
 fn read_sandbox_docker_config(sandbox: &Path) -> Option<String> {
     let sandbox = SafeDir::open(sandbox).ok()?;
     [".docker/config.json", ".dockercfg"]
@@ -964,8 +973,8 @@ fn started_from_inspect(
     }
 }
 
-/// What frameworks and operators are told of a container: all that the engine says, but for the
-/// values of secrets. Who did not ask for Docker is told nothing, as by Mesos.
+/// Returns the inspect response as JSON for frameworks and operators, with the values of secret
+/// environment variables removed. As in Mesos, containers of type `MESOS` have none.
 fn redacted_inspect_json(
     inspect: &ContainerInspectResponse,
     spec: &ContainerSpec,
@@ -997,7 +1006,7 @@ async fn sleep_until_opt(deadline: Option<Instant>) {
     }
 }
 
-/// All memory of the machine in bytes.
+/// Returns the host's total memory in bytes, or 0 if unknown.
 fn total_memory() -> u64 {
     use procfs::Current;
     procfs::Meminfo::current().map_or(0, |it| it.mem_total)
@@ -1016,9 +1025,9 @@ async fn force_remove(client: &EngineClient, id: &str) -> Result<(), EngineError
     removed.await
 }
 
-/// Removes a container that the engine may still make: it did not answer, and carries out what
-/// waited when it comes to life again. Should the agent end before, the container is an orphan
-/// of its next start.
+/// Removes a container that the engine may still create: an unresponsive engine executes queued
+/// requests when it recovers. If the agent exits first, its next recovery removes the container as
+/// an orphan.
 async fn remove_after_ambiguous_create(client: EngineClient, id: String) {
     let mut not_found_count = 0;
     while not_found_count < CLEANUP_NOT_FOUND_COUNT {

@@ -1,4 +1,4 @@
-//! Images from registries.
+//! Pulls images from registries.
 
 use super::engine::EngineClient;
 use bollard::{auth::DockerCredentials, query_parameters::CreateImageOptions};
@@ -9,17 +9,17 @@ use std::{
 };
 use tepui_model::wire;
 
-/// Host that stands for Docker Hub in references without a registry.
+/// Default registry for references that name none.
 pub(super) const DOCKER_HUB: &str = "docker.io";
 
-/// How many times the idle limit an engine that answers others may say nothing of a pull.
+/// Number of idle timeouts that a pull may go without progress while the engine responds to pings.
 const MAX_IDLE_PERIODS: u32 = 10;
 
-/// Registry, repository and tag of a reference.
+/// An image reference, split into registry, name and tag.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ImageReference<'a> {
     pub registry: &'a str,
-    /// What the engine is asked for: the reference without its tag.
+    /// The reference without its tag or digest, as sent to the engine.
     pub name: &'a str,
     /// Tag or digest; `latest` when missing, as in Mesos.
     pub tag: &'a str,
@@ -27,7 +27,7 @@ pub(super) struct ImageReference<'a> {
 
 pub(super) fn parse_reference(image: &str) -> ImageReference<'_> {
     let (name, tag) = match image.split_once('@') {
-        // The engine takes a digest in the place of the tag.
+        // The engine accepts a digest in the tag parameter.
         Some((name, digest)) => (
             name.rsplit_once(':')
                 .filter(|(_, it)| !it.contains('/'))
@@ -51,11 +51,11 @@ pub(super) fn parse_reference(image: &str) -> ImageReference<'_> {
     }
 }
 
-/// The task's own `config.json`: `container.mesos.image.docker.config` by value, where the
-/// wire has it for every kind of container.
+/// Returns the task's inline `config.json` from `container.mesos.image.docker.config`. The protobuf
+/// has only this field for it, so it applies to every container type.
 ///
 /// # Errors
-/// When it is a reference to a secret store, which this agent has not.
+/// Fails if the secret is not UTF-8, or is a reference: the agent has no secret store.
 pub(super) fn inline_docker_config(
     container: Option<&wire::ContainerInfo>,
 ) -> Result<Option<String>, String> {
@@ -76,7 +76,7 @@ pub(super) fn inline_docker_config(
         .map_err(|_| "image.docker.config must be valid UTF-8".into())
 }
 
-/// Pulls an image; the error carries the registry's own words.
+/// Pulls an image. The error includes the registry's own message.
 pub(super) async fn pull_image(
     client: &EngineClient,
     image: &str,
@@ -100,8 +100,8 @@ pub(super) async fn pull_image(
             last_progress = Instant::now();
         }
         match next {
-            // An engine tells nothing while it unpacks a large layer, or waits for another pull of
-            // the same one.
+            // The engine reports no progress while it unpacks a large layer or waits for another
+            // pull of the same layer.
             Err(_)
                 if last_progress.elapsed() < idle_timeout * MAX_IDLE_PERIODS
                     && client.ping().await.is_ok() => {}

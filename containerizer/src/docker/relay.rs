@@ -1,7 +1,8 @@
-//! The shim that copies a container's output into its sandbox, see its own `relay.rs`.
+//! Starts and tracks the output relay: a shim that copies a Docker container's output into its
+//! sandbox (see the shim's `relay.rs`).
 //!
-//! It is started between the container's creation and its start, and lives on when the agent
-//! dies.
+//! The relay starts after the container is created and before it is started. It survives agent
+//! restarts.
 
 use super::create_request::AttachedStreams;
 use crate::{
@@ -16,19 +17,20 @@ use tokio::{
     process::{Child, Command},
 };
 
-/// How long the relay may take to reach the engine.
+/// How long the relay may take to connect to the engine.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A relay that was started, by us or by an earlier agent.
+/// A relay process started by this or a previous run of the agent.
 pub(super) struct OutputRelay {
     container_dir: ContainerDir,
-    /// Set when it is our own child. Dropped before its end, it is reaped all the same.
+    /// Set if the relay is a child of this process. Tokio reaps it even if this is dropped before
+    /// it exits.
     child: Option<Child>,
 }
 
 impl OutputRelay {
-    /// Attaches to a container that has not been started yet. One that writes to a `terminal` has
-    /// one stream.
+    /// Starts a relay attached to a container that has not been started yet. With `terminal`, the
+    /// container has a single output stream.
     pub async fn start(
         shim: &Path,
         socket: &Path,
@@ -85,7 +87,8 @@ impl OutputRelay {
         }
     }
 
-    /// The relay of an earlier agent, running or not; none when the container never had one.
+    /// Returns the relay that a previous run of the agent started, whether or not it still runs, or
+    /// `None` if the container never had one.
     pub fn recover(container_dir: &ContainerDir) -> Option<OutputRelay> {
         container_dir
             .file("relay.state")
@@ -96,7 +99,8 @@ impl OutputRelay {
             })
     }
 
-    /// Waits for its end. When the engine closed the stream: milliseconds since the epoch.
+    /// Waits for the relay to exit. Returns when the engine closed the stream, in milliseconds
+    /// since the epoch.
     pub async fn wait_for_exit(&mut self) -> Option<u64> {
         let read = |name| std::fs::read_to_string(self.container_dir.file(name)).ok();
         process::wait_for_exit(read("relay.state").as_deref().unwrap_or_default()).await;
@@ -107,8 +111,8 @@ impl OutputRelay {
     }
 }
 
-/// Tells the relay that the container has ended, if there is a relay: readers that are behind
-/// must not hold up the news.
+/// Tells the relay, if any, that the container has exited, so that slow output readers do not delay
+/// the exit event.
 pub(super) fn request_drain(container_dir: &ContainerDir) {
     let _ = std::fs::write(container_dir.file("drain"), "");
 }

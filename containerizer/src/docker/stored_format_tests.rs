@@ -1,4 +1,4 @@
-//! The stored format of the Docker log position, the runtime file `cursor`.
+//! Tests the on-disk format of the Docker log cursor, the runtime file `cursor`.
 
 use super::LogCursor;
 use crate::stored_format_tests::samples_of;

@@ -1,8 +1,9 @@
-//! Containers of type `MESOS` with an image: what Mesos' own containerizer would run, by the engine.
+//! Runs containers of type `MESOS` with an image (Mesos' unified containerizer) on the Docker
+//! engine.
 //!
-//! Their authors rely on what is different there: the task is its framework's user and not the
-//! image's, it begins in the sandbox unless the image says where, and the first argument of a program
-//! is its name.
+//! Such tasks rely on three differences from Docker: they run as the framework's user instead of
+//! the image's, the working directory is the sandbox unless the image sets one, and the first
+//! argument is `argv[0]`.
 
 use super::{StartError, create_request::CreateRequest, engine::EngineClient};
 use crate::{
@@ -16,19 +17,20 @@ use tepui_model::wire::{
     container_info::{DockerInfo, Type, docker_info::Network},
 };
 
-/// The network that Marathon asks Mesos' containerizer for in the place of Docker's bridge.
+/// Network name that Marathon uses with the Mesos containerizer in place of Docker's bridge.
 const MESOS_BRIDGE_NETWORK: &str = "mesos-bridge";
 
-/// Whether it is such a container.
+/// Returns whether the spec is a `MESOS` container that runs on the Docker engine.
 pub(crate) fn is_unified(spec: &ContainerSpec) -> bool {
     let container = spec.container.as_ref();
     spec.kind == ContainerizerKind::Docker && container.is_some_and(|it| it.r#type() == Type::Mesos)
 }
 
-/// Such a container in the words of one of type `DOCKER`; others as they are.
+/// Converts a `MESOS` container with an image to the equivalent `DockerInfo`. Other specs are
+/// returned unchanged.
 ///
 /// # Errors
-/// Names what is missing.
+/// Fails if `container.mesos.image.docker` is missing.
 pub(crate) fn to_docker_spec<'a>(
     spec: Cow<'a, ContainerSpec>,
     user: Option<&User>,
@@ -45,7 +47,7 @@ pub(crate) fn to_docker_spec<'a>(
     let mut parameters = user_parameters(user);
     let command = &mut spec.command;
     if !command.shell() && command.value.is_some() {
-        // Alone: the image's own entry point does not run before it.
+        // Override the entrypoint, so that the image's own does not wrap the command.
         parameters.push(("entrypoint", command.value.take().unwrap_or_default()));
         command.arguments = command.arguments.split_off(1.min(command.arguments.len()));
     }
@@ -63,10 +65,10 @@ pub(crate) fn to_docker_spec<'a>(
     Ok(Cow::Owned(spec))
 }
 
-/// Lets the task begin in its sandbox, unless the image says where.
+/// Sets the working directory to the sandbox unless the image defines one.
 ///
 /// # Errors
-/// The engine does not have the image, or does not answer.
+/// Fails if the engine does not have the image or does not respond.
 pub(super) async fn set_default_working_dir(
     client: &EngineClient,
     sandbox: &str,
@@ -89,7 +91,7 @@ pub(super) async fn set_default_working_dir(
     Ok(())
 }
 
-/// Parameters for the user of the machine that the task runs as.
+/// Returns the `user` and `group-add` parameters for the host user that the task runs as.
 fn user_parameters(user: Option<&User>) -> Vec<(&'static str, String)> {
     let Some(user) = user else {
         let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
@@ -101,7 +103,8 @@ fn user_parameters(user: Option<&User>) -> Vec<(&'static str, String)> {
     [primary].into_iter().chain(extra_groups).collect()
 }
 
-/// The kind of network that is meant: the machine's own unless one is named.
+/// Returns the Docker network mode for `infos`: the host network unless one is named. Clears the
+/// name if it is [`MESOS_BRIDGE_NETWORK`].
 fn network_mode(infos: &mut [wire::NetworkInfo]) -> Network {
     let names = infos.iter().filter_map(|it| it.name.as_deref());
     let names: Vec<&str> = names.filter(|it| !it.is_empty()).collect();

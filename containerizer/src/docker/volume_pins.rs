@@ -1,9 +1,11 @@
-//! Volumes from a sandbox, under names that no task can swap before the engine has mounted them.
+//! Pins volume sources in a sandbox, to prevent a symlink race (TOCTOU) before the engine mounts
+//! them.
 //!
-//! The engine takes paths. What is at a path of a sandbox is the task's and its user's, who may put a link to
-//! `/etc` there between our look and the engine's. So the engine is told another name for what we have found,
-//! in a folder of ours (see [`Pin`]). That needs an engine which sees the machine as we do, and an agent that
-//! may mount; others are told the path.
+//! The engine accepts only paths. The task and its user control sandbox paths, and could replace
+//! one with a symlink to `/etc` between the agent's check and the engine's mount. The agent
+//! therefore mounts what it resolved in a private directory (see [`PinnedPath`]) and gives that
+//! path to the engine. This requires an engine in the agent's mount namespace and an agent that may
+//! mount; otherwise the original path is used.
 
 use super::create_request::CreateRequest;
 use crate::sandbox_paths::ResolvedPath;
@@ -14,18 +16,18 @@ use std::{
 use tepui_beneath::{PinnedPath, SafeDir};
 use tokio::net::UnixStream;
 
-/// Below the runtime directory; no container is called so.
+/// Subdirectory of the runtime directory. Container IDs cannot start with a dot, so it cannot
+/// collide.
 const PINS_DIR: &str = ".pins";
 
-/// Where such names are.
+/// Creates pinned paths for volume sources.
 pub(super) struct VolumePinner {
     dir: PathBuf,
-    /// The engine's.
     engine_socket: PathBuf,
 }
 
 impl VolumePinner {
-    /// Takes away what an agent that was killed has left.
+    /// Creates the pinner and removes stale pins left by an agent crash.
     pub fn new(runtime_dir: &Path, socket: &Path) -> VolumePinner {
         let folder = runtime_dir.join(PINS_DIR);
         if let Err(error) = PinnedPath::remove_stale(&folder) {
@@ -37,25 +39,25 @@ impl VolumePinner {
         }
     }
 
-    /// Has a container's mounts name what is at these places now. The names hold until the answer is dropped,
-    /// which is to be after the container's start.
+    /// Pins what is currently at `locations` and points the request's mounts at the pins. The
+    /// caller must keep the returned pins until the container has started.
     ///
     /// # Errors
-    /// Names the volume that leaves the sandbox, or is not there.
+    /// Names the volume that escapes the sandbox or does not exist.
     pub async fn pin_sources(
         &self,
         container: &str,
         request: &mut CreateRequest,
         locations: &[ResolvedPath],
     ) -> Result<Vec<PinnedPath>, String> {
-        // The tops are ours.
+        // The roots of the sandbox and its volumes belong to the agent and cannot be swapped.
         let is_swappable = |it: &&ResolvedPath| !it.relative.as_os_str().is_empty();
         let locations: Vec<&ResolvedPath> = locations.iter().filter(is_swappable).collect();
         let mut pins = Vec::new();
         if locations.is_empty() || !self.engine_shares_mount_namespace().await {
             return Ok(pins);
         }
-        // Ours alone as everything that is made here, and below a folder that is.
+        // Like its parent and everything else created here, the directory is private to the agent.
         match fs::create_dir(&self.dir) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
                 return Err(format!("{}: {error}", self.dir.display()));
@@ -81,7 +83,8 @@ impl VolumePinner {
                 Err(error) => return Err(format!("volume {source}: {error}")),
             };
             mount.source = Some(pin.path().to_string_lossy().into_owned());
-            // An engine that comes too late is to find nothing, and to make nothing.
+            // If the engine mounts after the pin is gone, it must fail instead of creating the
+            // path.
             if let Some(options) = &mut mount.bind_options {
                 options.create_mountpoint = None;
             }
@@ -90,7 +93,8 @@ impl VolumePinner {
         Ok(pins)
     }
 
-    /// Whether what we mount is there for the engine, too: whoever listens on its socket has our mounts.
+    /// Returns whether the process that listens on the engine's socket is in the agent's mount
+    /// namespace, and so sees the pins.
     async fn engine_shares_mount_namespace(&self) -> bool {
         let Ok(connection) = UnixStream::connect(&self.engine_socket).await else {
             return false;

@@ -1,8 +1,8 @@
-//! Everything that is mounted into a container: the sandbox, persistent volumes, and the task's
-//! own volumes.
+//! Builds a Docker container's mounts: the sandbox, persistent volumes and the task's own volumes.
 //!
-//! They are given to the engine as structures. The `source:target:mode` text of `docker run -v`
-//! cannot say a path with a colon, and task ids, volume ids and work directories may have one.
+//! They are passed to the engine as structured `Mounts`. The `source:target:mode` string of
+//! `docker run -v` cannot express a path with a colon, which task IDs, volume IDs and work
+//! directories may contain.
 
 use super::create_request::CreateRequest;
 use crate::{
@@ -25,11 +25,11 @@ use tepui_model::wire::{
     },
 };
 
-/// Mounts everything of a task, the sandbox first. Follows links in the sandbox, so it reads the
-/// disk.
+/// Adds all mounts of a task, the sandbox first. Blocks on disk I/O to resolve symlinks in the
+/// sandbox.
 ///
 /// # Errors
-/// Names the volume, its field, and what would be right.
+/// Names the volume, the invalid field and what was expected.
 pub(super) fn add_mounts(
     request: &mut CreateRequest,
     spec: &ContainerSpec,
@@ -84,7 +84,7 @@ pub(super) fn add_mounts(
     Ok(())
 }
 
-/// A bind mount whose source comes into being when it is missing.
+/// Makes `mount` a bind mount whose source is created if it is missing.
 fn host_bind_mount(mount: Mount, propagation: Option<Propagation>) -> Mount {
     Mount {
         typ: Some(MountType::BIND),
@@ -97,11 +97,10 @@ fn host_bind_mount(mount: Mount, propagation: Option<Propagation>) -> Mount {
     }
 }
 
-/// Mounts a path of the sandbox once more, as the task sees it there: with its persistent
-/// volumes.
+/// Bind-mounts a sandbox path as the task sees it, including the persistent volumes nested in it.
 ///
 /// # Errors
-/// A path that leaves the sandbox.
+/// Fails if the path escapes the sandbox or the nested mounts exceed [`MAX_MOUNTS`].
 pub(super) fn mount_sandbox_path(
     request: &mut CreateRequest,
     resolver: &SandboxView,
@@ -133,17 +132,17 @@ pub(super) fn mount_sandbox_path(
     Ok(())
 }
 
-/// Where a volume comes from.
+/// The source of a volume.
 enum MountSource<'a> {
-    /// An absolute path of the host.
+    /// An absolute path on the host.
     Host(&'a str, Option<Propagation>),
-    /// A path below the sandbox.
+    /// A path relative to the sandbox.
     Sandbox(&'a str, Option<Propagation>),
-    /// A volume of the engine, by its name.
+    /// A named Docker volume.
     Named(&'a str, Option<MountVolumeOptionsDriverConfig>),
 }
 
-// Deprecated in the messages, still what frameworks send.
+// Deprecated in the protobuf, but frameworks still send it.
 #[allow(deprecated)]
 fn parse_source<'a>(
     volume: &'a wire::Volume,
@@ -163,7 +162,7 @@ fn parse_source<'a>(
             return Err("host_path and source must not both be given".into());
         }
         (None, None) => return Err("host_path or source must be given".into()),
-        // With a driver a relative path is the name of a volume.
+        // With a volume driver, a relative path is a volume name.
         (Some(path), None) => {
             return Ok(match driver {
                 Some(driver) if !path.starts_with('/') => named_volume(path, Some(driver), None),
@@ -191,7 +190,7 @@ fn parse_source<'a>(
                 .as_ref()
                 .ok_or("source.docker_volume is missing")?;
             let driver = it.driver.as_ref().or(driver);
-            // As `docker run -v` reads it.
+            // As in `docker run -v`, a name that starts with `/` is a host path.
             match it.name.starts_with('/') {
                 true => Ok(host(&it.name, None)),
                 false => Ok(named_volume(&it.name, driver, it.driver_options.as_ref())),
@@ -248,7 +247,8 @@ fn bind_mount(source: &Path, target: String, read_only: bool) -> Mount {
     }
 }
 
-/// A container path as the container has it: relative ones are below the sandbox.
+/// Returns the absolute path of a mount target. A relative path is resolved against the container's
+/// sandbox directory.
 fn absolute_target(path: &str, config: &DockerConfig) -> Result<String, String> {
     if path.starts_with('/') {
         return Ok(path.to_owned());
@@ -265,13 +265,13 @@ fn absolute_target(path: &str, config: &DockerConfig) -> Result<String, String> 
     ))
 }
 
-/// Makes the folders of the host that are to be mounted and are missing, as `docker run -v` does;
-/// in the sandbox they belong to its owner. Newer engines would make them, too, all as root's.
-/// What cannot be made elsewhere is left to the engine, which sees more of the machine than an
-/// agent that is not root's, and names what is missing.
+/// Creates missing host directories that are to be mounted, as `docker run -v` does. Those in the
+/// sandbox belong to its owner, whereas newer engines would create them as root. A failure outside
+/// the sandbox is left to the engine, which has more access than an unprivileged agent and reports
+/// the missing path.
 ///
 /// # Errors
-/// Names what is in the way in the sandbox.
+/// Fails if a directory in the sandbox cannot be created, naming the conflicting entry.
 pub(super) fn create_missing_sources(
     request: &mut CreateRequest,
     locations: &[ResolvedPath],

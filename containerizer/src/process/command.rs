@@ -1,4 +1,4 @@
-//! What a `CommandInfo` and the task's limits come to for a process.
+//! Translates a task's `CommandInfo`, environment and rlimits into shim spec records.
 
 use super::{LaunchError, default_path, protocol::SpecWriter};
 use crate::{
@@ -17,14 +17,15 @@ const SHELL_BUILTINS: &[&str] = &[
     "ulimit", "umask", "unalias", "unset", "until", "wait", "while",
 ];
 
-/// The machine's shell. What others tell the programs that they start is different (`SHLVL`, `_`).
+/// Whether `/bin/sh` is `dash`. Only `dash` is bypassed, because other shells add variables
+/// (`SHLVL`, `_`) to the environment of the programs that they start.
 static SHELL_IS_DASH: LazyLock<bool> = LazyLock::new(|| {
     let shell = std::fs::canonicalize("/bin/sh");
     shell.is_ok_and(|it| it.ends_with("dash"))
 });
 
-/// The words of a line of which a shell would only start a program: the program can be started without one, as
-/// `make` does. Nothing for any other line.
+/// Splits a command line into words if a shell would do nothing but execute a program. Such a
+/// command can be run without a shell, as `make` does. Returns `None` for any other line.
 fn split_simple_command(line: &str) -> Option<Vec<&str>> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || " \t_./:,+@%-=".contains(it);
     let words: Vec<&str> = line
@@ -36,7 +37,7 @@ fn split_simple_command(line: &str) -> Option<Vec<&str>> {
     (is_program && line.chars().all(is_plain)).then_some(words)
 }
 
-/// Puts the program and its arguments: `/bin/sh -c value` for shell commands, else `value`
+/// Writes the program and its arguments: `/bin/sh -c value` for a shell command, otherwise `value`
 /// with `arguments`, the first of which is `argv[0]`.
 pub(super) fn put_command(
     out: &mut SpecWriter,
@@ -64,7 +65,7 @@ pub(super) fn put_command(
     Ok(())
 }
 
-/// Puts the environment in order; a later value of a name replaces the earlier one.
+/// Writes the environment in order. A later value overrides an earlier one of the same name.
 pub(super) fn put_environment(
     out: &mut SpecWriter,
     spec: &ContainerSpec,
@@ -79,7 +80,7 @@ pub(super) fn put_environment(
         ("MESOS_SANDBOX".to_owned(), sandbox),
     ]);
     variables.extend(environment::command_variables(&spec.command)?);
-    // A check's command may bring variables of its own.
+    // A check's command can add its own variables.
     if !std::ptr::eq(command, &spec.command) {
         variables.extend(environment::command_variables(command)?);
     }
@@ -89,7 +90,7 @@ pub(super) fn put_environment(
     Ok(())
 }
 
-/// Puts `container.rlimit_info`.
+/// Writes `container.rlimit_info`.
 pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<(), LaunchError> {
     use wire::r_limit_info::r_limit::Type;
     let limits = spec
@@ -119,7 +120,7 @@ pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<
                 return Err(LaunchError::invalid("rlimit_info: unknown rlimit type"));
             }
         };
-        // Both or none; none is "no limit".
+        // Either both values are set, or neither, which means unlimited.
         let (soft, hard) = match (limit.soft, limit.hard) {
             (Some(soft), Some(hard)) if soft <= hard => (soft, hard),
             (None, None) => (libc::RLIM_INFINITY, libc::RLIM_INFINITY),

@@ -1,5 +1,8 @@
-//! Has shims started. To start a program costs more than all that a shim does for a short task, so one
-//! of them waits ready and forks the others; its own `ready.rs` describes what it is told.
+//! Client of the shim fork server.
+//!
+//! Executing a program costs more than everything else that a shim does for a short task, so one
+//! long-lived process (`tepui-shim ready`) forks all shims. The shim's `ready.rs` documents the
+//! protocol.
 
 use crate::{runtime::MAX_ID_LEN, runtime_dirs::RuntimeDirs};
 use rustix::net::{
@@ -26,52 +29,52 @@ use tokio::{
     time::timeout,
 };
 
-/// Bytes of a spec that are sent in one go: less than any socket takes.
+/// Maximum size of one packet of a spec; small enough for any socket buffer.
 const MAX_PACKET_BYTES: usize = 16 << 10;
 
-/// Bytes of an answer that are looked at: more than a shim has to say.
+/// Size of the reply buffer; larger than any reply of a shim.
 const MAX_REPLY_BYTES: usize = 4 << 10;
 
-/// Behind the path in an order for an init.
+/// Appended to the path in a request to make the shim the init of a PID namespace.
 const INIT_SUFFIX: &[u8] = b"\0init";
 
-/// The shim that waits forks another one within microseconds; one that takes so long hangs.
+/// A fork takes microseconds, so a fork server that needs this long is hung.
 const FORK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Shims that wait, one after the other, before a launch fails.
+/// Number of fork servers tried in turn before a launch fails.
 const MAX_ATTEMPTS: usize = 3;
 
-/// Starts shims for the containers of an agent.
+/// Starts the shims of an agent's containers through the fork server.
 pub(super) struct ForkClient {
     program: PathBuf,
-    /// The longest path that leads to a container's folder.
+    /// Longest path of a directory that holds container directories.
     longest_runtime_dir: PathBuf,
-    /// Started for the first task.
+    /// Started on first use.
     server: Mutex<Option<Arc<ForkServer>>>,
 }
 
-/// A shim that is wanted.
+/// A request to fork a shim.
 #[derive(Clone, Copy)]
 pub(super) struct ForkRequest<'a> {
-    /// Where the container's folder is.
+    /// Path of the container directory.
     pub path: &'a Path,
-    /// The same folder, open.
+    /// Open descriptor of the container directory.
     pub dir_fd: BorrowedFd<'a>,
-    /// It is to be the init of a new pid namespace.
+    /// Whether the shim becomes the init of a new PID namespace.
     pub is_init: bool,
 }
 
-/// The shim that waits. It ends when this is dropped.
+/// Handle to the fork server process, which exits when this is dropped.
 struct ForkServer {
     socket: UnixStream,
-    /// The runtime reaps it behind its end.
+    /// Tokio reaps the process after it exits.
     child: Child,
 }
 
-/// A shim that waits to be told what to run.
+/// A forked shim that is waiting for its spec.
 pub(super) struct ForkedShim {
     socket: UnixStream,
-    /// Becomes readable when the shim has ended.
+    /// Becomes readable when the shim exits.
     pub pidfd: OwnedFd,
 }
 
@@ -85,7 +88,7 @@ impl ForkClient {
         }
     }
 
-    /// Has a shim forked. May be dropped at any time: a shim that is not told what to run ends.
+    /// Forks a shim. Cancel-safe: a shim that receives no spec exits.
     ///
     /// # Errors
     /// No shim can be started.
@@ -95,7 +98,7 @@ impl ForkClient {
             if let Ok(Ok(reply)) = timeout(FORK_TIMEOUT, server.fork(request)).await {
                 return reply.into_shim();
             }
-            // Somebody has killed it, with all orders that waited there, or it hangs.
+            // The fork server is hung, or was killed and lost its pending requests.
             self.discard_server(&server);
             server.kill();
         }
@@ -105,7 +108,7 @@ impl ForkClient {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<ForkServer>>> {
-        // Nothing can panic half-way through a change.
+        // No update can panic midway, so poisoning is harmless.
         self.server.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -130,7 +133,7 @@ impl ForkClient {
 impl ForkServer {
     fn start(program: &Path, runtime_dir: &Path) -> io::Result<ForkServer> {
         let (socket, peer) = seqpacket_pair()?;
-        // Forked shims show their folder where this argument is.
+        // Reserves space: forked shims overwrite this argument with their container directory.
         let mut placeholder = runtime_dir.as_os_str().to_owned();
         placeholder.push(" ".repeat(MAX_ID_LEN + 1));
         let child = Command::new(program)
@@ -145,7 +148,7 @@ impl ForkServer {
         Ok(ForkServer { socket, child })
     }
 
-    /// Orders a shim, and waits for its first word.
+    /// Sends a fork request and waits for the new shim's first message.
     async fn fork(&self, request: ForkRequest<'_>) -> io::Result<ForkReply> {
         let (socket, peer) = seqpacket_pair()?;
         let mut message = request.path.as_os_str().as_bytes().to_vec();
@@ -158,7 +161,7 @@ impl ForkServer {
                 send_packet(server_socket, &message, &descriptors)
             })
             .await?;
-        // With this end open we would not hear of its death.
+        // Close the agent's copy of the shim's end; otherwise the shim's death would not cause EOF.
         drop(peer);
         let (message, pidfd) = receive_reply(&socket).await?;
         match message.is_empty() {
@@ -172,7 +175,7 @@ impl ForkServer {
     }
 
     fn kill(&self) {
-        // Not reaped before this is dropped: the number is its own.
+        // The child is not reaped before `self` is dropped, so its PID cannot have been reused.
         let pid = self.child.id().and_then(|it| Pid::from_raw(it as i32));
         if let Some(pid) = pid {
             let _ = kill_process(pid, Signal::KILL);
@@ -180,7 +183,7 @@ impl ForkServer {
     }
 }
 
-/// The first word of a shim, or that there is none.
+/// The first message of a forked shim, or the fork server's error.
 struct ForkReply {
     socket: UnixStream,
     message: String,
@@ -197,17 +200,17 @@ impl ForkReply {
         match (message.strip_prefix("failed "), pidfd) {
             (Some(reason), _) => Err(io::Error::other(reason.trim_end().to_owned())),
             (None, Some(pidfd)) => Ok(ForkedShim { socket, pidfd }),
-            // The kernel leaves descriptors out for which there is no room.
+            // The kernel drops passed descriptors if the receiver is at its open-file limit.
             (None, None) => Err(rustix::io::Errno::MFILE.into()),
         }
     }
 }
 
 impl ForkedShim {
-    /// Tells the shim what to run, and gives its answer; an empty one when it has died.
+    /// Sends the spec and returns the shim's reply, which is empty if the shim died.
     ///
     /// # Errors
-    /// It has died before it knew everything.
+    /// The shim died before it received the whole spec.
     pub async fn run(&self, spec: &[u8]) -> io::Result<String> {
         for packet in spec.chunks(MAX_PACKET_BYTES) {
             let socket = &self.socket;
@@ -229,7 +232,7 @@ async fn receive_reply(socket: &UnixStream) -> io::Result<(String, Option<OwnedF
     ))
 }
 
-/// A socket of packets: our end, and the other's.
+/// Creates a `SOCK_SEQPACKET` socket pair, and returns the local end and the peer's end.
 fn seqpacket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     let (kind, flags) = (SocketType::SEQPACKET, SocketFlags::CLOEXEC);
     let (local, peer) = socketpair(AddressFamily::UNIX, kind, flags, None)?;
@@ -238,7 +241,7 @@ fn seqpacket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     Ok((UnixStream::from_std(local)?, peer))
 }
 
-/// Sends a packet with at most two descriptors beside it.
+/// Sends a packet with up to two descriptors (`SCM_RIGHTS`).
 fn send_packet(
     socket: &UnixStream,
     bytes: &[u8],
@@ -254,7 +257,7 @@ fn send_packet(
     Ok(())
 }
 
-/// Receives a packet: its length, 0 for the end, and a descriptor that came with it.
+/// Receives a packet. Returns its length (0 at EOF) and the descriptor passed with it, if any.
 fn receive_packet(socket: &UnixStream, buffer: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
     let mut control_buffer = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut control_buffer);

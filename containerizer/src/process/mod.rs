@@ -1,8 +1,9 @@
-//! Tasks as processes: a shim each, in a cgroup and in namespaces where the kernel allows it.
+//! Process containerizer: runs each task under its own shim, in a cgroup and in namespaces where
+//! the kernel allows it.
 //!
-//! The agent makes the cgroup and tells the shim what to run; the shim does the rest and needs no
-//! agent to live. An agent under systemd therefore needs `KillMode=process`, or stopping the
-//! service ends the shims too.
+//! The agent creates the cgroup and sends the shim a spec. The shim does the rest, and keeps
+//! running without the agent. An agent under systemd therefore needs `KillMode=process`; otherwise
+//! stopping the service also kills the shims.
 
 mod command;
 mod fork_client;
@@ -28,15 +29,15 @@ use std::{path::PathBuf, process::Stdio, time::Duration};
 use tepui_model::wire;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Where executables are looked for when the task's environment does not say.
+/// Default `TASK_HELPER_PATH` for tasks whose environment does not set one.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 const DEVICE_FILTER_ERROR: &str = "Failed to restrict the container's device access";
 
-/// The process that tries a cgroup at start ends at once, or never.
+/// Timeout for the process that tests cgroups at startup. It either exits immediately or hangs.
 const CGROUP_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A launch that went wrong, for the task's message.
+/// A launch failure. The message is reported in the task's status update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LaunchError {
     pub class: FailureClass,
@@ -60,17 +61,17 @@ impl LaunchError {
     }
 }
 
-/// Launches and finds process tasks.
+/// Launches and recovers process tasks.
 pub(crate) struct ProcessLauncher {
     config: ProcessConfig,
     fork_client: ForkClient,
-    /// The cgroups; none without limits.
+    /// The agent's cgroups; `None` if they are disabled or unavailable.
     tree: Option<CgroupTree>,
     /// Cgroups under the legacy owner, if any exist. New containers are never placed there.
     legacy_tree: Option<CgroupTree>,
-    /// Why there is no tree where one was wanted.
+    /// Why cgroups are unavailable although they are configured.
     cgroups_error: Option<String>,
-    /// Around tasks that are not root's: root can leave any.
+    /// Applied to non-root tasks only, because root can escape any filter.
     device_filter: Option<DeviceFilter>,
     pid_namespace: bool,
     mount_namespace: bool,
@@ -78,7 +79,7 @@ pub(crate) struct ProcessLauncher {
 }
 
 impl ProcessLauncher {
-    /// Looks what the machine offers.
+    /// Creates a launcher, probing which isolation features the host supports.
     pub async fn new(
         config: &ProcessConfig,
         owner: &str,
@@ -102,7 +103,8 @@ impl ProcessLauncher {
             Ok(tree) => (tree, None),
             Err(error) => (None, Some(error)),
         };
-        // An agent that is not root's has root's devices from nobody.
+        // Only a root agent needs the filter: an unprivileged agent's tasks cannot obtain root's
+        // device nodes.
         let switches_user = config.switch_user && users::is_root();
         let device_filter =
             switches_user.then(|| build_device_filter(config, owner, tree.is_some()));
@@ -126,7 +128,7 @@ impl ProcessLauncher {
         Ok(launcher)
     }
 
-    /// Says once what tasks are kept apart by, and what this machine does not allow.
+    /// Logs, once at startup, which isolation features are in use and which the host lacks.
     fn log_isolation(&self, device_filter_error: Option<String>) {
         let mut missing = Vec::new();
         if self.config.namespaces {
@@ -170,13 +172,14 @@ impl ProcessLauncher {
         );
     }
 
-    /// Why tasks have no limits of cpus and memory; `None` when they have.
+    /// Returns why cgroups are unavailable, so that CPU and memory limits are not enforced. `None`
+    /// if they work or are disabled.
     pub fn cgroups_error(&self) -> Option<&str> {
         self.cgroups_error.as_deref()
     }
 
-    /// Whether tasks are held to the processors that they asked for; `None` when they cannot be
-    /// held to any number.
+    /// Returns whether tasks are capped at their CPU request, or `None` if there are no cgroups to
+    /// enforce any cap.
     pub fn limits_cpus(&self) -> Option<bool> {
         self.tree.as_ref().map(|_| self.config.enable_cfs)
     }
@@ -192,7 +195,7 @@ impl ProcessLauncher {
             .find(Cgroup::exists)
     }
 
-    /// Makes the cgroup and starts the shim.
+    /// Creates the cgroup and starts the shim.
     pub async fn start(
         &self,
         spec: &ContainerSpec,
@@ -245,7 +248,7 @@ impl ProcessLauncher {
         }
     }
 
-    /// Gives a running container other amounts.
+    /// Updates the resource limits of a running container. The hard memory limit is never lowered.
     pub fn resize(&self, id: &str, amounts: &ResourceAmounts) -> Result<(), String> {
         let Some(group) = self.find_cgroup(id) else {
             return Ok(());
@@ -297,7 +300,8 @@ impl ProcessLauncher {
             );
         }
         if self.mount_namespace {
-            // Others, who are root in their containers, write there, too.
+            // Make these directories `nosuid` and `nodev`: other tasks, which are root in their
+            // containers, also write there.
             let work_dir = sandbox::work_dir(&spec.sandbox).into_iter();
             for dir in work_dir.chain(self.config.volume_disks.iter().map(PathBuf::as_path)) {
                 out.put("harmless", dir);
@@ -312,13 +316,13 @@ impl ProcessLauncher {
         out.finish().map_err(LaunchError::invalid)
     }
 
-    /// What holds a task of this user to its devices.
+    /// Returns the device filter that applies to a task of this user, if any.
     fn device_filter_for(&self, user: Option<&User>) -> Option<&DeviceFilter> {
         let is_root = user.is_none_or(|it| it.uid == 0);
         self.device_filter.as_ref().filter(|_| !is_root)
     }
 
-    /// Whose process it is, and the cgroups that it joins.
+    /// Writes the user that the process runs as and the cgroups that it joins.
     fn put_user_and_cgroups(
         &self,
         out: &mut SpecWriter,
@@ -335,13 +339,13 @@ impl ProcessLauncher {
         }
     }
 
-    /// Looks for the task of an earlier agent. Blocks for file reads.
+    /// Recovers the shim of a task that a previous agent process launched. Blocks on file reads.
     pub fn find(&self, spec: &ContainerSpec, dir: &ContainerDir) -> std::io::Result<RecoveredShim> {
         Shim::recover(dir, self.find_cgroup(&spec.container_id))
     }
 
-    /// Kills and removes what is left of a container: processes, cgroup. May run twice. The
-    /// shim must have ended.
+    /// Kills a container's remaining processes and removes its cgroup. Idempotent. The shim must
+    /// have exited.
     pub async fn cleanup(&self, id: &str) -> Result<(), String> {
         for tree in self.cgroup_trees() {
             remove_cgroup(&tree.cgroup(id)).await.map_err(|error| {
@@ -369,7 +373,7 @@ impl ProcessLauncher {
         }
     }
 
-    /// Names of containers that have a cgroup.
+    /// Returns the IDs of the containers that have a cgroup.
     pub fn list_cgroups(&self) -> Vec<String> {
         self.cgroup_trees().flat_map(CgroupTree::list).collect()
     }
@@ -381,7 +385,8 @@ impl ProcessLauncher {
         }
     }
 
-    /// Builds the one end of a container from the shim's account and the cgroup's.
+    /// Builds a container's [`Termination`] from the shim's exit record and the cgroup's OOM
+    /// counter.
     pub fn termination(
         &self,
         spec: &ContainerSpec,
@@ -411,11 +416,11 @@ impl ProcessLauncher {
         let limitation = match enforced {
             Some(it) if !exit.is_success() => Some(it),
             _ if completion => Some(Limitation::CompletionTime),
-            // A kill inside of a task that went on to succeed has limited nothing.
+            // An OOM kill in a task that still succeeded is not a limitation.
             _ if !exit.is_success() && out_of_memory() => Some(memory_limitation(group.as_ref())),
             _ => None,
         };
-        // Our own kill for a limit is not the framework's kill.
+        // A kill that enforces a limit does not count as a kill requested by the framework.
         let killed = (killed && none_enforced && !completion) || already_killed;
         Termination {
             exit,
@@ -427,7 +432,8 @@ impl ProcessLauncher {
         }
     }
 
-    /// Runs a command beside the task; `Err` when it could not be run or took too long.
+    /// Runs a command in the task's cgroup and namespaces. Fails if the command cannot be run or
+    /// times out.
     pub async fn exec(
         &self,
         spec: &ContainerSpec,
@@ -447,7 +453,7 @@ impl ProcessLauncher {
             let state =
                 protocol::ShimState::read(&dir.file("state")).map_err(|it| it.to_string())?;
             let task = state.ok_or("the task has not started yet")?.task;
-            // Its number may be another process's by now.
+            // Pass the start time too, because the PID may have been reused.
             out.put("started", task.start_time.to_string());
             out.put("join", task.pid.to_string());
         }
@@ -456,10 +462,11 @@ impl ProcessLauncher {
     }
 }
 
-/// The user of the machine that a task runs as; `None` is ours, also without `--switch_user`.
+/// Resolves the host user that a task runs as. `None` means the agent's user, which is always the
+/// case without `--switch_user`.
 ///
 /// # Errors
-/// There is none of that name, or nobody can say.
+/// The user does not exist, or the lookup failed.
 pub(crate) async fn resolve_user(
     spec: &ContainerSpec,
     switch: bool,
@@ -480,11 +487,11 @@ pub(crate) async fn resolve_user(
     }
 }
 
-/// The cgroups for our tasks; `None` when none are wanted.
+/// Opens the cgroup tree for this agent's tasks. Returns `None` if cgroups are disabled.
 ///
 /// # Errors
-/// Why this machine gives us none. That the folders can be made says little, so it is tried
-/// with a limited group and a process in it.
+/// Cgroups are unusable on this host. Creating the directories proves little, so this also runs a
+/// process in a cgroup with limits.
 async fn open_cgroup_tree(
     config: &ProcessConfig,
     owner: &str,
@@ -495,7 +502,7 @@ async fn open_cgroup_tree(
     let tree = CgroupTree::open(hierarchy, &format!("{}/{owner}", config.cgroups_root))?;
     let group = tree.cgroup(&format!("trial-{}", std::process::id()));
     let mut out = SpecWriter::new();
-    // The shim that executes it is that program.
+    // In the shim, this path is the shim's own executable.
     out.put("program", "/proc/self/exe");
     out.put("arg", "tepui-shim").put("arg", "--version");
     put_cgroup(&mut out, Some(&group));
@@ -511,12 +518,12 @@ async fn open_cgroup_tree(
         Ok(()) => exec_via_shim(&config.shim, out.finish()?, Some(CGROUP_PROBE_TIMEOUT)).await,
         Err(error) => Err(error),
     };
-    // What is left of it is removed with the next start's orphans.
+    // If this fails, the next agent start removes the cgroup as an orphan.
     let _ = remove_cgroup(&group).await;
     probe_result.map(|_| Some(tree))
 }
 
-/// The rules for devices of tasks that are not root's.
+/// Builds the device filter for non-root tasks.
 fn build_device_filter(
     config: &ProcessConfig,
     owner: &str,
@@ -531,10 +538,10 @@ fn build_device_filter(
     }
 }
 
-/// Removes a group with the processes in it.
+/// Kills the processes in a cgroup and removes it.
 async fn remove_cgroup(group: &Cgroup) -> std::io::Result<()> {
-    // A killed process leaves its cgroup a moment later; the kernel has no event for that
-    // in version 1, so this looks again a few times. It gives up in about two seconds.
+    // A killed process leaves its cgroup with a short delay, and cgroup v1 has no event for that.
+    // Retry with exponential backoff for about two seconds.
     let mut backoff = Duration::from_millis(1);
     loop {
         match group.remove() {
@@ -549,7 +556,7 @@ async fn remove_cgroup(group: &Cgroup) -> std::io::Result<()> {
     }
 }
 
-/// Runs a command by `tepui-shim exec`; `Err` when it could not be run or took too long.
+/// Runs a command with `tepui-shim exec`. Fails if the command cannot be run or times out.
 async fn exec_via_shim(
     shim: &std::path::Path,
     shim_spec: Vec<u8>,
@@ -562,8 +569,8 @@ async fn exec_via_shim(
         .stderr(Stdio::null())
         .env_clear()
         .current_dir("/")
-        // Dropping this future closes the pipe, on which the helper kills the command;
-        // it must not be killed itself before it has done so.
+        // Dropping this future closes the pipe, which makes the helper kill the command. The helper
+        // must stay alive to do that.
         .kill_on_drop(false)
         .spawn()
         .map_err(|error| format!("failed to start {}: {error}", shim.display()))?;
@@ -603,14 +610,14 @@ async fn exec_via_shim(
     }
 }
 
-/// The limitation to report for a group that ran out of memory.
+/// Returns the limitation to report for a cgroup that ran out of memory.
 pub(crate) fn memory_limitation(group: Option<&Cgroup>) -> Limitation {
     Limitation::Memory {
         limit_bytes: group.and_then(|it| it.usage().memory_limit).unwrap_or(0),
     }
 }
 
-/// Whether the task wants to see the machine's processes.
+/// Returns whether the task requests the host's PID namespace.
 fn shares_pid_namespace(spec: &ContainerSpec) -> bool {
     let linux = spec
         .container
@@ -634,7 +641,7 @@ fn put_cgroup(out: &mut SpecWriter, group: Option<&Cgroup>) {
     }
 }
 
-/// Usage of one process alone, for agents without cgroups.
+/// Returns the usage of a single process, for agents without cgroups.
 fn process_usage(pid: i32) -> CgroupUsage {
     let Ok(stat) = procfs::process::Process::new(pid).and_then(|it| it.stat()) else {
         return CgroupUsage::default();
@@ -652,7 +659,7 @@ fn process_usage(pid: i32) -> CgroupUsage {
     }
 }
 
-/// `Started` of a running shim.
+/// Builds the [`StartedContainer`] event of a running shim.
 pub(crate) fn started_event(shim: &Shim) -> StartedContainer {
     StartedContainer {
         pid: shim.state.task.pid as u32,
@@ -662,12 +669,13 @@ pub(crate) fn started_event(shim: &Shim) -> StartedContainer {
     }
 }
 
-/// The `PATH` that tasks get when nobody says otherwise.
+/// Returns the default `TASK_HELPER_PATH` variable of tasks.
 pub(crate) fn default_path() -> (String, String) {
     ("PATH".into(), DEFAULT_PATH.into())
 }
 
-/// Default place of the shim: beside the running program.
+/// Returns the default path of the shim: next to the running executable, or else looked up in
+/// `TASK_HELPER_PATH`.
 pub fn default_shim() -> PathBuf {
     std::env::current_exe()
         .ok()

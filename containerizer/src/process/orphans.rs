@@ -1,8 +1,9 @@
-//! Shims whose files are gone: somebody removed the work folder while no agent was there.
+//! Finds and kills orphaned shims whose files are gone, because the work directory was deleted
+//! while the agent was down.
 //!
-//! Such a shim lives on with its task and has nothing that it could be reached by. But its
-//! command line still says for which runtime directory it was started, and its children are
-//! the task: when those die, it ends by its own rules.
+//! Such a shim keeps running with its task, but cannot be controlled through its files. Its command
+//! line still names its container directory, and its children are the task. Once they are killed,
+//! the shim exits normally.
 
 use super::{
     protocol::ProcessIdentity,
@@ -13,29 +14,29 @@ use procfs::process::{Process, Stat, all_processes};
 use rustix::process::{Signal, geteuid};
 use std::{fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
-/// Between two looks at the children of a shim that has not ended.
+/// Interval between attempts to kill the children of a shim that has not exited.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Looks until a task is given up that the kernel does not let go.
+/// Number of attempts before giving up on an unkillable task.
 const MAX_KILL_ATTEMPTS: usize = 100;
 
-/// A shim that runs.
+/// A running shim, found through `/proc`.
 pub(crate) struct OrphanShim {
-    /// The container's id.
+    /// The container ID.
     pub id: String,
     shim: ProcessIdentity,
 }
 
-/// All shims that were started for an agent's folders, which may have been removed and made
-/// anew since. Agents behind another root (`chroot`, containers) may use the same path for
-/// another directory: theirs are not among them.
+/// Returns all shims that were started for this agent's runtime directories, even if those have
+/// since been deleted and recreated. Shims with a different root directory (`chroot`, containers)
+/// are excluded, because the same path names another directory there.
 pub(crate) fn find_all(runtime_dirs: &RuntimeDirs) -> Vec<OrphanShim> {
     let Ok(root) = fs::metadata("/") else {
         return Vec::new();
     };
     let mut candidates: Vec<(Stat, String)> = Vec::new();
-    // Processes come and go while we look, and others' cannot be read: those are none of ours.
+    // Ignore errors: processes exit during the scan, and unreadable ones belong to other users.
     for process in all_processes().into_iter().flatten().flatten() {
-        // Anybody may call himself a shim.
+        // Any user can forge a shim's command line.
         let is_same_user = process.uid().is_ok_and(|it| it == geteuid().as_raw());
         if is_same_user
             && let Some(id) = container_id_of(&process, runtime_dirs)
@@ -46,7 +47,8 @@ pub(crate) fn find_all(runtime_dirs: &RuntimeDirs) -> Vec<OrphanShim> {
             candidates.push((stat, id));
         }
     }
-    // What a shim forks looks like it until it executes something else; init never does.
+    // A shim's child has the same command line until it calls `exec`, which a separate init process
+    // never does.
     let shim_pids: Vec<i32> = candidates.iter().map(|(stat, _)| stat.pid).collect();
     candidates
         .into_iter()
@@ -58,7 +60,7 @@ pub(crate) fn find_all(runtime_dirs: &RuntimeDirs) -> Vec<OrphanShim> {
         .collect()
 }
 
-/// The container of `tepui-shim run <place>/<container>`.
+/// Returns the container ID if the command line is `tepui-shim run <runtime dir>/<container>`.
 fn container_id_of(process: &Process, runtime_dirs: &RuntimeDirs) -> Option<String> {
     let args = process.cmdline().ok()?;
     let [program, mode, dir] = args.as_slice() else {
@@ -81,10 +83,11 @@ fn identity_of(stat: &Stat) -> ProcessIdentity {
 }
 
 impl OrphanShim {
-    /// Kills the task and waits for its shim, which sees to what else there is of it. `false`
-    /// when it did not end.
+    /// Kills the task and waits for its shim, which cleans up the remaining processes. Returns
+    /// `false` if the shim did not exit.
     pub async fn kill(&self) -> bool {
-        // The descriptor first, the look at the start time after: then it is this process's.
+        // Open the pidfd before checking the start time, so that PID reuse cannot make it refer to
+        // another process.
         let Ok(pidfd) = open_pidfd(self.shim.pid) else {
             return true;
         };
@@ -102,7 +105,7 @@ impl OrphanShim {
                 }
             }
             if !has_children {
-                // Left from a launch that did not come to its task.
+                // The shim is left over from a launch that never started its task.
                 signal_process(self.shim, Signal::KILL);
             }
             if tokio::time::timeout(KILL_RETRY_INTERVAL, pidfd.readable())

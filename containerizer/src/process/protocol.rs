@@ -1,11 +1,11 @@
-//! Our side of what a shim is told and tells; its own `protocol.rs` describes it.
+//! Agent side of the shim protocol, which is documented in the shim's `protocol.rs`.
 
 use std::{collections::BTreeMap, ffi::OsStr, fs, io, os::unix::ffi::OsStrExt, path::Path};
 
-/// Writes a spec.
+/// Serializes a shim spec.
 pub(crate) struct SpecWriter {
     bytes: Vec<u8>,
-    /// First value that holds a NUL byte, which the kernel could not pass on either.
+    /// Key of the first value that contains a NUL byte, which `execve` could not pass on either.
     first_nul_key: Option<&'static str>,
 }
 
@@ -29,7 +29,8 @@ impl SpecWriter {
         self
     }
 
-    /// All of it, or the key whose value cannot be passed on.
+    /// Returns the serialized spec, or an error naming the first key whose value contains a NUL
+    /// byte.
     pub fn finish(mut self) -> Result<Vec<u8>, String> {
         if let Some(key) = self.first_nul_key {
             return Err(format!("{key} must not contain a NUL byte"));
@@ -39,7 +40,7 @@ impl SpecWriter {
     }
 }
 
-/// A process as the shim recorded it.
+/// A PID and its process start time, as recorded by the shim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProcessIdentity {
     pub pid: i32,
@@ -47,7 +48,8 @@ pub(crate) struct ProcessIdentity {
 }
 
 impl ProcessIdentity {
-    /// Whether this very process (and no later one of the same number) is there.
+    /// Returns whether this process is still running. A later process with the same PID does not
+    /// count.
     pub fn is_alive(self) -> bool {
         start_time(self.pid) == Some(self.start_time)
     }
@@ -61,7 +63,7 @@ impl ProcessIdentity {
     }
 }
 
-/// What is in the `state` file.
+/// Contents of the shim's `state` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShimState {
     pub shim: ProcessIdentity,
@@ -84,7 +86,7 @@ impl ShimState {
         ShimState::parse(&text).ok_or_else(invalid).map(Some)
     }
 
-    /// `None` when it does not name shim and task.
+    /// Returns `None` if the `shim` or `task` entry is missing or malformed.
     pub fn parse(text: &str) -> Option<ShimState> {
         let entries = parse_key_values(text);
         let process = |key: &str| entries.get(key).and_then(|it| ProcessIdentity::parse(it));
@@ -97,10 +99,10 @@ impl ShimState {
     }
 }
 
-/// The `exit` file.
+/// Contents of the shim's `exit` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ExitFile {
-    /// Wait status, unless the task could not be executed.
+    /// The wait status, or the error message if the task could not be executed.
     pub status: Result<i32, String>,
     pub killed: bool,
     pub completion: bool,
@@ -150,8 +152,8 @@ fn parse_number(entries: &BTreeMap<&str, &str>, key: &str) -> Option<u64> {
     entries.get(key)?.parse().ok()
 }
 
-/// When a process started, in clock ticks since boot: field 22 of its `stat`. A zombie is as
-/// good as gone.
+/// Returns the start time of a process in clock ticks since boot (field 22 of `/proc/<pid>/stat`).
+/// A zombie counts as exited.
 pub(crate) fn start_time(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, after) = stat.rsplit_once(')')?;

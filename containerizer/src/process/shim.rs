@@ -1,4 +1,4 @@
-//! A running shim: started by us, or found again after our restart.
+//! Handle to a running shim, either started by this agent or recovered after an agent restart.
 
 use super::{
     LaunchError,
@@ -18,11 +18,10 @@ use std::{
 };
 use tokio::io::unix::AsyncFd;
 
-/// A shim that takes longer than this to start its task is given up; a healthy one takes
-/// milliseconds.
+/// Time allowed for a shim to start its task. It normally takes milliseconds.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A shim whose task runs.
+/// A shim whose task is running.
 pub(crate) struct Shim {
     pidfd: AsyncFd<OwnedFd>,
     dir: ContainerDir,
@@ -30,15 +29,15 @@ pub(crate) struct Shim {
     pub cgroup: Option<Cgroup>,
 }
 
-/// How a shim ended.
+/// How a shim exited.
 pub(crate) enum ShimExit {
-    /// With an exit file.
+    /// The shim wrote an exit file.
     Recorded(ExitFile),
-    /// Killed before it could write one; its task has died with it.
+    /// The shim was killed before it could write an exit file, and its task died with it.
     Lost,
 }
 
-/// What was found of an earlier launch.
+/// The recovered state of an earlier launch.
 pub(crate) enum RecoveredShim {
     Running(Shim),
     Exited(ShimExit),
@@ -47,8 +46,8 @@ pub(crate) enum RecoveredShim {
 }
 
 impl Shim {
-    /// Starts a shim, as the init of a pid namespace or in ours, and waits until its task runs. What it is to run is
-    /// made while it is forked.
+    /// Starts a shim, either as the init of a new PID namespace or in the agent's, and waits until
+    /// its task is running. `spec` is built concurrently with the fork.
     pub(super) async fn start(
         fork_client: &ForkClient,
         dir: &ContainerDir,
@@ -64,11 +63,11 @@ impl Shim {
                 cgroup,
             }),
             Err(failure) => {
-                // One that has said nothing may come to start its task yet. Looking for it takes its
-                // folder away from it, or finds that the task runs.
+                // A shim that has not replied may still start its task. Recovery either removes its
+                // directory, which prevents that, or finds the task running.
                 if let Ok(RecoveredShim::Running(mut shim)) = Shim::recover(dir, cgroup) {
                     let _ = shim.kill(Duration::ZERO);
-                    // A disk that is gone may hold it for ever.
+                    // An unresponsive disk can block the shim forever.
                     let _ = tokio::time::timeout(START_TIMEOUT, shim.wait()).await;
                 }
                 Err(failure)
@@ -105,7 +104,8 @@ impl Shim {
         let reply = match reply {
             Ok(Ok(reply)) => reply,
             no_reply => {
-                // It obeys no order before its task runs, and dies of this alone.
+                // The shim ignores control commands until its task is running, so only SIGKILL
+                // stops it.
                 let _ = rustix::process::pidfd_send_signal(pidfd.get_ref(), Signal::KILL);
                 let _ = tokio::time::timeout(START_TIMEOUT, pidfd.readable()).await;
                 return Err(launch_error(match no_reply {
@@ -122,7 +122,7 @@ impl Shim {
         Ok((pidfd, state))
     }
 
-    /// Looks for what a shim of an earlier agent left in the folder.
+    /// Recovers a shim from the files in its container directory.
     pub fn recover(dir: &ContainerDir, cgroup: Option<Cgroup>) -> io::Result<RecoveredShim> {
         let exit = dir.file("exit");
         if let Some(file) = ExitFile::read(&exit)? {
@@ -135,7 +135,8 @@ impl Shim {
                 Shim::recover(dir, cgroup)
             };
         };
-        // The descriptor first, the look at the start time after: then it is this process's.
+        // Open the pidfd before checking the start time, so that PID reuse cannot make it refer to
+        // another process.
         if let Ok(pidfd) = open_pidfd(state.shim.pid)
             && state.shim.is_alive()
         {
@@ -146,7 +147,7 @@ impl Shim {
                 cgroup,
             }));
         }
-        // It may have ended between the two looks.
+        // The shim may have exited since the exit file was first checked.
         if let Some(file) = ExitFile::read(&exit)? {
             return Ok(RecoveredShim::Exited(ShimExit::Recorded(file)));
         }
@@ -154,10 +155,10 @@ impl Shim {
         Ok(RecoveredShim::Exited(ShimExit::Lost))
     }
 
-    /// Waits for the shim's end.
+    /// Waits for the shim to exit.
     pub async fn wait(&mut self) -> ShimExit {
-        // A pidfd becomes readable once, and for ever. An error would be one of the reactor,
-        // which is gone only when the whole process goes.
+        // A pidfd stays readable once the process has exited. An error could only come from the
+        // reactor, which shuts down only with the agent.
         let _ = self.pidfd.readable().await;
         match ExitFile::read(&self.dir.file("exit")) {
             Ok(Some(file)) => ShimExit::Recorded(file),
@@ -168,12 +169,13 @@ impl Shim {
         }
     }
 
-    /// SIGTERM to the task's whole tree, SIGKILL after the grace.
+    /// Makes the shim send SIGTERM to the task's process tree, and SIGKILL after the grace period.
     pub fn kill(&self, grace: Duration) -> io::Result<()> {
         let command = format!("kill {}\n", grace.as_millis());
         let written = crate::runtime::write_atomic(&self.dir.file("control"), command.as_bytes());
-        // On a full disk a bare SIGTERM still kills, with the grace of the spec; and no grace
-        // at all needs no file: killing the shim takes the task along, exit status and all.
+        // If the control file cannot be written (full disk), SIGTERM still kills the task, with the
+        // spec's grace period. A zero grace period needs no file: SIGKILL to the shim also kills
+        // the task, but loses its exit status.
         let signal = match (&written, grace.is_zero()) {
             (Ok(()), _) => Signal::USR1,
             (Err(_), false) => Signal::TERM,
@@ -184,9 +186,10 @@ impl Shim {
     }
 }
 
-/// Waits until the process is gone that a file names as `<pid> <start>`.
+/// Waits for the exit of the process identified by `<pid> <start>`.
 pub(crate) async fn wait_for_exit(identity: &str) {
-    // The descriptor first, the look at the start time after: then it is this process's.
+    // Open the pidfd before checking the start time, so that PID reuse cannot make it refer to
+    // another process.
     if let Some(process) = ProcessIdentity::parse(identity.trim_end())
         && let Ok(pidfd) = open_pidfd(process.pid)
         && process.is_alive()
@@ -201,8 +204,8 @@ pub(super) fn open_pidfd(pid: i32) -> io::Result<AsyncFd<OwnedFd>> {
     crate::async_fd::register_readable(fd)
 }
 
-/// A shim that was killed leaves its exit unwritten. Its task dies with it by the parent-death
-/// signal; this is for the rest.
+/// Cleans up after a shim that was killed before it wrote its exit file. The parent-death signal
+/// kills the task itself; this kills any remaining processes.
 fn kill_remaining_processes(state: &ShimState, cgroup: Option<&Cgroup>) {
     for process in [state.init, Some(state.task)].into_iter().flatten() {
         signal_process(process, Signal::KILL);
@@ -212,9 +215,9 @@ fn kill_remaining_processes(state: &ShimState, cgroup: Option<&Cgroup>) {
     }
 }
 
-/// Signals this very process, and no later one of its number.
+/// Sends a signal to `process`, but never to a later process with the same PID.
 pub(super) fn signal_process(process: ProcessIdentity, signal: Signal) {
-    // A pidfd pins the number, so the check before the signal holds for the signal too.
+    // A pidfd refers to one process, so the check stays valid for the signal that follows.
     if let Some(pid) = Pid::from_raw(process.pid)
         && let Ok(fd) = rustix::process::pidfd_open(pid, PidfdFlags::empty())
         && process.is_alive()
@@ -223,8 +226,8 @@ pub(super) fn signal_process(process: ProcessIdentity, signal: Signal) {
     }
 }
 
-/// Makes sure that a shim that has not written `state` yet never will: its folder goes. `false`
-/// when `state` appeared in the last moment.
+/// Removes the container directory, so that a shim that has not written `state` yet can never start
+/// its task. Returns `false` if `state` appeared just before.
 fn abort_pending_launch(dir: &ContainerDir) -> io::Result<bool> {
     let mut abandoned = dir.path().as_os_str().to_owned();
     abandoned.push(".abandoned");
@@ -235,12 +238,12 @@ fn abort_pending_launch(dir: &ContainerDir) -> io::Result<bool> {
         std::fs::rename(&abandoned, dir.path())?;
         return Ok(false);
     }
-    // The shim may be writing into it still, for nobody.
+    // The shim may still be writing to the directory, but nothing reads those files.
     remove_dir_recursive(&abandoned)?;
     Ok(true)
 }
 
-/// Splits a wait status: how it ended, and whether a core was dumped.
+/// Decodes a wait status into the exit reason and whether a core was dumped.
 pub(crate) fn decode_wait_status(status: i32) -> (Exit, bool) {
     if libc::WIFSIGNALED(status) {
         (

@@ -1,5 +1,5 @@
-//! Volumes of process tasks: bind mounts in the task's mount namespace, or links in the
-//! sandbox where there is no such namespace.
+//! Volumes of process tasks: bind mounts in the task's mount namespace, or symlinks in the sandbox
+//! if mount namespaces are unavailable.
 
 use super::{LaunchError, protocol::SpecWriter};
 use crate::{
@@ -14,18 +14,18 @@ use std::{
 use tepui_beneath::SafeDir;
 use tepui_model::wire;
 
-/// A folder or a file that the task sees at another place.
+/// A bind mount of a directory or file.
 struct BindMount {
     from: PathBuf,
     to: PathBuf,
     read_only: bool,
 }
 
-/// Where a volume comes from.
+/// The source of a volume.
 enum VolumeSource {
-    /// A path of the machine: the operator's, or one that the framework named.
+    /// A host path, configured by the operator or named by the framework.
     Host(PathBuf),
-    /// Where the task writes.
+    /// A path in the sandbox or in a persistent volume, which the task can modify.
     Sandbox(ResolvedPath),
 }
 
@@ -48,7 +48,8 @@ impl VolumeSource {
     }
 }
 
-/// Puts every volume of the task. A disk that does not answer keeps no other task waiting.
+/// Writes all volumes of the task to the spec. Disk access runs on a blocking thread, so an
+/// unresponsive disk does not delay other tasks.
 pub(super) async fn put_volumes(
     mut out: SpecWriter,
     spec: &ContainerSpec,
@@ -80,7 +81,7 @@ fn put_volumes_blocking(
             binds.len()
         )));
     }
-    // The outer ones first: they would cover those within them.
+    // Mount outer volumes first; otherwise they would hide the nested ones.
     binds.sort_by_key(|bind: &BindMount| bind.to.components().count());
     for dir in task_writable_dirs(spec) {
         out.put("beneath", dir);
@@ -131,7 +132,7 @@ fn collect_binds(
         let source = if Path::new(host).is_absolute() {
             VolumeSource::Host(host.into())
         } else {
-            // A relative host path is below the sandbox, and comes into being there.
+            // A relative host path refers to the sandbox, and is created there if necessary.
             let mut resolved = view.resolve(host).map_err(LaunchError::invalid)?;
             let created = resolved.ensure_dir();
             created.map_err(|error| volume_error(&resolved.path(), &error))?;
@@ -144,7 +145,7 @@ fn collect_binds(
         if binds.len() > MAX_MOUNTS {
             return Ok(());
         }
-        // Without mounts there are links in that folder already.
+        // Without a mount namespace, the directory already contains symlinks to the nested volumes.
         for it in nested.iter().filter(|_| mount_namespace) {
             let target = spec.sandbox.join(path).join(&it.mount_point);
             binds.push(BindMount {
@@ -157,7 +158,7 @@ fn collect_binds(
     Ok(())
 }
 
-/// Where the machine has it; relative to the sandbox, if relative.
+/// Returns the source path of a volume. A relative path is relative to the sandbox.
 fn host_path(volume: &wire::Volume) -> Option<&str> {
     volume.host_path.as_deref().or_else(|| {
         let source = volume.source.as_ref()?;
@@ -209,14 +210,15 @@ fn add_volume(
              require mount namespaces, which are unavailable on this agent"
         )));
     }
-    // An empty folder gives way to the link; with anything in it, it would hide the volume, and
-    // the task would write beside it.
+    // The symlink replaces an empty directory. A non-empty one is an error: it would hide the
+    // volume, and the task would write outside it.
     SafeDir::open(&spec.sandbox)
         .and_then(|it| it.symlink(Path::new(container_path), &source.path()))
         .map_err(|error| volume_error(&to, &error))
 }
 
-/// A path below the sandbox, if it is one.
+/// Returns the location of a relative path in the sandbox, or an error if the path is empty or
+/// escapes it.
 fn path_in_sandbox(sandbox: &Path, path: &str) -> Result<ResolvedPath, LaunchError> {
     match sandbox_paths::normalize(Path::new(path)).filter(|_| !path.is_empty()) {
         Some(relative) => Ok(ResolvedPath {
@@ -229,13 +231,15 @@ fn path_in_sandbox(sandbox: &Path, path: &str) -> Result<ResolvedPath, LaunchErr
     }
 }
 
-/// The folders that the task writes to: there may be links in them at any moment.
+/// Returns the directories that the task can write to, and where it can create symlinks at any
+/// time.
 fn task_writable_dirs(spec: &ContainerSpec) -> impl Iterator<Item = &PathBuf> {
     let volumes = spec.volumes.iter().map(|(dir, ..)| dir);
     volumes.chain([&spec.sandbox])
 }
 
-/// Makes a folder in the sandbox or in one of its volumes. Whether there is something.
+/// Creates a missing mount point if it is in the sandbox or in a persistent volume. Returns whether
+/// the path exists.
 fn ensure_mount_point(spec: &ContainerSpec, path: &Path) -> Result<bool, LaunchError> {
     let resolved = task_writable_dirs(spec).find_map(|it| Some((it, path.strip_prefix(it).ok()?)));
     let Some((root, relative)) = resolved else {

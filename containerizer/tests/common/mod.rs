@@ -1,6 +1,7 @@
-//! A containerizer with real processes and the real engine, in a temporary work directory.
+//! Test fixture: a containerizer with real processes and the real Docker engine, in a temporary
+//! work directory.
 //!
-//! Whatever a test made is removed when its world is dropped: processes, cgroups, containers.
+//! Dropping a [`TestEnv`] removes the processes, cgroups and containers that the test created.
 
 #![allow(dead_code, unsafe_code)]
 
@@ -18,10 +19,10 @@ use tepui_containerizer::{
 use tepui_model::wire;
 use tokio::sync::mpsc;
 
-/// Longest wait for anything; a condition that takes this long will not come.
+/// Timeout for every wait in these tests.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The shim, built once.
+/// Returns the path of the shim, building it on first use.
 pub fn shim_path() -> PathBuf {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {
@@ -44,7 +45,7 @@ pub fn shim_path() -> PathBuf {
     .clone()
 }
 
-/// Where cgroups of version 2 are, also beside those of version 1.
+/// Returns the cgroup v2 mount point, on both unified and hybrid hosts.
 pub fn cgroup2_mount() -> PathBuf {
     let mounts = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(PathBuf::from);
     let mut unified = mounts.into_iter();
@@ -53,7 +54,7 @@ pub fn cgroup2_mount() -> PathBuf {
         .expect("cgroup v2 is not mounted")
 }
 
-/// The test image, made once; fails loudly without an engine.
+/// Returns the name of the test image, building it on first use. Panics without a Docker engine.
 pub fn test_image() -> &'static str {
     static IMAGE: OnceLock<()> = OnceLock::new();
     IMAGE.get_or_init(|| {
@@ -81,7 +82,7 @@ impl TestEnv {
 
     pub async fn with_config(configure: impl FnOnce(&mut ContainerizerConfig)) -> TestEnv {
         let work_dir = tempfile::tempdir().expect("create temp dir");
-        // Task users have to get through to their sandboxes.
+        // Task users must be able to traverse it to reach their sandboxes.
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(work_dir.path(), mode).expect("chmod");
         let runtime = work_dir.path().join("containers");
@@ -114,7 +115,7 @@ impl TestEnv {
         (containerizer, events)
     }
 
-    /// What `kill -9` of an agent and its restart come to, seen from here.
+    /// Simulates `kill -9` of the agent, followed by a restart.
     pub async fn restart(&mut self) {
         self.containerizer.detach();
         let (containerizer, events) = TestEnv::start(&self.config).await;
@@ -132,7 +133,7 @@ impl TestEnv {
             }),
             ..Default::default()
         });
-        // Docker container names are shared by all tests of this machine.
+        // Docker container names are shared by all tests on this host.
         let id = format!("{id}-{}", &self.config.owner[..8]);
         ContainerSpec {
             sandbox: sandbox::path(self.work_dir.path(), "S0", "F0", &id, &id),
@@ -185,7 +186,7 @@ impl TestEnv {
         }
     }
 
-    /// Launches and waits for start and end.
+    /// Launches a container and waits for it to start and exit.
     pub async fn run(&mut self, spec: &ContainerSpec) -> Termination {
         self.launch(spec).await;
         self.wait_exited().await
@@ -213,7 +214,7 @@ impl Drop for TestEnv {
                 let _ = Command::new("docker").args(["rm", "-fv", id]).output();
             }
         }
-        // A killed shim takes its task along.
+        // Killing a shim also kills its task.
         for entry in std::fs::read_dir(&self.config.runtime_dir)
             .into_iter()
             .flatten()
@@ -224,7 +225,7 @@ impl Drop for TestEnv {
             if let Some(pid) = shim.and_then(|it| it.split(' ').next()?.parse::<i32>().ok())
                 && !entry.path().join("exit").exists()
             {
-                // SAFETY: plain system call; the shim is ours and has not ended.
+                // SAFETY: a plain system call. The shim belongs to this test and has not exited.
                 unsafe { libc::kill(pid, libc::SIGKILL) };
             }
         }
@@ -251,7 +252,7 @@ impl Drop for TestEnv {
     }
 }
 
-/// Seconds that a container has used of the processors.
+/// Returns a container's total CPU time in seconds.
 pub fn cpu_seconds(usage: &wire::ResourceStatistics) -> f64 {
     usage.cpus_user_time_secs.unwrap_or(0.0) + usage.cpus_system_time_secs.unwrap_or(0.0)
 }
@@ -272,7 +273,7 @@ pub fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Whether a process (not a zombie) of this command line is there.
+/// Returns whether a process that is not a zombie has `marker` as one of its arguments.
 pub fn is_running(marker: &str) -> bool {
     std::fs::read_dir("/proc")
         .into_iter()

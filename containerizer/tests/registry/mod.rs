@@ -1,5 +1,5 @@
-//! A stand-in for a private registry: the part of the v2 API that a pull needs, over HTTP on
-//! loopback (which engines trust without TLS), with basic authentication.
+//! Mock private Docker registry. It implements the part of the v2 API that a pull needs, with basic
+//! authentication, over HTTP on loopback (which the engine trusts without TLS).
 
 use axum::{
     Router,
@@ -19,12 +19,12 @@ use std::{
     },
 };
 
-/// What the registry says to those who are not let in.
+/// Error message for unauthenticated requests.
 pub const UNAUTHORIZED_MESSAGE: &str = "the librarian does not know you";
 const CREDENTIALS: &str = "reader:s3cret:word";
 
 pub struct MockRegistry {
-    /// Reference of the one image.
+    /// Reference of the only image.
     pub image: String,
     host: String,
     store: Arc<ImageStore>,
@@ -37,7 +37,7 @@ struct ImageStore {
 }
 
 impl MockRegistry {
-    /// A `config.json` that opens it.
+    /// Returns a Docker `config.json` with valid credentials.
     pub fn docker_config(&self) -> String {
         format!(
             r#"{{"auths": {{"{}": {{"auth": "{}"}}}}}}"#,
@@ -46,7 +46,7 @@ impl MockRegistry {
         )
     }
 
-    /// How many manifests were given out.
+    /// Returns the number of manifests served.
     pub fn pull_count(&self) -> usize {
         self.store.manifests_served.load(Ordering::SeqCst)
     }
@@ -68,7 +68,7 @@ fn digest(bytes: &[u8]) -> String {
     format!("sha256:{}", &text[..64])
 }
 
-/// Serves a copy of an image of the engine.
+/// Starts a registry that serves a copy of a local image.
 pub async fn start(image: &str) -> MockRegistry {
     let saved = Command::new("docker")
         .args(["save", image])
@@ -120,7 +120,7 @@ pub async fn start(image: &str) -> MockRegistry {
         .await
         .expect("bind");
     let host = listener.local_addr().expect("address").to_string();
-    // Ends with the test's runtime.
+    // The server stops with the test's runtime.
     tokio::spawn(async move { axum::serve(listener, routes).await });
     MockRegistry {
         image: format!("{host}/private/bb:1"),

@@ -1,5 +1,5 @@
-//! What answers at the port: requests go to `tepui_chronos_machine::api`, and what that leaves to the process is done
-//! here.
+//! The HTTP adapter. Passes requests to `tepui_chronos_machine::api`, and handles the endpoints
+//! that need the process itself: metrics, the UI stream and the cluster proxy.
 
 use crate::{config::ChronosConfig, metrics};
 use axum::{Router, body::HttpBody as _, extract::Request, response::Response};
@@ -46,18 +46,19 @@ static UI_ASSETS: LazyLock<EmbeddedAssets> = LazyLock::new(|| {
     EmbeddedAssets::new(&UI_DIST, page)
 });
 
-/// Parts of the process that all requests share.
+/// State shared by all request handlers.
 struct ChronosApiState {
     api: SchedulerApi<ChronosScheduler>,
     settings: ChronosSettings,
-    /// The masters, for what is not a scheduler's business.
+    /// Operator API client for the requests that are proxied to the masters.
     cluster: Api,
     has_mail: bool,
     http_metrics: HttpMetrics,
     shutdown: ShutdownSignal,
 }
 
-/// The router of the port; owners are told what happens from now on.
+/// Builds the HTTP router, and starts the background task that updates metrics and sends
+/// notifications.
 pub(crate) fn router(config: ChronosConfig, context: ServerContext<ChronosScheduler>) -> Router {
     let settings = config.settings(&context.url);
     let web_ui = WebUi::new(
@@ -87,11 +88,11 @@ pub(crate) fn router(config: ChronosConfig, context: ServerContext<ChronosSchedu
 }
 
 fn now() -> Timestamp {
-    // Floats saturate when they become integers.
+    // The float-to-integer cast saturates.
     Timestamp((system::now() * 1000.0) as i64)
 }
 
-/// What pages are told of jobs.
+/// Renders snapshots and deltas of the job list for the web UI.
 #[derive(Clone, Copy)]
 struct JobListRenderer {
     has_mail: bool,
@@ -113,7 +114,7 @@ impl ViewRenderer<ChronosView> for JobListRenderer {
 }
 
 async fn handle_request(state: Arc<ChronosApiState>, request: Request) -> Response {
-    // 2.4 says in plain text what is wrong.
+    // The Chronos 2.4 API returns errors as plain text.
     let is_v2_api = request.uri().path().starts_with("/scheduler");
     let request_metrics = state.http_metrics.start_request(body_size(request.body()));
     let leader_state = state.clone();
@@ -129,15 +130,15 @@ async fn handle_request(state: Arc<ChronosApiState>, request: Request) -> Respon
     response
 }
 
-/// A reason as clients of Chronos 3 read it.
+/// Returns an error body in the format of Chronos 3.
 fn chronos_error_json(status: StatusCode, reason: &str) -> Value {
     json!({ "message": reason, "status": status.canonical_reason() })
 }
 
-/// What became of a request.
+/// The result of routing a request.
 enum DispatchResult {
     Response(Response),
-    /// The machine is still to decide.
+    /// A command that the state machine must execute before a response can be built.
     Command(ChronosCommand, ReplyToResponse, ResponseOptions),
 }
 
@@ -160,13 +161,13 @@ impl ChronosApiState {
         }
     }
 
-    /// Answers a client that was let in, in the process that leads.
+    /// Handles an authenticated request on the leader.
     async fn handle_on_leader(self: Arc<Self>, request: Request) -> Response {
         let (parts, body) = request.into_parts();
         if let Some(response) = self.clone().handle_process_endpoint(&parts).await {
             return response;
         }
-        // Most have none, and nothing to be waited for.
+        // Most requests have no body, so skip the read.
         let bytes = match body.is_end_stream() {
             true => Bytes::new(),
             false => match body::read(&parts.headers, body).await {
@@ -175,7 +176,7 @@ impl ChronosApiState {
             },
         };
         let (state, options) = (self.clone(), ResponseOptions::from_request(&parts));
-        // There may be many jobs, and an answer shows all of them.
+        // Run on a blocking thread, because a response may list a very large number of jobs.
         let result = run_blocking(move || {
             let request = http::Request::from_parts(parts, bytes);
             match api::handle(&state.request_context(), &request) {
@@ -198,7 +199,8 @@ impl ChronosApiState {
         }
     }
 
-    /// What only the process knows, if that is asked for.
+    /// Handles the cluster proxy, metrics and UI stream endpoints. Returns `None` for any other
+    /// path.
     async fn handle_process_endpoint(self: Arc<Self>, parts: &Parts) -> Option<Response> {
         let path = parts.uri.path();
         let resource = path.strip_prefix("/tepui/v1/").unwrap_or_default();

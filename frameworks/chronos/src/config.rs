@@ -1,4 +1,4 @@
-//! What the flags mean, checked once at the start.
+//! The configuration of `tepui-chronos`, built from the flags and validated at startup.
 
 use crate::{
     api,
@@ -15,12 +15,12 @@ use tepui_server::{
     startup_errors::StartupErrors,
 };
 
-/// Everything that `tepui-chronos` needs to start.
+/// The validated configuration of `tepui-chronos`.
 pub(crate) struct ChronosConfig {
     process: ProcessConfig,
     flags: Flags,
     startup: StartupInfo,
-    /// Who is told, and how.
+    /// The configured notification channels.
     pub(crate) notifier: Notifier,
 }
 
@@ -126,7 +126,7 @@ mod tests {
         parse_config(flags).unwrap_or_else(|errors| panic!("{flags:?}: {errors}"))
     }
 
-    /// Operators of Chronos start it so.
+    /// Uses a command line that is common in Chronos installations.
     #[test]
     fn typical_chronos_command_line_is_accepted() {
         let config = valid_config(&[

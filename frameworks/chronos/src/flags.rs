@@ -1,4 +1,5 @@
-//! The flags of `tepui-chronos`: Chronos' names, defaults and forms, as far as they mean something here.
+//! Command-line flags of `tepui-chronos`. Names, defaults and value formats follow Chronos wherever
+//! they apply.
 
 use std::{net::IpAddr, path::PathBuf};
 use tepui_driver::process::flag_values::{
@@ -13,7 +14,7 @@ use tepui_server::{
 };
 use url::Url;
 
-/// An address of the web that messages are sent to. Whoever knows all of it can send some, too.
+/// A webhook URL. It is treated as a secret, because the full URL is enough to post messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WebhookUrl(pub(crate) Url);
 
@@ -123,7 +124,7 @@ const COMPRESSION_IS_AUTOMATIC: &str = "responses are compressed whenever the cl
 const NO_ZOOKEEPER: &str =
     "the masters provide state storage and leader election; ZooKeeper is not used";
 
-/// Flags of Chronos, of 2.4 and 3.0, that are not there; `docs/chronos-flags.md` has all of them.
+/// Flags of Chronos 2.4 and 3.0 that are not supported. `docs/chronos-flags.md` lists all flags.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("cassandra_consistency", NO_CASSANDRA),
     UnsupportedFlag::ignored("cassandra_contact_points", NO_CASSANDRA),
@@ -176,7 +177,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("zk_timeout", NO_ZOOKEEPER),
 ];
 
-/// The table of `tepui-chronos`.
+/// The flag table of `tepui-chronos`.
 pub(crate) const FLAG_TABLE: FlagTable<Flags> = FlagTable {
     binary: "tepui-chronos",
     about: "Runs jobs on a Tepui cluster, with a Chronos-compatible API. `tepui-chronos import URL` \
@@ -206,7 +207,8 @@ pub(crate) const FLAG_TABLE: FlagTable<Flags> = FlagTable {
 mod tests {
     use super::*;
 
-    /// Every flag that Chronos had is decided, and the page says how.
+    /// Checks that every Chronos flag is supported, ignored or rejected, and that
+    /// `docs/chronos-flags.md` says which.
     #[test]
     fn every_chronos_flag_is_classified_and_documented() {
         let api = include_str!("../../../tests/golden/chronos.tsv");

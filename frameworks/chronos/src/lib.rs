@@ -1,13 +1,14 @@
-//! `tepui-chronos`: runs jobs, with Chronos' API.
+//! `tepui-chronos`: a job scheduler with a Chronos-compatible API.
 //!
-//! What is decided is in `tepui-chronos-machine`, what keeps it and leads it in `tepui-driver`. Here are the flags
-//! (`flags`, `config`), what answers at the port (`doors`), mail and messages to owners (`notices`), and the command
-//! `import`.
+//! The scheduling logic is the state machine in `tepui-chronos-machine`; the framework runtime
+//! provides storage and leader election. This crate contains the flags (`flags`, `config`), the
+//! HTTP adapter (`api`), email and webhook notifications to job owners (`notifications`), and the
+//! `import` command.
 //!
 //! # Invariants
-//! - An answer to a change leaves after the change is stored.
-//! - No run waits for a mail server, and no way to an owner waits for another one.
-//! - Without accounts this machine alone is served.
+//! - The response to a change is sent only after the change is stored.
+//! - Runs never wait for a mail server, and notification channels never wait for each other.
+//! - Without credentials, only clients on the local host are served by default.
 
 mod api;
 mod config;
@@ -21,18 +22,18 @@ use std::process::ExitCode;
 use tepui_chronos_machine::ChronosScheduler;
 use tepui_driver::process::{self, RunningScheduler};
 
-/// A scheduler of jobs that runs in this process.
+/// A handle to a Chronos scheduler running in this process.
 pub type ChronosHandle = RunningScheduler<ChronosScheduler>;
 
-/// Starts it with the flags given, as on a command line; the environment is not read.
+/// Starts the scheduler with the given command-line flags. Environment variables are not read.
 ///
 /// # Errors
-/// Flags that cannot be used, an address that is taken.
+/// The flags are invalid, or the listen address is in use.
 pub async fn start(flags: &[String]) -> anyhow::Result<ChronosHandle> {
     process::start::<ChronosConfig>(flags).await
 }
 
-/// The binary: flags of the command line and the environment, until a signal.
+/// Runs the binary with flags from the command line and the environment, until a signal stops it.
 pub async fn run() -> ExitCode {
     let mut arguments = process::arguments().peekable();
     match arguments.next_if(|it| it == "import") {

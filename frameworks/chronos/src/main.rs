@@ -1,4 +1,4 @@
-//! The binary `tepui-chronos`.
+//! The `tepui-chronos` binary.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

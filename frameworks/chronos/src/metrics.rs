@@ -1,11 +1,11 @@
-//! What can be measured of jobs: as Chronos names it, and for Prometheus with the job as a label.
+//! Job metrics: under the Chronos names as JSON, and for Prometheus with the job name as a label.
 
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use tepui_chronos_machine::{Job, runs::DurationStats, state::ChronosView};
 use tepui_driver::metrics::{HttpMetrics, MetricsSnapshot};
 
-/// What all jobs do, by its names.
+/// Returns the gauges that aggregate over all jobs, with their names.
 fn gauges(view: &ChronosView) -> [(&'static str, f64); 4] {
     let jobs = &view.state.jobs;
     let disabled = jobs.values().filter(|it| it.disabled).count();
@@ -23,7 +23,7 @@ fn gauges(view: &ChronosView) -> [(&'static str, f64); 4] {
     ]
 }
 
-/// `/metrics`: in the layout of Dropwizard's library.
+/// Returns the body of `/metrics`, in the Dropwizard Metrics JSON format.
 pub(crate) fn json(http_metrics: &HttpMetrics, view: &ChronosView) -> Value {
     let jobs = &view.state.jobs;
     let queue_size = |is_high_priority: bool| -> f64 {
@@ -57,9 +57,9 @@ pub(crate) fn json(http_metrics: &HttpMetrics, view: &ChronosView) -> Value {
     metrics.to_json("")
 }
 
-/// Runs that succeeded, and runs that failed with all their attempts.
+/// Returns the number of successful runs and the number of runs that failed after all retries.
 fn run_counts(job: &Job) -> (u64, u64) {
-    // Clients can send any numbers for them.
+    // Clients can set these counters to any value, including negative ones.
     let non_negative = |it: i64| u64::try_from(it).unwrap_or_default();
     (
         non_negative(job.tally.success_count),
@@ -84,7 +84,7 @@ fn histogram(durations: &DurationStats) -> Value {
     })
 }
 
-/// `/metrics/prometheus`
+/// Returns the body of `/metrics/prometheus`.
 pub(crate) fn prometheus_text(http_metrics: &HttpMetrics, view: &ChronosView) -> String {
     let mut metrics: MetricsSnapshot<'_> = http_metrics.snapshot();
     metrics.gauges.extend(gauges(view));
@@ -109,7 +109,7 @@ pub(crate) fn prometheus_text(http_metrics: &HttpMetrics, view: &ChronosView) ->
         }),
     ];
     for (name, kind, value_of) in job_metrics {
-        // Nothing fails that writes into a text.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# TYPE chronos_{name} {kind}");
         for (job, value) in view
             .state

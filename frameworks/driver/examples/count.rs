@@ -1,4 +1,4 @@
-//! The smallest scheduler: it counts what it is asked to, and nobody hears of a number that is lost.
+//! A minimal scheduler: a highly available counter that never returns a value before it is durable.
 //!
 //! ```text
 //! cargo run -p tepui-driver --example count -- 127.0.0.1:5050 8081 &
@@ -6,7 +6,8 @@
 //! curl -X POST 127.0.0.1:8081
 //! ```
 //!
-//! Any of them answers, whoever leads. Kill the one that does: the other one counts on.
+//! Either process accepts requests, whichever is the leader. Kill the leader, and the other one
+//! continues the count.
 
 use axum::{Router, extract::Request, response::Response};
 use http::{HeaderName, Method, StatusCode};
@@ -95,7 +96,7 @@ impl Scheduler for Counter {
     }
 }
 
-/// POST counts, GET reads, DELETE has the leader make way.
+/// POST increments the counter, GET reads it, and DELETE makes the leader resign.
 async fn handle_request(api: &SchedulerApi<Counter>, request: Request) -> Response {
     let handle = api.handle();
     match *request.method() {

@@ -1,4 +1,4 @@
-//! Both clocks, as the machine is given them.
+//! Reads the monotonic and wall-clock time for the state machine.
 
 use std::{
     future::Future,
@@ -7,7 +7,7 @@ use std::{
 use tepui_driver_machine::{Instant, Now, Timestamp};
 use tokio::time;
 
-/// A clock, from when it was started.
+/// A clock whose monotonic time starts at zero when it is created.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SchedulerClock(time::Instant);
 
@@ -25,7 +25,7 @@ impl SchedulerClock {
         }
     }
 
-    /// Waits until then, or for ever.
+    /// Sleeps until `deadline`, or forever if it is `None`.
     pub fn sleep_until(&self, deadline: Option<Instant>) -> impl Future<Output = ()> + use<> {
         let deadline = deadline.map(|it| self.0 + (it - Instant::ZERO));
         async move {

@@ -1,11 +1,11 @@
-//! What a scheduler's process has done, for its metrics.
+//! Counters of a scheduler process's activity, for its metrics.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
-/// Only ever rises.
+/// A monotonically increasing counter.
 #[derive(Debug, Default)]
 pub(crate) struct AtomicCounter(AtomicU64);
 
@@ -14,7 +14,7 @@ impl AtomicCounter {
         self.0.fetch_add(amount as u64, Relaxed);
     }
 
-    /// In microseconds.
+    /// Adds a duration, in microseconds.
     pub fn add_duration(&self, amount: Duration) {
         let amount = u64::try_from(amount.as_micros()).unwrap_or(u64::MAX);
         self.0.fetch_add(amount, Relaxed);
@@ -28,7 +28,7 @@ macro_rules! counters {
             $(pub $name: AtomicCounter,)*
         }
 
-        /// What was done since the process was started.
+        /// The counters' totals since the process started.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct CounterSnapshot {
             $($(#[$doc])* pub $name: u64,)*
@@ -43,18 +43,18 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Steps of the machine.
+    /// Steps of the state machine.
     steps,
-    /// Microseconds that they took.
+    /// Total time spent in steps, in microseconds.
     busy_us,
-    /// Commits in the state service.
+    /// Commits sent to the state service.
     commits,
-    /// Rows that were written or removed by them.
+    /// Records written or removed by those commits.
     rows,
-    /// Calls to the masters.
+    /// Calls sent to the masters.
     calls,
-    /// Offers that came.
+    /// Offers received.
     offers,
-    /// Statuses that came.
+    /// Status updates received.
     statuses,
 }

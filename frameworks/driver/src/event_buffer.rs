@@ -1,7 +1,8 @@
-//! The last notes of a leadership, for those who follow them at their own pace.
+//! A ring buffer of the leader term's most recent events, which subscribers read at their own pace.
 //!
-//! A ring holds them, and each follower has its place in it. Who is so slow that the ring has gone
-//! round is left behind: its stream ends. Who comes again can say what it has seen last.
+//! Each subscriber has its own position in the ring. If a subscriber is so slow that its next event
+//! is overwritten, its stream ends. A client that reconnects can resume from the last event ID it
+//! received.
 
 use std::{
     collections::VecDeque,
@@ -11,26 +12,25 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Notes that are kept.
 const MAX_BUFFERED_EVENTS: usize = 8192;
 
-/// Names a note: those of a later leadership have a higher term.
+/// Identifies an event. Events of a later leader term have a higher `term`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventId {
-    /// Rises with each leadership.
+    /// The leader term, which increases with every election.
     pub term: u64,
-    /// From 0 in each term.
+    /// The sequence number, starting at 0 in each term.
     pub number: u64,
 }
 
 impl fmt::Display for EventId {
-    /// `7-42`, without a blank: for `Last-Event-ID`.
+    /// Formats the ID as `7-42`, without spaces, for use in `Last-Event-ID`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.term, self.number)
     }
 }
 
-/// A text that names no note.
+/// A string that is not a valid event ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid event ID {0:?}: expected TERM-NUMBER, such as 7-42")]
 pub struct InvalidEventId(String);
@@ -47,13 +47,13 @@ impl FromStr for EventId {
     }
 }
 
-/// The notes of one leadership.
+/// The buffered events of one leader term.
 #[derive(Debug)]
 struct EventRing<N> {
-    /// The number of the first one that is kept.
+    /// The sequence number of the oldest buffered event.
     first_number: u64,
     events: VecDeque<Arc<N>>,
-    /// No more come.
+    /// Whether the term has ended, so that no more events follow.
     is_closed: bool,
 }
 
@@ -65,16 +65,16 @@ struct TermEvents<N> {
 }
 
 impl<N> TermEvents<N> {
-    /// Never held while something is waited for.
+    /// Locks the ring. The guard must not be held across an `await`.
     fn ring(&self) -> MutexGuard<'_, EventRing<N>> {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Where notes are put.
+/// Publishes events to the subscribers of the current leader term.
 #[derive(Debug)]
 pub(crate) struct EventBuffer<N> {
-    /// `None`: this process does not lead.
+    /// `None` while this process is not the leader.
     current_term: Mutex<Option<Arc<TermEvents<N>>>>,
 }
 
@@ -85,14 +85,15 @@ impl<N> EventBuffer<N> {
         }
     }
 
-    /// Never held while something is waited for.
+    /// Locks the current term. The guard must not be held across an `await`.
     fn current_term(&self) -> MutexGuard<'_, Option<Arc<TermEvents<N>>>> {
         self.current_term
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A leadership begins, or ends: those who follow the last one come to their end when they have read all of it.
+    /// Starts a new leader term, or none. Streams of the previous term end once its remaining
+    /// events are read.
     pub fn set_term(&self, term: Option<u64>) {
         let next = term.map(|term| {
             Arc::new(TermEvents {
@@ -130,7 +131,7 @@ impl<N> EventBuffer<N> {
     }
 }
 
-/// Somebody who follows the notes of this leadership.
+/// A subscriber to the events of one leader term.
 #[derive(Debug)]
 pub struct EventSubscriber<N> {
     term_events: Arc<TermEvents<N>>,
@@ -138,8 +139,8 @@ pub struct EventSubscriber<N> {
 }
 
 impl<N> EventSubscriber<N> {
-    /// From what comes next on, or with everything that is known after the one named; `None` when this
-    /// process does not lead.
+    /// Subscribes to new events or, given `after`, to all buffered events after that ID. Returns
+    /// `None` if this process is not the leader.
     pub(crate) fn new(
         buffer: &EventBuffer<N>,
         after: Option<EventId>,
@@ -151,7 +152,7 @@ impl<N> EventSubscriber<N> {
             Some(after) if after.term == term_events.term => {
                 ring.first_number.max(after.number.saturating_add(1))
             }
-            // All of this leadership is new to those who have seen another one.
+            // The ID is from another term, so all of this term's events are new to the client.
             Some(_) => ring.first_number,
         };
         drop(ring);
@@ -161,12 +162,13 @@ impl<N> EventSubscriber<N> {
         })
     }
 
-    /// The next one; `None` at the end of the leadership, or when too many were missed. Cancel safe.
+    /// Returns the next event, or `None` if the term has ended or the subscriber has fallen too far
+    /// behind. Cancel safe.
     pub async fn next(&mut self) -> Option<(EventId, Arc<N>)> {
         loop {
             let changed = self.term_events.changed.notified();
             tokio::pin!(changed);
-            // What comes from here on wakes it up.
+            // Register before checking the ring, so that no notification is missed.
             changed.as_mut().enable();
             {
                 let ring = self.term_events.ring();

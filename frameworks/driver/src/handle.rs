@@ -1,4 +1,4 @@
-//! What doors see of a scheduler: who leads, what there is, and the way to ask for more.
+//! The handle through which HTTP handlers find the leader, read the view and submit commands.
 
 use crate::{
     SendScheduler,
@@ -11,41 +11,43 @@ use std::{fmt, sync::Arc, time::Duration};
 use tepui_driver_machine::{Scheduler, StorageLimitError, wire};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-/// Asks that may wait for the machine; more wait at their doors.
+/// Maximum number of commands queued for the state machine. Further requests wait in their
+/// handlers.
 const COMMAND_QUEUE_CAPACITY: usize = 256;
 
-/// An ask and where its reply goes.
+/// A command and the channel for its reply.
 pub(crate) type QueuedCommand<S> = (
     <S as Scheduler>::Command,
     oneshot::Sender<Result<<S as Scheduler>::Reply, StorageLimitError>>,
 );
 
-/// Who leads, as this process sees it.
+/// Where the leader is, as far as this process knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaderLocation {
-    /// This process, and its machine answers.
+    /// This process is the leader, and its state machine is accepting commands.
     Local,
-    /// Another one.
+    /// Another process is the leader.
     Remote(LeaderRecord),
-    /// Nobody who would answer, at the moment.
+    /// No leader is ready to serve requests.
     NoLeader,
 }
 
-/// What this process knows of the leadership.
+/// This process's knowledge of the leader election.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LeaderStatus {
-    /// Another process that leads, or has led: its token and its row.
+    /// The fencing token and record of another process that is or was the leader.
     pub other_leader: Option<(u64, LeaderRecord)>,
-    /// The last token that this process was elected with.
+    /// The fencing token of this process's most recent leader term.
     pub own_token: Option<u64>,
-    /// Its machine answers.
+    /// Whether this process's state machine is accepting commands.
     pub is_serving: bool,
 }
 
 impl LeaderStatus {
     pub fn leader_location(&self) -> LeaderLocation {
         match &self.other_leader {
-            // What is seen of the others comes later than one's own election.
+            // Compare tokens: the watch may still show the old leader after this process is
+            // elected.
             Some((token, leader)) if self.own_token.is_none_or(|own_token| own_token < *token) => {
                 LeaderLocation::Remote(leader.clone())
             }
@@ -55,24 +57,24 @@ impl LeaderStatus {
     }
 }
 
-/// What the leadership's thread shares with the doors.
+/// State shared between the scheduler thread and the HTTP handlers.
 #[derive(Debug)]
 pub(crate) struct SharedState<S: Scheduler> {
-    /// What this process writes into the leader's row.
+    /// The leader record that this process writes when it is elected.
     pub own_record: LeaderRecord,
     pub leader_status: watch::Sender<LeaderStatus>,
     pub view: watch::Sender<Option<S::View>>,
-    /// The master that has taken the framework in.
+    /// The master that accepted the framework's subscription.
     pub master: watch::Sender<Option<wire::MasterInfo>>,
     pub counters: RuntimeCounters,
-    /// The way to the machine, while there is one.
+    /// The state machine's command queue, during a leader term.
     pub command_sender: watch::Sender<Option<mpsc::Sender<QueuedCommand<S>>>>,
     pub events: Arc<EventBuffer<S::Event>>,
-    /// This process is to make way for another one.
+    /// Asks this process to step down as leader.
     pub resign: Notify,
-    /// This process ends.
+    /// Set when the process is shutting down.
     pub stop: watch::Sender<bool>,
-    /// The leadership's thread has ended.
+    /// Set when the scheduler thread has exited.
     pub stopped: watch::Sender<bool>,
 }
 
@@ -92,7 +94,7 @@ impl<S: Scheduler> SharedState<S> {
         }
     }
 
-    /// The machine of this leadership answers from now on.
+    /// Starts serving a leader term and returns its command queue.
     pub fn begin_term(&self, token: u64) -> mpsc::Receiver<QueuedCommand<S>> {
         let (sender, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         self.events.set_term(Some(token));
@@ -101,7 +103,7 @@ impl<S: Scheduler> SharedState<S> {
         receiver
     }
 
-    /// It does not any more. What readers saw last stays.
+    /// Stops serving the leader term. The last view stays readable.
     pub fn end_term(&self) {
         self.leader_status.send_modify(|it| it.is_serving = false);
         self.command_sender.send_replace(None);
@@ -109,25 +111,25 @@ impl<S: Scheduler> SharedState<S> {
     }
 
     pub async fn wait_for_stop(&self) {
-        // The sender lives as long as this.
+        // Cannot fail, since `self` owns the sender.
         let _ = self.stop.subscribe().wait_for(|it| *it).await;
     }
 }
 
-/// Why an ask has no reply.
+/// Why a command got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// The leadership ended, or there was none, before the reply was known. What was asked for was done, or
-    /// will never be.
+    /// This process was not the leader, or lost leadership before the reply was known. The command
+    /// was either applied or never will be.
     #[error("the leader changed before the result of the request was known")]
     LeadershipLost,
-    /// It cannot be stored, and nothing of it was done.
+    /// The command's writes exceed a storage limit, and none of it was applied.
     #[error(transparent)]
     StorageLimit(#[from] StorageLimitError),
 }
 
 impl CommandError {
-    /// What clients are told in one number.
+    /// Returns the HTTP status code for this error.
     pub fn status(&self) -> StatusCode {
         match self {
             CommandError::LeadershipLost => StatusCode::SERVICE_UNAVAILABLE,
@@ -139,7 +141,7 @@ impl CommandError {
     }
 }
 
-/// A scheduler that runs in this process, or takes part in its elections. Cheap to clone.
+/// A handle to the scheduler in this process, whether it is leader or follower. Cheap to clone.
 pub struct SchedulerHandle<S: Scheduler>(Arc<SharedState<S>>);
 
 impl<S: Scheduler> Clone for SchedulerHandle<S> {
@@ -161,12 +163,13 @@ impl<S: Scheduler> SchedulerHandle<S> {
         SchedulerHandle(shared)
     }
 
-    /// Who leads.
+    /// Returns where the leader is.
     pub fn leader_location(&self) -> LeaderLocation {
         self.0.leader_status.borrow().leader_location()
     }
 
-    /// Who leads, when somebody does; [`Place::Nowhere`] when nobody does for so long.
+    /// Waits until there is a leader. Returns [`LeaderLocation::NoLeader`] if there is none within
+    /// `timeout`.
     pub async fn wait_for_leader(&self, timeout: Duration) -> LeaderLocation {
         let mut status = self.0.leader_status.subscribe();
         let leader_known = status.wait_for(|it| it.leader_location() != LeaderLocation::NoLeader);
@@ -176,21 +179,21 @@ impl<S: Scheduler> SchedulerHandle<S> {
         }
     }
 
-    /// Waits until somebody else leads than `place` says, or nobody.
+    /// Waits until the leader differs from `location`, which includes there being none.
     pub async fn wait_for_leader_change(&self, location: &LeaderLocation) {
         let mut status = self.0.leader_status.subscribe();
-        // The sender lives as long as this.
+        // Cannot fail, since `self` owns the sender.
         let _ = status
             .wait_for(|it| it.leader_location() != *location)
             .await;
     }
 
-    /// This process, as the others know it when it leads.
+    /// Returns the leader record that this process writes when it is elected.
     pub(crate) fn own_record(&self) -> &LeaderRecord {
         &self.0.own_record
     }
 
-    /// The URL of the leader, be it this process or another one.
+    /// Returns the leader's URL, whether the leader is this process or another.
     pub fn leader_url(&self) -> Option<String> {
         match self.leader_location() {
             LeaderLocation::Local => Some(self.0.own_record.url.clone()),
@@ -199,45 +202,47 @@ impl<S: Scheduler> SchedulerHandle<S> {
         }
     }
 
-    /// What is stored, and what the machine knows beside it; `None` before the first leadership of this
-    /// process. After a leadership it shows how things were. Waits for nobody.
+    /// Returns the latest view of the stored and in-memory state, without blocking. It is `None`
+    /// before this process's first leader term, and stale after a term has ended.
     pub fn view(&self) -> Option<S::View> {
         self.0.view.borrow().clone()
     }
 
-    /// The same, for who wants to know when it changes.
+    /// Returns a receiver that is notified whenever the view changes.
     pub fn watch_view(&self) -> watch::Receiver<Option<S::View>> {
         self.0.view.subscribe()
     }
 
-    /// The master that the framework is subscribed at, or was last.
+    /// Returns the master that the framework is, or was last, subscribed to.
     pub fn master(&self) -> Option<wire::MasterInfo> {
         self.0.master.borrow().clone()
     }
 
-    /// What was done since the process was started.
+    /// Returns the counters' totals since the process started.
     pub fn counters(&self) -> CounterSnapshot {
         self.0.counters.read()
     }
 
-    /// What happens from now on, or everything that is known after the note named; `None` when this
-    /// process does not lead.
+    /// Subscribes to new events or, given `after`, to all buffered events after that ID. Returns
+    /// `None` if this process is not the leader.
     pub fn subscribe_events(&self, after: Option<EventId>) -> Option<EventSubscriber<S::Event>> {
         EventSubscriber::new(&self.0.events, after)
     }
 
-    /// Makes way for another process, or for itself when there is none: at once, with nothing lost.
+    /// Steps down immediately, without losing data. Another process takes over, or this one is
+    /// reelected if there is no other.
     pub fn resign(&self) {
-        // Who does not lead any more must not remember it for the next time.
+        // `notify_waiters` stores no permit, so calling this on a follower does not end a later
+        // term.
         self.0.resign.notify_waiters();
     }
 }
 
 impl<S: SendScheduler> SchedulerHandle<S> {
-    /// Asks the machine, and waits until what it decides is stored.
+    /// Submits a command to the state machine and returns the reply once its writes are durable.
     ///
     /// # Errors
-    /// This process does not lead, or has ceased to; or it cannot be stored.
+    /// This process is not the leader or lost leadership, or the writes exceed a storage limit.
     pub async fn execute(&self, command: S::Command) -> Result<S::Reply, CommandError> {
         let command_sender = self.0.command_sender.borrow().clone();
         let (reply_sender, receiver) = oneshot::channel();
@@ -249,7 +254,8 @@ impl<S: SendScheduler> SchedulerHandle<S> {
         Ok(receiver.await.map_err(|_| CommandError::LeadershipLost)??)
     }
 
-    /// Ends this process' part: a leader resigns first. The tasks run on.
+    /// Stops the scheduler in this process, resigning first if it is the leader. Tasks keep
+    /// running.
     pub async fn stop(&self) {
         self.0.stop.send_replace(true);
         let mut stopped = self.0.stopped.subscribe();

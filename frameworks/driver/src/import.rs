@@ -1,4 +1,5 @@
-//! What the commands `import` share: how both sides are asked, and whether somebody agrees to the plan.
+//! Shared code of the `import` commands: HTTP clients for the source and target schedulers, and the
+//! confirmation prompt.
 
 use anyhow::{Context as _, Result, bail};
 use clap::Parser;
@@ -13,10 +14,10 @@ use std::{
 };
 use tepui_operator_api::{Api, Error, StatusCode, Tls, text};
 
-/// How long one may think.
+/// Timeout of each request to the source or target scheduler.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Who asks, and who may answer.
+/// Authentication and TLS flags for the source and target schedulers.
 #[derive(Debug, clap::Args)]
 pub struct ImportAuthArgs {
     /// File with USER:PASSWORD for the source scheduler
@@ -35,10 +36,10 @@ pub struct ImportAuthArgs {
 }
 
 impl ImportAuthArgs {
-    /// The old one and the new one, by their URLs.
+    /// Creates the clients for the source and target schedulers from their URLs.
     ///
     /// # Errors
-    /// A URL or a file cannot be used.
+    /// A URL is invalid, or a file cannot be read.
     pub fn create_clients(&self, from: &str, to: &str) -> Result<(ImportClient, ImportClient)> {
         let tls = self.tls_ca_file.clone().map(Tls::new);
         let source = ImportClient::new(from, self.from_credentials.as_deref(), tls.as_ref())?;
@@ -47,8 +48,8 @@ impl ImportAuthArgs {
     }
 }
 
-/// Runs a command with what follows its `name` on the command line. It fails when `import` says that something could not
-/// be taken.
+/// Runs an import command with the arguments that follow `name` on the command line. Exits with a
+/// failure if `import` fails or returns `false`, which means that some items could not be imported.
 pub async fn run<O: Parser>(
     name: &str,
     arguments: impl Iterator<Item = String>,
@@ -57,7 +58,7 @@ pub async fn run<O: Parser>(
     let options = match O::try_parse_from(std::iter::once(name.to_owned()).chain(arguments)) {
         Ok(options) => options,
         Err(error) => {
-            // Who reads may have gone.
+            // Ignore write errors: the pipe may be closed.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -72,17 +73,18 @@ pub async fn run<O: Parser>(
     }
 }
 
-/// Prints a part of an answer.
+/// Writes `text` to stdout and flushes it.
 pub fn print_stdout(text: &str) {
-    // Who reads may have gone.
+    // Ignore write errors: the pipe may be closed.
     let _ = io::stdout().write_all(text.as_bytes());
     let _ = io::stdout().flush();
 }
 
-/// Whether somebody wants the plan to be done that was shown.
+/// Asks the user to confirm the printed plan, unless `yes` is set. Returns `false` without asking
+/// if stdin is not a terminal.
 ///
 /// # Errors
-/// The answer cannot be read.
+/// Reading from stdin fails.
 pub fn confirm(yes: bool) -> Result<bool> {
     if yes {
         return Ok(true);
@@ -101,29 +103,30 @@ pub fn confirm(yes: bool) -> Result<bool> {
     Ok(confirmed)
 }
 
-/// One of the two, by its URL: who is taken from, or who takes.
+/// An HTTP client for the source or the target scheduler of an import.
 #[derive(Debug)]
 pub struct ImportClient {
     api: Api,
-    /// Without an account.
+    /// The base URL, without credentials.
     pub url: String,
 }
 
-/// It says that it has not done it, and why.
+/// The scheduler rejected a request without applying it. Holds the reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct RequestRejected(pub String);
 
-/// What may be printed of a URL.
+/// Returns the part of a URL after any credentials, which is safe to print.
 fn strip_credentials(url: &str) -> &str {
     url.rsplit_once('@').map_or(url, |it| it.1)
 }
 
 impl ImportClient {
-    /// `account` is a file with one, for who does not want it in the URL.
+    /// Creates a client for `url`. `credentials` names a file that is used instead of credentials
+    /// in the URL.
     ///
     /// # Errors
-    /// The URL or a file cannot be used.
+    /// The URL is invalid, or a file cannot be read.
     pub fn new(url: &str, credentials: Option<&Path>, tls: Option<&Tls>) -> Result<ImportClient> {
         let full_url = match url.contains("://") {
             true => url.to_owned(),
@@ -140,9 +143,9 @@ impl ImportClient {
             Some((credentials, host)) => (Some(split_credentials(credentials).map(decode)), host),
             None => (None, authority.as_str()),
         };
-        // Behind a proxy it may have a path.
+        // Keep the path, since the scheduler may be behind a reverse proxy.
         let host = format!("{host}{}", uri.path().trim_end_matches('/'));
-        // A large one takes its time.
+        // A scheduler with many definitions can be slow to respond.
         let mut api = Api::new([host.clone()])?.read_timeout(REQUEST_TIMEOUT)?;
         let scheme = uri.scheme_str().unwrap_or("http");
         match (scheme, tls) {
@@ -169,10 +172,10 @@ impl ImportClient {
         })
     }
 
-    /// The answer to a request; null where there is nothing to say.
+    /// Sends a request and returns the JSON response, or null if the body is empty.
     ///
     /// # Errors
-    /// What it says, or why it says nothing.
+    /// Returns the scheduler's error message, or the connection error.
     pub async fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
         let result = self.api.request(method, path, &[], body).await;
         result.map_err(|error| match error {
@@ -208,16 +211,16 @@ impl ImportClient {
         })
     }
 
-    /// What is at a path.
+    /// Sends a GET request.
     ///
     /// # Errors
-    /// As [`Side::ask`].
+    /// See [`ImportClient::request`].
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.request("GET", path, &Value::Null).await
     }
 }
 
-/// Of `USER:PASSWORD`, or with a space between them.
+/// Splits `USER:PASSWORD` or `USER PASSWORD`.
 fn split_credentials(credentials: &str) -> [&str; 2] {
     let (principal, secret) = credentials
         .split_once([':', ' '])
@@ -225,7 +228,7 @@ fn split_credentials(credentials: &str) -> [&str; 2] {
     [principal, secret]
 }
 
-/// An account in a file.
+/// Returns the first non-empty line of a credentials file.
 fn read_credentials_file(file: &Path) -> Result<String> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let first = text.lines().map(str::trim).find(|it| !it.is_empty());
@@ -242,12 +245,13 @@ fn json_array<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value[key].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Whether a refusal says that nothing was changed: one for lack of room does, too.
+/// Returns whether a status guarantees that nothing was changed: any 4xx, or 507 for an exceeded
+/// quota.
 fn is_definite_rejection(status: StatusCode) -> bool {
     status.is_client_error() || status == StatusCode::INSUFFICIENT_STORAGE
 }
 
-/// `{"message", "details": [{"path", "errors"}]}` in a line.
+/// Formats an error body of the form `{"message", "details": [{"path", "errors"}]}` as one line.
 fn format_error_body(status: StatusCode, body: &str) -> String {
     let body: Value = serde_json::from_str(body).unwrap_or_else(|_| Value::from(body));
     let mut reasons = Vec::new();

@@ -1,15 +1,15 @@
-//! Names in the state service.
+//! The names of a scheduler's variables in the state service.
 
-/// Where a scheduler has its rows.
+/// The state service keys of one scheduler.
 #[derive(Debug, Clone)]
 pub(crate) struct StateKeys {
-    /// Who leads, under its lease: a [`Leader`](crate::Leader).
+    /// The [`LeaderRecord`](crate::LeaderRecord), which is held under the leader's lease.
     pub leader: String,
-    /// The framework's id.
+    /// The framework ID.
     pub framework_id: String,
-    /// The format version of the rows.
+    /// The format version of the records.
     pub format: String,
-    /// Before the names of the machine's rows.
+    /// The prefix of the state machine's records.
     pub records_prefix: String,
 }
 

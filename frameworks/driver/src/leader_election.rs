@@ -1,4 +1,5 @@
-//! Standing, leading, making way, and standing again.
+//! Leader election: campaigns for the leader lease, runs the leader term, and campaigns again when
+//! the term ends.
 
 use crate::{
     LEADER_LEASE_TTL, RuntimeOptions, SendScheduler,
@@ -15,14 +16,15 @@ use tepui_scheduler_api::{
 };
 use tokio::sync::watch;
 
-/// After something that will not be right at once.
+/// Delay before campaigning again after an error that is unlikely to clear quickly.
 const ERROR_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Who has made way stands again after this time, if nobody else does.
+/// Delay before a process that resigned campaigns again, so that another one can win.
 const REJOIN_DELAY: Duration = Duration::from_millis(300);
-/// For a leader's last word.
+/// Timeout for releasing the leader lease.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Begins the thread of the machine: its long steps delay nobody but its clients.
+/// Starts the scheduler thread. The state machine has its own thread, so that a slow step delays
+/// only the clients that wait for it.
 pub(crate) fn start<S: SendScheduler>(
     options: RuntimeOptions<S::Settings>,
     state: State,
@@ -44,13 +46,14 @@ pub(crate) fn start<S: SendScheduler>(
     thread.spawn(run).map(drop)
 }
 
-/// From the start of the process to its end.
+/// The election loop, which runs for the lifetime of the process.
 struct ElectionLoop<S: SendScheduler> {
     options: RuntimeOptions<S::Settings>,
     keys: StateKeys,
     state: State,
     shared: Arc<SharedState<S>>,
-    /// The token of a leader that has ended: its place can be taken before its lease is over.
+    /// The fencing token of a leader that is known to be gone. Its record can be taken over before
+    /// its lease expires.
     dead_leader_token: watch::Sender<Option<u64>>,
 }
 
@@ -74,12 +77,13 @@ impl<S: SendScheduler> ElectionLoop<S> {
         watcher.abort();
     }
 
-    /// Waits for the leadership; `None` when somebody else was faster.
+    /// Waits until this process is elected. Returns `None` if another process won the takeover from
+    /// a dead leader.
     async fn campaign(&self) -> Result<Option<Elected>> {
         let (state, name) = (&self.state, &self.keys.leader);
         let record = || self.shared.own_record.encode();
         let leader_died = async {
-            // The sender lives as long as this.
+            // Cannot fail, since `self` owns the sender.
             let _ = self
                 .dead_leader_token
                 .subscribe()
@@ -95,14 +99,15 @@ impl<S: SendScheduler> ElectionLoop<S> {
         }
     }
 
-    /// Waits for the leadership and leads; for how long not to stand again, or `None` at the end.
+    /// Campaigns and, if elected, runs one leader term. Returns the delay before the next campaign,
+    /// or `None` on shutdown.
     async fn run_term(&self) -> Option<Duration> {
         let marker = tokio::select! {
             marker = self.state.get(&self.keys.format) => marker,
             () = self.shared.wait_for_stop() => return None,
         };
-        // A process that cannot read the rows stays out of the election, so it writes nothing. If the
-        // marker could not be fetched, the check after the election decides.
+        // A process that cannot read the records stays out of the election, so it writes nothing.
+        // If the marker could not be fetched, the check after the election decides.
         if let Ok(Some(marker)) = marker
             && let Err(error) = format::check(Some(&marker.value), S::FORMAT_VERSION)
         {
@@ -145,7 +150,7 @@ impl<S: SendScheduler> ElectionLoop<S> {
             }
             TermEnd::Lost(reason) => {
                 tracing::warn!(reason, "lost leadership");
-                // Its row may be there still.
+                // This process's leader record may still exist, so allow an immediate takeover.
                 self.dead_leader_token.send_replace(Some(token));
                 Some(Duration::ZERO)
             }
@@ -174,7 +179,7 @@ impl<S: SendScheduler> ElectionLoop<S> {
 }
 
 async fn resign(elected: Elected) {
-    // Otherwise it ends with its lease.
+    // If this fails, the term ends when the lease expires.
     if let Ok(Err(error)) = tokio::time::timeout(RESIGN_TIMEOUT, elected.resign()).await {
         tracing::debug!(%error, "failed to release the leader lease");
     }

@@ -1,4 +1,5 @@
-//! One leadership: the machine between the state service, the masters and the doors.
+//! The event loop of one leader term. It connects the state machine to the state service, the Mesos
+//! session and the HTTP handlers.
 
 use crate::{
     RuntimeOptions, SendScheduler,
@@ -25,24 +26,25 @@ use tepui_scheduler_api::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// Why a leadership is over.
+/// Why a leader term ended.
 #[derive(Debug)]
 pub(crate) enum TermEnd {
-    /// Somebody else leads.
+    /// Another process has become leader.
     Deposed,
-    /// Somebody else may lead.
+    /// Leadership could not be confirmed, so another process may have become leader.
     Lost(String),
-    /// This process cannot lead: another one may.
+    /// This process cannot act as leader, but another one might.
     Failed(String),
-    /// What was asked for last cannot be stored: the machine has to be born again, and nothing else has changed.
+    /// The last command could not be stored. The state machine must be recovered from the stored
+    /// records, which are unaffected.
     Poisoned(StorageLimitError),
-    /// It was asked to make way.
+    /// This process was asked to resign.
     Resigned,
-    /// The process ends.
+    /// The process is shutting down.
     Stopped,
 }
 
-/// Who may write, and where.
+/// Writes to the state service under one leader term's fencing token.
 #[derive(Clone)]
 pub(crate) struct FencedWriter {
     pub state: State,
@@ -58,14 +60,13 @@ struct LeaderLoop<S: SendScheduler> {
     commands: mpsc::Receiver<QueuedCommand<S>>,
     reply_senders: BTreeMap<RequestId, oneshot::Sender<Result<S::Reply, StorageLimitError>>>,
     last_request_id: u64,
-    /// The commit under way.
     in_flight_commit: Option<CommitFuture>,
     session: MasterSession,
 }
 
 type CommitFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-/// What a reign waits for.
+/// An event that wakes the leader loop.
 enum LoopEvent<S: SendScheduler> {
     CommitFinished(Result<()>),
     Command(QueuedCommand<S>),
@@ -73,7 +74,7 @@ enum LoopEvent<S: SendScheduler> {
     Tick,
 }
 
-/// Leads until the end.
+/// Runs one leader term and returns why it ended.
 pub(crate) async fn run<S: SendScheduler>(
     options: &RuntimeOptions<S::Settings>,
     keys: &StateKeys,
@@ -95,7 +96,7 @@ pub(crate) async fn run<S: SendScheduler>(
     let deposed = async {
         let mut status = shared.leader_status.subscribe();
         let is_newer = |it: &(u64, LeaderRecord)| it.0 > elected.token();
-        // The sender lives as long as this.
+        // Cannot fail, since `shared` owns the sender.
         let _ = status
             .wait_for(|it| it.other_leader.as_ref().is_some_and(is_newer))
             .await;
@@ -145,7 +146,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
         }
         let session = MasterSession::new(options, writer.clone(), framework_id).await;
         let session = session.map_err(commit_error_to_term_end)?;
-        // Who waits for a leader reads at once when there is one, and must not find nothing.
+        // Publish the view first: requests that wait for a leader read it as soon as the term
+        // begins.
         if let Some(view) = output.effects.view.take() {
             shared.view.send_replace(Some(view));
         }
@@ -180,7 +182,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
     }
 
     async fn next_event(&mut self) -> LoopEvent<S> {
-        // Behind what waits to be stored or said, others wait at their doors and in their sockets.
+        // Backpressure: while the journal or the call queue is full, commands wait in their
+        // handlers and events wait in the socket.
         let is_full = self.journal.is_full();
         let accepts_input = !is_full && !self.session.is_full();
         let deadline = self.journal.next_deadline();
@@ -195,7 +198,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
             result = committed => LoopEvent::CommitFinished(result),
             session_event = self.session.next_event(accepts_input, framework_info) => LoopEvent::Session(session_event),
             Some(command) = self.commands.recv(), if accepts_input => LoopEvent::Command(command),
-            // A full journal has a commit under way, and its end comes first.
+            // A full journal has a commit in flight, whose completion is handled first.
             () = self.clock.sleep_until(deadline), if !is_full => LoopEvent::Tick,
         }
     }
@@ -258,14 +261,14 @@ impl<S: SendScheduler> LeaderLoop<S> {
             events,
             view,
         } = output.effects;
-        // Whoever is answered finds what was done.
+        // Publish the view before replying, so that clients read their own writes.
         if let Some(view) = view {
             self.shared.view.send_replace(Some(view));
         }
         self.shared.events.publish(events);
         for (request_id, replies) in replies {
             if let Some(reply_sender) = self.reply_senders.remove(&request_id) {
-                // It may have gone.
+                // The client may have disconnected.
                 let _ = reply_sender.send(Ok(replies));
             }
         }
@@ -284,14 +287,14 @@ impl<S: SendScheduler> LeaderLoop<S> {
             return Ok(());
         };
         if let Some(reply_sender) = self.reply_senders.remove(&request_id) {
-            // It may have gone.
+            // The client may have disconnected.
             let _ = reply_sender.send(Err(error.clone()));
         }
         Err(TermEnd::Poisoned(error))
     }
 }
 
-/// A step that panics is a fault of the machine; nothing of it has left.
+/// Runs a step and ends the term if it panics. None of that step's output has been sent or stored.
 fn catch_panic<T>(step: impl FnOnce() -> T) -> Result<T, TermEnd> {
     catch_unwind(AssertUnwindSafe(step)).map_err(|_| {
         let reason = "the scheduler's state machine panicked; this is a bug";
@@ -307,7 +310,7 @@ fn to_record(keys: &StateKeys, variable: Variable) -> StoredRecord {
     }
 }
 
-/// Writes all of it, if this leadership is still the last one.
+/// Stores the writes atomically, provided that this leader term is still current.
 async fn commit_writes(writer: FencedWriter, writes: Vec<RecordWrite>) -> Result<()> {
     let prefix = &writer.keys.records_prefix;
     let commit = writes
@@ -320,15 +323,16 @@ async fn commit_writes(writer: FencedWriter, writes: Vec<RecordWrite>) -> Result
 }
 
 impl FencedWriter {
-    /// Something to write that holds only for this leadership.
+    /// Starts a commit that succeeds only while this leader term is current.
     pub fn new_commit(&self) -> Commit {
         Commit::new().expect(&self.keys.leader, Expect::Version(self.token))
     }
 
-    /// Stores it.
+    /// Submits a commit.
     ///
     /// # Errors
-    /// Also when somebody else leads: [`Error::Closed`].
+    /// Returns [`Error::Closed`] if another process has become leader, or the state service's
+    /// error.
     pub async fn write(&self, commit: Commit) -> Result<()> {
         match self.state.commit(commit).await? {
             Committed::Done(_) => Ok(()),
@@ -340,7 +344,7 @@ impl FencedWriter {
 fn commit_error_to_term_end(error: Error) -> TermEnd {
     match error {
         Error::Closed => TermEnd::Deposed,
-        // The quota, or a right that is missing.
+        // The quota is exceeded, or a permission is missing.
         Error::Rejected { .. } => {
             TermEnd::Failed(format!("the masters rejected a commit: {error}"))
         }

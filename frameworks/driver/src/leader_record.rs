@@ -1,10 +1,12 @@
-//! What a leader writes into its row in the state service, for the other processes of its scheduler.
+//! The leader record, which the leader stores in the state service for the scheduler's other
+//! processes.
 
 use std::fmt;
 use subtle::ConstantTimeEq as _;
 
-/// Where a process is reached, and a word that it made up at its start. Nobody but this scheduler reads its
-/// rows: who says the word to the leader is one of its processes.
+/// A process's URL and a random secret that it generates at startup. Only this scheduler reads its
+/// state variables, so presenting the secret proves to the leader that a request comes from one of
+/// the scheduler's processes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LeaderRecord {
     pub(crate) url: String,
@@ -12,7 +14,7 @@ pub struct LeaderRecord {
 }
 
 impl LeaderRecord {
-    /// This process, in case that it leads.
+    /// Creates this process's record, with a new secret.
     pub(crate) fn new(url: &str) -> LeaderRecord {
         let secret: [u8; 32] = rand::random();
         LeaderRecord {
@@ -21,12 +23,12 @@ impl LeaderRecord {
         }
     }
 
-    /// What is stored of it.
+    /// Encodes the record as `URL SECRET`.
     pub(crate) fn encode(&self) -> String {
         format!("{} {}", self.url, self.secret)
     }
 
-    /// A row that was stored.
+    /// Decodes a stored record.
     pub(crate) fn decode(value: &[u8]) -> Option<LeaderRecord> {
         let (url, secret) = std::str::from_utf8(value).ok()?.split_once(' ')?;
         Some(LeaderRecord {
@@ -35,12 +37,12 @@ impl LeaderRecord {
         })
     }
 
-    /// What proves to it that somebody belongs to its scheduler.
+    /// Returns the secret with which followers authenticate to this leader.
     pub(crate) fn secret(&self) -> &str {
         &self.secret
     }
 
-    /// Whether this is the word, in the same time for every wrong one.
+    /// Returns whether `secret` is this leader's secret, comparing in constant time.
     pub(crate) fn matches_secret(&self, secret: &str) -> bool {
         self.secret.as_bytes().ct_eq(secret.as_bytes()).into()
     }

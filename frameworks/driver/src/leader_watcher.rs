@@ -1,9 +1,10 @@
-//! Watching who leads, and making way for the next one when a leader has died.
+//! Watches the leader record and detects the leader's exit, for fast failover.
 //!
-//! A leader's lease outlives it for some seconds. But a process that ends closes its connections, and
-//! then nobody listens at its port: so each of the others holds a connection to the leader, and when that
-//! breaks and cannot be opened again, its place is vacant. Should the leader live all the same, it can store
-//! nothing once somebody else has taken it, and knows soon.
+//! A leader's lease outlives its process by several seconds, but the process's connections and port
+//! close immediately. Each follower therefore holds a TCP connection to the leader. When that
+//! connection breaks and a new one is refused, the follower takes over without waiting for the
+//! lease to expire. If the old leader is in fact alive, its writes are fenced off once another
+//! process has taken over, and it soon steps down.
 
 use crate::{handle::LeaderStatus, keys::StateKeys, leader_record::LeaderRecord};
 use std::{io::ErrorKind, time::Duration};
@@ -16,32 +17,34 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// For a connection to the leader.
+/// Timeout for connecting to the leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two tries: at first, and when it goes on like that.
+/// The initial and the maximum delay between connection attempts.
 const RECONNECT_BACKOFF: (Duration, Duration) =
     (Duration::from_millis(10), Duration::from_millis(500));
-/// After the masters have refused to say who leads.
+/// Delay before the watch is restarted after the masters reject it.
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Follows the leader's row for as long as the process lives.
+/// Watches the leader record for the lifetime of the process.
 pub(crate) struct LeaderWatcher {
     state: State,
     keys: StateKeys,
     url: String,
     watch: Watch,
-    /// The watch has shown nothing yet: its first change shows everything.
+    /// Whether the watch has yet to deliver its first change, which is a full snapshot.
     awaits_snapshot: bool,
     status: watch::Sender<LeaderStatus>,
-    /// The token of a leader that has ended.
+    /// The fencing token of a leader that has exited.
     dead_leader_token: watch::Sender<Option<u64>>,
     exit_monitor: Option<AbortHandle>,
 }
 
 impl LeaderWatcher {
-    /// Looks who leads now. A row with the URL of this process is of an earlier life, since two cannot
-    /// listen at one port. That is believed this once: should it be wrong, two would depose each other
-    /// for ever.
+    /// Starts the watch and waits for the current leader record.
+    ///
+    /// A record with this process's URL must be from a previous process, since two cannot listen on
+    /// one port, so that leader is marked as dead. This is assumed only at startup: if it were
+    /// wrong, two processes would otherwise depose each other forever.
     pub async fn start(
         state: State,
         keys: StateKeys,
@@ -89,11 +92,12 @@ impl LeaderWatcher {
         }
     }
 
-    /// The leader's row, if the next change is one of it.
+    /// Waits for the next change. Returns `None` if it does not concern the leader record, and
+    /// `Some(None)` if there is no record.
     async fn next_change(&mut self) -> Option<Option<Variable>> {
         match self.watch.next().await {
             Ok(change) => {
-                // Others may begin with the same letters.
+                // The watch is by prefix, so it may include other variables.
                 let is_leader = |name: &String| *name == self.keys.leader;
                 let is_first = std::mem::take(&mut self.awaits_snapshot);
                 let is_removed = is_first || change.expunged.iter().any(is_leader);
@@ -130,12 +134,13 @@ impl LeaderWatcher {
     }
 }
 
-/// Holds a connection to a leader until its process has ended.
+/// Holds a connection to the leader, and returns once its process has exited.
 async fn wait_for_leader_exit(url: &str) {
     let Some((_, address)) = url.trim_end_matches('/').split_once("://") else {
         return std::future::pending().await;
     };
-    // Who was never reached may be behind a wall that refuses connections.
+    // A refused connection means an exit only after a successful one: a firewall may refuse all of
+    // them.
     let mut was_connected = false;
     let mut backoff = RECONNECT_BACKOFF.0;
     loop {
@@ -143,7 +148,8 @@ async fn wait_for_leader_exit(url: &str) {
             Ok(Ok(mut socket)) => {
                 was_connected = true;
                 let opened_at = Instant::now();
-                // It says nothing, and hears of the end alone: now and then the leader closes it.
+                // Send nothing and wait for the close. A live leader also closes idle connections
+                // from time to time.
                 let _ = socket.read(&mut [0]).await;
                 if opened_at.elapsed() > RECONNECT_BACKOFF.1 {
                     backoff = RECONNECT_BACKOFF.0;

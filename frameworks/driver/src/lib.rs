@@ -1,23 +1,27 @@
-//! What surrounds every scheduler of ours: its leadership, its rows in the masters' state service, its
-//! session with the masters, and its doors.
+//! The framework runtime: the I/O shell shared by the built-in schedulers (Marathon and Chronos).
+//! It provides leader election, persistence in the masters' state service, the Mesos session, and
+//! the HTTP API.
 //!
-//! [`start`] runs a [`Scheduler`] in this process. Of all processes that are started with the same folder one
-//! leads; the others pass on what they are asked ([`doors`]), and take over when it ends. [`process`] makes a
-//! binary of one.
+//! [`start`] runs a [`Scheduler`] in this process. Processes that are started with the same key
+//! prefix elect one leader. The followers forward requests to it ([`api`]) and take over when it
+//! fails. [`process`] turns a scheduler into a binary.
 //!
 //! ```text
-//!  doors ──ask──▶ ┌───────── reign ─────────┐ ──calls──▶ session ──▶ masters
-//!        ◀─reply─ │ Journal with the machine │ ◀─events─
-//!  views, notes ◀─└────────────┬────────────┘
-//!                              └── rows, one commit after the other ──▶ state service
+//!  HTTP API ──command──▶ ┌─────── leader loop ───────┐ ──calls──▶ session ──▶ masters
+//!           ◀───reply─── │ Journal and state machine │ ◀─events──
+//!  views, events ◀────── └─────────────┬─────────────┘
+//!                                      └── records, one commit at a time ──▶ state service
 //! ```
 //!
 //! # Invariants
-//! - Whatever is stored was decided by the leader of that moment: each commit depends on its row.
-//! - Nothing is said before it is stored; `tepui_driver_machine::Journal` sees to that.
-//! - The framework's id is stored before the masters hear of it.
-//! - Rows in a newer format version are never parsed or changed, and the framework does not subscribe.
-//! - Losing the leadership ends no process: the machine is thrown away, and the process stands again.
+//! - Only the current leader can write: every commit is conditional on the version of its leader
+//!   record (the fencing token).
+//! - No output is sent before its records are durable; [`machine::Journal`] enforces this.
+//! - The framework ID is stored before the framework subscribes with it.
+//! - Records in a newer format version are never parsed or changed, and the framework does not
+//!   subscribe.
+//! - Losing leadership does not end the process: it drops the state machine and rejoins the
+//!   election.
 
 pub mod api;
 mod clock;
@@ -49,7 +53,7 @@ use tepui_scheduler_api::{
     state::{self, State},
 };
 
-/// A scheduler whose parts can go from thread to thread: every one of ours.
+/// A [`Scheduler`] whose types can be sent between threads. All built-in schedulers qualify.
 pub trait SendScheduler:
     Scheduler<
         Settings: Send + Sync,
@@ -74,43 +78,46 @@ impl<S> SendScheduler for S where
 {
 }
 
-/// How long a leader that says nothing keeps the leadership. One that ends is missed at once, so this is
-/// for machines that fall silent; an election of the masters is far shorter.
+/// How long a leader that stops renewing its lease remains leader. A process exit is detected
+/// immediately, so this matters only for hosts that become unresponsive. An election among the
+/// masters takes far less time.
 const LEADER_LEASE_TTL: Duration = Duration::from_secs(5);
 
-/// How a scheduler is run.
+/// Options for [`start`].
 #[derive(Debug, Clone)]
 pub struct RuntimeOptions<T> {
     /// `host:port` of some or all masters.
     pub masters: Vec<String>,
-    /// Who the scheduler is, where the masters ask for it.
+    /// The scheduler's credentials, if the masters require authentication.
     pub credentials: Option<Credentials>,
-    /// How to know masters that speak TLS; in clear text without.
+    /// TLS settings for connections to the masters; `None` means plaintext.
     pub tls: Option<Tls>,
-    /// Where its rows are in the state service: others with the same folder take part in its elections.
+    /// The prefix of the scheduler's variables in the state service. Processes with the same prefix
+    /// take part in the same election.
     pub key_prefix: String,
-    /// Where others reach the doors of this process: `http://host:port`.
+    /// The URL at which other processes reach this one's HTTP API: `http://host:port`.
     pub url: String,
-    /// For the machine.
+    /// The state machine's settings.
     pub settings: T,
 }
 
-/// Why a scheduler cannot be run.
+/// Why a scheduler cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The list of masters is empty or malformed.
     #[error(transparent)]
     Masters(tepui_scheduler_api::Error),
-    /// The system gives no thread.
+    /// The operating system could not create a thread.
     #[error("cannot start the scheduler thread")]
     Thread(#[source] std::io::Error),
 }
 
-/// Takes part in the elections of a scheduler, and runs it while this process leads; its doors have to be
-/// open already. To be called within a runtime.
+/// Joins the scheduler's leader election and runs the scheduler whenever this process is leader.
+/// Must be called within a Tokio runtime, after the HTTP port is bound.
 ///
 /// # Errors
-/// It cannot be run. That no master answers is no error.
+/// The list of masters is invalid, or the thread cannot be started. Unreachable masters are not an
+/// error.
 pub fn start<S: SendScheduler>(
     options: RuntimeOptions<S::Settings>,
 ) -> Result<SchedulerHandle<S>, StartError> {

@@ -1,7 +1,8 @@
-//! The way to the masters: the framework's session, and its id.
+//! The framework's session with the leading master, and its framework ID.
 //!
-//! The id is made here and stored before the masters hear of it, so that no framework is ever left behind.
-//! When the masters have removed it, and its tasks with it, the framework goes on under a new one.
+//! The ID is generated here and stored before the framework subscribes with it, so a crash never
+//! leaves an orphaned framework. If the master removes the framework, and its tasks with it, the
+//! scheduler subscribes again with a new ID.
 
 use crate::{RuntimeOptions, leader_loop::FencedWriter};
 use std::{collections::VecDeque, future::Future, pin::Pin, time::Duration};
@@ -13,24 +14,24 @@ use tepui_driver_machine::{
 use tepui_scheduler_api::{Acknowledge, Error, Event, Result, Session, state::Variable};
 use tokio::time::Instant;
 
-/// Calls that may wait here before the machine is asked for no more.
+/// Number of queued calls at which the state machine receives no further input.
 const MAX_QUEUED_CALLS: usize = 1024;
-/// After the masters have refused the framework.
+/// Delay before subscribing again after the master rejects the framework.
 const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(5);
-/// What masters say to a framework that was torn down, or away for too long.
+/// The master's error message for a framework that was torn down or exceeded its failover timeout.
 const FRAMEWORK_REMOVED_MESSAGE: &str = "Framework has been removed";
 
-/// What the masters answer to a change of who the framework is.
+/// The master's pending response to an UPDATE_FRAMEWORK.
 type UpdateFrameworkFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-/// What comes from the masters.
+/// An event from the session with the master.
 pub(crate) enum MasterSessionEvent {
     Event(Box<Event>),
     /// The session has ended.
     Ended(Error),
-    /// They refuse who the framework is, or a change of it.
+    /// The master rejected the `FrameworkInfo` or an update to it.
     Rejected(String),
-    /// So much has been said that the machine may decide more.
+    /// The call queue has drained below its limit, so the state machine may take input again.
     BackpressureReleased,
 }
 
@@ -39,20 +40,22 @@ pub(crate) struct MasterSession {
     writer: FencedWriter,
     framework_id: String,
     session: Option<Session>,
-    /// Those that the framework was last said to have.
+    /// The roles in the most recent SUBSCRIBE or UPDATE_FRAMEWORK.
     roles: Vec<String>,
-    /// Of the last change that was said.
+    /// The response to the most recent UPDATE_FRAMEWORK.
     pending_update: Option<UpdateFrameworkFuture>,
-    /// Why the last session was refused, which the machine is still to be told.
+    /// Why the last subscription was rejected, until this is reported to the state machine.
     pending_rejection: Option<String>,
-    /// No session is started before.
+    /// No new session is started before this time.
     resubscribe_at: Instant,
     calls: VecDeque<Call>,
 }
 
 impl MasterSession {
+    /// Prepares a session with the stored framework ID, or generates and stores a new ID.
+    ///
     /// # Errors
-    /// A new framework's id could not be stored.
+    /// The new framework ID could not be stored.
     pub async fn new<T>(
         options: &RuntimeOptions<T>,
         writer: FencedWriter,
@@ -64,7 +67,7 @@ impl MasterSession {
         session.credentials.clone_from(&options.credentials);
         session.tls.clone_from(&options.tls);
         session.acknowledge = Acknowledge::Explicit;
-        // The machine asks for what it does not know.
+        // The state machine does its own task reconciliation.
         session.reconcile = false;
         let stored_id = stored_id.and_then(|it| String::from_utf8(it.value.into()).ok());
         Ok(MasterSession {
@@ -83,7 +86,7 @@ impl MasterSession {
         })
     }
 
-    /// Whether so much waits to be said that nothing more had better be decided.
+    /// Returns whether so many calls are queued that the state machine should get no further input.
     pub fn is_full(&self) -> bool {
         self.calls.len() >= MAX_QUEUED_CALLS
     }
@@ -92,8 +95,9 @@ impl MasterSession {
         self.calls.extend(calls);
     }
 
-    /// What comes next from the masters, if it is wanted; says meanwhile what is to be said. `info` is who
-    /// the framework is. Cancel safe.
+    /// Sends queued calls until the next session event occurs. Events from the master are read only
+    /// if `accepts_events` is set. `info` provides the `FrameworkInfo` for subscribing. Cancel
+    /// safe.
     pub async fn next_event(
         &mut self,
         accepts_events: bool,
@@ -161,10 +165,10 @@ impl MasterSession {
         Session::start(options)
     }
 
-    /// What the machine is told of it, if anything.
+    /// Converts a session event into an input for the state machine, if it has one.
     ///
     /// # Errors
-    /// The id could not be stored.
+    /// A new framework ID could not be stored.
     pub async fn to_input<A>(
         &mut self,
         session_event: MasterSessionEvent,
@@ -191,7 +195,8 @@ impl MasterSession {
                 }
             }
             Event::Disconnected { .. } => {
-                // What they are about may be void by the time when somebody listens again.
+                // Drop queued calls: the offers and tasks they refer to may be stale after
+                // reconnecting.
                 self.calls.clear();
                 SchedulerInput::Disconnected
             }
@@ -218,7 +223,7 @@ impl MasterSession {
                 );
                 self.framework_id = generate_framework_id(&self.writer).await?;
             }
-            // It goes on at once without them.
+            // A role was rejected: subscribe again immediately without it.
             Error::Refused(reason) if self.roles.iter().any(|it| mentions_role(it, &reason)) => {
                 self.pending_rejection = Some(reason);
             }
@@ -231,7 +236,7 @@ impl MasterSession {
     }
 }
 
-/// An id that no cluster has seen, in the form of those that masters make.
+/// Generates and stores a globally unique framework ID, in the format that masters use.
 async fn generate_framework_id(writer: &FencedWriter) -> Result<String> {
     let id = format!("{}-0000", Uuid(rand::random()));
     let commit = writer

@@ -1,4 +1,4 @@
-//! What the flags mean, checked once at the start.
+//! Configuration derived from the flags, validated once at startup.
 
 use crate::{
     api,
@@ -23,14 +23,14 @@ use tepui_server::{
     version,
 };
 
-/// Everything that `tepui-marathon` needs to start.
+/// The validated configuration of `tepui-marathon`.
 #[derive(Debug, Clone)]
 pub(crate) struct MarathonConfig {
-    /// Where it listens, and whom it knows.
+    /// Listen address, TLS, authentication and master connection.
     pub(crate) process: ProcessConfig,
-    /// Its own flags.
+    /// The flags specific to `tepui-marathon`.
     pub(crate) flags: Flags,
-    /// How it was started, beside them.
+    /// Startup information, such as common and ignored flags.
     pub(crate) startup: StartupInfo,
 }
 
@@ -138,7 +138,7 @@ impl SchedulerProgram for MarathonConfig {
 }
 
 impl MarathonConfig {
-    /// What answers say of how it was started.
+    /// Returns the build and configuration details that API responses report.
     pub(crate) fn server_info(&self, settings: &Settings, node: &str) -> ServerInfo {
         let is_enabled = |feature| self.flags.deprecated_features.0.contains(&feature);
         ServerInfo {
@@ -150,8 +150,8 @@ impl MarathonConfig {
         }
     }
 
-    /// The configuration in `/v2/info`. Clients know these keys and take no others; what has no part
-    /// here has Marathon's default.
+    /// Returns the configuration for `/v2/info`. Clients expect exactly these keys, so settings
+    /// that do not apply to Tepui have Marathon's defaults.
     fn config_json(&self, settings: &Settings, node: &str) -> Value {
         let flags = &self.flags;
         let host = node.rsplit_once(':').map_or(node, |it| it.0);
@@ -219,7 +219,7 @@ impl MarathonConfig {
     }
 }
 
-/// Whoever runs this process, by name if it has one.
+/// Returns the name of the user that runs this process, or the UID if it has no name.
 fn current_user_name() -> String {
     let uid = rustix::process::getuid().as_raw().to_string();
     let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -246,7 +246,7 @@ mod tests {
             .map_err(|it| it.to_string())
     }
 
-    /// Without accounts everybody could run services here.
+    /// Without authentication, anyone who can connect could run services.
     #[test]
     fn listens_on_loopback_unless_authentication_is_configured() {
         let listen = |flags: &[&str]| parse_config(flags).unwrap().process.listen.to_string();
@@ -286,7 +286,7 @@ mod tests {
         }
     }
 
-    /// Operators of Marathon start it so.
+    /// Uses flags that are common in Marathon installations.
     #[test]
     fn typical_marathon_command_line_is_accepted() {
         let config = parse_config(&[

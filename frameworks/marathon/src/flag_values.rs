@@ -1,8 +1,8 @@
-//! Types of flags that only Marathon has.
+//! Flag value types that only `tepui-marathon` uses.
 
 use tepui_server::flags::value::{FlagValue, FlagValueError, split_list};
 
-/// Declares a type whose values are words.
+/// Declares an enum that is parsed from case-insensitive keywords.
 macro_rules! words {
     ($(#[doc = $about:literal])+ $name:ident { $($(#[doc = $help:literal])+ $value:ident = $word:literal,)* }) => {
         $(#[doc = $about])+
@@ -23,58 +23,59 @@ macro_rules! words {
 }
 
 words! {
-    /// Whose resources an app uses that does not say so.
+    /// The resources that an app without `acceptedResourceRoles` may use.
     AcceptedRolesDefault {
-        /// Those of its role and those of nobody.
+        /// Resources reserved for the app's role, and unreserved resources.
         Any = "any",
-        /// Those of nobody.
+        /// Unreserved resources only.
         Unreserved = "unreserved",
     }
 }
 
 words! {
-    /// Whether new groups of the top level give their apps their name as role.
+    /// Whether new top-level groups enforce their name as the role of their apps.
     EnforceRole {
-        /// They do not.
+        /// New groups do not enforce a role.
         Off = "off",
-        /// They do.
+        /// New top-level groups enforce their role.
         Top = "top",
     }
 }
 
 words! {
-    /// Who may run on agents with graphics processors.
+    /// The apps that may run on agents with GPUs.
     GpuScheduling {
-        /// Who needs one.
+        /// Only apps that need a GPU.
         Restricted = "restricted",
-        /// Everybody.
+        /// All apps.
         Unrestricted = "unrestricted",
-        /// The same: so it was before there was a choice.
+        /// Same as `Unrestricted`. Marathon's name for its behavior before the flag existed.
         Undefined = "undefined",
     }
 }
 
 words! {
-    /// Whose rules hold where versions of Marathon differ.
+    /// The Marathon version to follow where versions differ.
     Compatibility {
-        /// Those from before apps had roles of their own.
+        /// Marathon 1.8, in which apps had no role of their own.
         Lenient = "1.8",
-        /// The last ones.
+        /// Marathon 1.11, the last release.
         Latest = "1.11",
     }
 }
 
 words! {
-    /// What Marathon gave up, and can be had back.
+    /// A feature that Marathon deprecated and that can be re-enabled.
     DeprecatedFeature {
-        /// Tasks are also told as text.
+        /// Task lists are also available as `text/plain`.
         TextPlainTasks = "text_plain_tasks",
-        /// Deployments come with all groups, before and after, also when nobody asks for that.
+        /// Deployment events include the root group before and after the change, even if the client
+        /// does not request it.
         ApiHeavyEvents = "api_heavy_events",
     }
 }
 
-/// Several of them.
+/// A comma-separated list of deprecated features.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DeprecatedFeatures(pub(crate) Vec<DeprecatedFeature>);
 

@@ -1,5 +1,5 @@
-//! The flags of `tepui-marathon`: Marathon's names, defaults and forms, as far as they mean something
-//! here.
+//! Flags of `tepui-marathon`. Names, defaults and syntax follow Marathon wherever a flag applies to
+//! Tepui.
 
 use crate::flag_values::{
     AcceptedRolesDefault, Compatibility, DeprecatedFeatures, EnforceRole, GpuScheduling,
@@ -142,7 +142,8 @@ const NO_ZOOKEEPER: &str =
     "state is stored by the masters, so there is no ZooKeeper storage to configure";
 const NO_THREAD_POOLS: &str = "there are no configurable thread pools";
 
-/// Flags of Marathon, from 1.1 to 1.11, that are not there; `docs/marathon-flags.md` has all of them.
+/// Flags of Marathon 1.1 to 1.11 that are ignored or rejected. `docs/marathon-flags.md` lists all
+/// flags.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected(
         "access_control_allow_origin",
@@ -367,7 +368,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("zk_timeout", NO_ZOOKEEPER),
 ];
 
-/// The table of `tepui-marathon`.
+/// The flag table of `tepui-marathon`.
 pub(crate) const FLAG_TABLE: FlagTable<Flags> = FlagTable {
     binary: "tepui-marathon",
     about: "Runs long-running services on a Tepui cluster, with Marathon's API. `tepui-marathon \
@@ -397,7 +398,7 @@ pub(crate) const FLAG_TABLE: FlagTable<Flags> = FlagTable {
 mod tests {
     use super::FLAG_TABLE;
 
-    /// Every flag that Marathon had is decided, and the page says how.
+    /// Every Marathon flag is supported, ignored or rejected, and the documentation says which.
     #[test]
     fn every_marathon_flag_is_classified_and_documented() {
         let api = include_str!("../../../tests/golden/marathon.tsv");

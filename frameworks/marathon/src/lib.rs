@@ -1,14 +1,15 @@
-//! `tepui-marathon`: runs services, with Marathon's API.
+//! `tepui-marathon`: a scheduler for long-running services, with Marathon's API.
 //!
-//! What is decided is in `tepui-marathon-machine`, what keeps it and leads it in `tepui-driver`. Here are
-//! the flags (`flags`, `config`), what answers at the port (`doors`), and the command `import`.
+//! The state machine is in `tepui-marathon-machine`; persistence and leader election are in the
+//! framework runtime. This crate contains the flags (`flags`, `config`), the HTTP handlers (`api`)
+//! and the `import` command.
 //!
 //! # Invariants
-//! - An answer to a change leaves after the change is stored.
-//! - Nothing waits for a client: slow readers of events are cut off.
-//! - Without accounts this machine alone is served.
+//! - The response to a change is sent only after the change is stored.
+//! - The scheduler never blocks on a client: slow event subscribers are disconnected.
+//! - Without authentication, the API listens only on loopback by default.
 
-// For the long object of `/v2/info`.
+// Needed for the large `json!` object of `/v2/info`.
 #![recursion_limit = "256"]
 
 mod api;
@@ -22,18 +23,19 @@ use std::process::ExitCode;
 use tepui_driver::process::{self, RunningScheduler};
 use tepui_marathon_machine::MarathonScheduler;
 
-/// A service that runs in this process.
+/// Handle to a scheduler that runs in this process.
 pub type MarathonHandle = RunningScheduler<MarathonScheduler>;
 
-/// Starts it with the flags given, as on a command line; the environment is not read.
+/// Starts the scheduler with the given command-line flags. The environment is not read.
 ///
 /// # Errors
-/// Flags that cannot be used, an address that is taken.
+/// Fails if a flag is invalid or the listen address is in use.
 pub async fn start(flags: &[String]) -> anyhow::Result<MarathonHandle> {
     process::start::<MarathonConfig>(flags).await
 }
 
-/// The binary: flags of the command line and the environment, until a signal.
+/// Entry point of the binary. Reads flags from the command line and the environment, and runs until
+/// it receives a signal.
 pub async fn run() -> ExitCode {
     let mut arguments = process::arguments().peekable();
     match arguments.next_if(|argument| argument == "import") {

@@ -1,4 +1,4 @@
-//! The binary `tepui-marathon`.
+//! The `tepui-marathon` binary.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

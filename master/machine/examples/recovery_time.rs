@@ -1,7 +1,8 @@
-//! How long a new leader needs for its machine: `birth AGENTS TASKS_PER_AGENT`.
+//! Measures how long a new leader takes to recover its state machine:
+//! `recovery_time AGENTS TASKS_PER_AGENT`.
 //!
-//! Prints the processor time of a copy of the state, of the birth over it, and of the first allocation
-//! once some agents are back.
+//! Prints the CPU time needed to hash the cluster state, clone it, recover a state machine from it
+//! and drop that state machine.
 
 use prost::Message;
 use tepui_master_machine::{
@@ -15,7 +16,7 @@ use tepui_master_machine::{
 use tepui_model::Resources;
 use tepui_state::ClusterState;
 
-/// Time on a processor: other work on the machine does not count.
+/// CPU time of this process in nanoseconds, which excludes other load on the host.
 #[derive(Clone, Copy)]
 struct CpuTime(u64);
 

@@ -1,5 +1,5 @@
-//! ACCEPT (behaviour section 4): first the list of offers as a whole, then operation by
-//! operation against a running pool, then what is left goes back.
+//! The ACCEPT call. Validates the offer list as a whole, applies the operations one by one to the
+//! pooled resources, and returns the remainder to the allocator.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -18,15 +18,15 @@ use crate::input::AcceptBatch;
 use crate::machine::Machine;
 use crate::offer_table::OutstandingOffer;
 
-/// One ACCEPT on its way: whose, of what, and what is still there.
+/// State of an ACCEPT call while its operations are applied.
 #[derive(Debug)]
 pub(crate) struct AcceptContext {
     pub(crate) framework_id: FrameworkId,
     pub(crate) agent_id: AgentId,
     pub(crate) role: Role,
-    /// What the next operation may use; all of it allocated to `role`.
+    /// Resources available to the next operation, all allocated to `role`.
     pub(crate) pool: Resources,
-    /// Shared volumes that launched tasks use, once for each use.
+    /// Shared volumes used by the launched tasks, counted once per use.
     pub(crate) shared_volume_uses: Resources,
 }
 
@@ -50,7 +50,7 @@ impl Machine {
         self.record_offer_response(framework_id, offer_ids);
         let validation = self.validate_offers(framework_id, offer_ids);
         let mut offered = Resources::default();
-        // What it was before the slices that came before this one.
+        // The offered resources before earlier batches of this call consumed any.
         let mut original_resources = Resources::default();
         let mut accepted_offer = None;
         let offer_numbers: BTreeSet<u64> = offer_ids
@@ -97,7 +97,8 @@ impl Machine {
         };
         let agent_id = offer.agent_id.clone();
         if !self.agents.is_connected(&agent_id) {
-            // Its offers went with it; kept for the day they do not.
+            // Defensive: an agent's offers are rescinded when it disconnects, so validation should
+            // have failed.
             let known = self.agents.get(&agent_id).is_some();
             self.recover_resources(framework_id, &agent_id, &offered, None);
             let (reason, message) = if known {
@@ -135,7 +136,7 @@ impl Machine {
         }
     }
 
-    /// Section 4.1: one fault and the whole call fails.
+    /// Validates the offer list. One invalid offer fails the whole call.
     fn validate_offers(
         &self,
         framework_id: &FrameworkId,
@@ -176,7 +177,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Every task of every launch, and every operation with an id, is told the same.
+    /// Rejects all operations. Every task, and every operation that has an ID, gets the same
+    /// message.
     fn reject_operations(
         &mut self,
         framework_id: &FrameworkId,
@@ -194,7 +196,7 @@ impl Machine {
         }
     }
 
-    /// Every task of one launch is told the same.
+    /// Rejects every task of one launch with the same status update.
     pub(crate) fn reject_launch(
         &mut self,
         framework_id: &FrameworkId,
@@ -220,8 +222,8 @@ impl Machine {
         mut accept: AcceptContext,
         operations: Vec<OfferOperation>,
     ) -> AcceptContext {
-        // Mesos reads the resources of a call's launches together: one that cannot be read
-        // fails every task of the call.
+        // Mesos parses the resources of all launches of a call together, so one parse error fails
+        // every task of the call.
         let parse_error = operations
             .iter()
             .filter(|operation| is_launch(operation))
@@ -272,7 +274,8 @@ impl Machine {
         accept
     }
 
-    /// What a slice leaves is an offer to the next one, under the id that the framework knows.
+    /// Keeps the resources that this batch left as an offer for the next batch, under the ID that
+    /// the framework knows.
     fn hold_remainder_for_next_batch(
         &mut self,
         accept: AcceptContext,
@@ -283,7 +286,7 @@ impl Machine {
             return;
         };
         for (volume, uses) in accept.shared_volume_uses.iter_counted() {
-            // The offer goes on holding its copy.
+            // The remaining offer keeps its own copy of the volume, so each use needs another.
             let copy = Resources::from(volume.clone());
             for _ in 0..uses {
                 let (framework_id, agent_id) = (&accept.framework_id, &accept.agent_id);
@@ -311,8 +314,8 @@ impl Machine {
         })
     }
 
-    /// What was converted and not used comes back without a filter, what was not touched
-    /// with that of the call.
+    /// Returns unused resources to the allocator. Resources converted by an operation go back
+    /// without a filter; untouched ones get the call's filter.
     fn return_remainder(
         &mut self,
         accept: AcceptContext,
@@ -327,7 +330,7 @@ impl Machine {
             ..
         } = accept;
         for (volume, uses) in shared_volume_uses.iter_counted() {
-            // The offer held one copy, each use takes one.
+            // The offer held one copy of the volume; each use needs one.
             let copy = Resources::from(volume.clone());
             pool.saturating_sub(&copy);
             for _ in 1..uses {

@@ -1,8 +1,10 @@
-//! Long ACCEPTs in slices: a step takes milliseconds, however many tasks a client launches at once.
+//! Splits a large ACCEPT into batches, so that a step takes milliseconds however many tasks a
+//! framework launches at once.
 //!
-//! Each slice is an ACCEPT of its own. What it leaves of the offers stays out under the id of the
-//! first of them, for the next slice alone; only the last one gives it back. So whatever happens in
-//! between (an agent that goes away, another machine) happens to an offer, as it always may.
+//! Each batch is a separate ACCEPT. The resources that it leaves unused stay outstanding under the
+//! ID of the first offer, for the next batch only; the last batch returns them to the allocator.
+//! Anything that happens between two batches (the agent disconnects, the state machine is replaced)
+//! therefore affects an ordinary offer and needs no special handling.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -14,19 +16,20 @@ use tepui_model::{
 
 use crate::input::{AcceptBatch, MasterInput, SchedulerCall};
 
-/// What one slice costs at most: a task counts one, and one more for each [`BYTES`].
+/// Maximum cost of one batch. A task costs 1, plus 1 for every [`BYTES_PER_COST_UNIT`] of its
+/// `TaskInfo`.
 pub const BATCH_BUDGET: usize = 64;
-/// Bytes of a task's description that cost as much as a small task.
+/// Bytes of `TaskInfo` that cost as much as one small task.
 const BYTES_PER_COST_UNIT: usize = 4096;
 
-/// A call of more operations comes in slices whatever is wrong with it.
+/// A call with more operations than this is split even if it contains an invalid launch.
 const ALWAYS_SPLIT_OPERATIONS: usize = 1_000;
 
 fn task_cost(task: &TaskInfo) -> usize {
     1 + task.payload.len() / BYTES_PER_COST_UNIT
 }
 
-/// Queues an input, cut into slices of this budget when it is an ACCEPT that costs more.
+/// Enqueues an input, splitting it into batches if it is an ACCEPT that costs more than `budget`.
 pub(crate) fn push(queue: &mut VecDeque<MasterInput>, input: MasterInput, budget: usize) {
     match input {
         MasterInput::SchedulerCall(call) if should_split(&call.call, budget) => {
@@ -40,7 +43,8 @@ pub(crate) fn push(queue: &mut VecDeque<MasterInput>, input: MasterInput, budget
     }
 }
 
-/// What an operation without tasks costs: all that its agent has, which may be a megabyte, is written down anew for it.
+/// Cost of an operation without tasks. It logs the agent's total resources again, which can take a
+/// megabyte.
 const NON_LAUNCH_COST: usize = 16;
 
 fn operation_cost(operation: &OfferOperation) -> usize {
@@ -54,7 +58,8 @@ fn should_split(call: &Call, budget: usize) -> bool {
     let Call::Accept { operations, .. } = call else {
         return false;
     };
-    // One that cannot be read fails all tasks of the call: they are refused together.
+    // A launch that cannot be parsed fails all tasks of the call, so they must be rejected in one
+    // step.
     let mut launches = operations.iter().filter(|it| !it.tasks().is_empty());
     operations.iter().map(operation_cost).sum::<usize>() > budget
         && (operations.len() > ALWAYS_SPLIT_OPERATIONS
@@ -76,7 +81,7 @@ fn split_call(call: SchedulerCall, budget: usize) -> Vec<SchedulerCall> {
         let has_previous = index > 0;
         let first_offer = offer_ids.iter().take(1).cloned().collect();
         SchedulerCall {
-            // Answered when all is done.
+            // Only the last batch sends the response.
             reply: call.reply.filter(|_| index == last),
             framework_id: call.framework_id.clone(),
             stream: call.stream.clone(),
@@ -98,7 +103,8 @@ fn split_call(call: SchedulerCall, budget: usize) -> Vec<SchedulerCall> {
     batches.into_iter().enumerate().map(to_call).collect()
 }
 
-/// The operations in their order; a LAUNCH is cut where a slice is full.
+/// Groups the operations into batches, preserving their order. A LAUNCH is split where a batch is
+/// full.
 fn split_operations(operations: Vec<OfferOperation>, budget: usize) -> Vec<Vec<OfferOperation>> {
     let mut batches = vec![];
     let (mut batch, mut spent) = (vec![], 0);
@@ -166,7 +172,8 @@ mod tests {
         }
     }
 
-    /// Tasks, offers, whether it follows and goes on, and whether it is answered, of each slice.
+    /// Returns, for each batch: its task count, its offer count, and whether it has a predecessor,
+    /// a successor and a reply.
     fn describe_batches(
         operations: Vec<wire::offer::Operation>,
         budget: usize,

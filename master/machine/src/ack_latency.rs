@@ -1,27 +1,30 @@
-//! How long a framework takes to get to what it is told.
+//! Measures how long a framework takes to acknowledge status updates.
 //!
-//! One that has a hundred updates to read does not notice whether the next one comes 5 ms later, and everybody is
-//! better off when it comes with others: each entry of the log and each offer costs the same, however much is in it.
-//! A framework that acknowledges at once waits for the next word, and gets it at once.
+//! A framework with a backlog of a hundred updates does not notice 5 ms of extra delay, so its
+//! updates are batched by group commit: a log entry and an offer have a fixed cost, whatever their
+//! size. A framework that acknowledges promptly is waiting for the next event and gets it without
+//! delay.
 
 use bytes::Bytes;
 use core::time::Duration;
 
 use tepui_model::time::Instant;
 
-/// Who takes longer has other things to do than to wait for the next word. More than what is told later on
-/// this account, or a framework would stay behind because it once was.
+/// Latency from which a framework counts as lagging. It must exceed the delay added to a lagging
+/// framework's updates, or that delay alone would keep the framework lagging.
 const LAG_THRESHOLD: Duration = Duration::from_millis(20);
 
-/// How long a measurement counts, and how long an acknowledgement is waited for: many never come.
+/// How long a measurement stays valid, and how long to wait for an acknowledgement; many never
+/// arrive.
 const SAMPLE_TTL: Duration = Duration::from_millis(500);
 
-/// Of one subscription: measured by one update after the other, from the step that decides to tell it. So a log that
-/// is as slow makes everybody behind, and what is told then later by little.
+/// Acknowledgement latency of one subscription. One update at a time is timed, from the step that
+/// emits it. If commits are as slow as the threshold, every framework counts as lagging, but the
+/// added delay is then negligible.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AckLatency {
     pending: Option<PendingSample>,
-    // When one was last acknowledged, and how long that had taken; nothing when there was no more to read.
+    // Time and latency of the last timed acknowledgement; `None` if the framework had no backlog.
     last_sample: Option<(Instant, Duration)>,
 }
 
@@ -29,12 +32,12 @@ pub(crate) struct AckLatency {
 struct PendingSample {
     uuid: Bytes,
     sent_at: Instant,
-    /// Another update was told since.
+    /// Whether another update has been sent since.
     has_later_update: bool,
 }
 
 impl AckLatency {
-    /// The framework is told of an update with this uuid.
+    /// Records that an update with this UUID was sent to the framework.
     pub(crate) fn record_sent(&mut self, uuid: &Bytes, now: Instant) {
         match &mut self.pending {
             Some(sample) if is_fresh(sample.sent_at, now) => sample.has_later_update = true,
@@ -48,7 +51,7 @@ impl AckLatency {
         }
     }
 
-    /// The framework acknowledges it.
+    /// Records that the framework acknowledged the update with this UUID.
     pub(crate) fn record_acknowledged(&mut self, uuid: &Bytes, now: Instant) {
         if let Some(sample) = self.pending.take_if(|it| it.uuid == *uuid) {
             self.last_sample = sample
@@ -57,7 +60,8 @@ impl AckLatency {
         }
     }
 
-    /// Whether it has other things to do than to wait for the next word.
+    /// Returns whether the framework has a backlog of updates, and so is not waiting for the next
+    /// one.
     pub(crate) fn is_lagging(&self, now: Instant) -> bool {
         let last_latency = self
             .last_sample

@@ -1,15 +1,16 @@
-//! Attaching an agent that registered: whose id it has, what the log says of it from now on, and
-//! its link (behaviour section 11.1, DESIGN section 5).
+//! Agent admission: assigns the ID of a registering agent, updates its record in the log, and binds
+//! its link.
 //!
-//! The log owns admission, assignment, reservations, volumes, kill and drain intent; the agent owns
-//! what runs (`compare` has the table of its tasks). Of the agent itself:
+//! The log is authoritative for admission, task assignment, reservations, volumes, and the intent
+//! to kill or drain. The agent is authoritative for what is running; `agent_reconcile` has the
+//! rules for its tasks. The rules for the agent itself:
 //!
 //! | log | agent | result |
 //! |---|---|---|
-//! | command unconfirmed | - | sent again |
-//! | any | boot id changed | the id stays |
-//! | agent known | work directory wiped | a new id; the old one's tasks LOST |
-//! | resources differ | checkpointed otherwise | the log wins |
+//! | command unconfirmed | - | the command is resent |
+//! | any | boot ID changed | the agent keeps its ID |
+//! | agent known | work directory wiped | new ID; tasks of the old ID are LOST |
+//! | resources differ | other resources checkpointed | the log wins |
 
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ impl Machine {
         }
     }
 
-    // ------------------------------------------------------------ a new agent
+    // ------------------------------------------------------------ first registration
 
     fn admit_new_agent(
         &mut self,
@@ -52,7 +53,7 @@ impl Machine {
             if self.is_repeated_registration(&known, &registration) {
                 repeated = Some(known);
             } else {
-                // Its work directory was wiped, or another agent has its address.
+                // The agent's work directory was wiped, or another agent took over its address.
                 self.check_agent_principal(&known, &registration)?;
                 self.check_address_not_in_use(&known, &registration)?;
                 self.remove_agent(&known, AgentRemovalReason::Replaced);
@@ -65,8 +66,8 @@ impl Machine {
             }
             None => self.next_unused_agent_id(),
         };
-        // Reservations and volumes of another id, if it remembers any, were the log's and
-        // are gone with that id.
+        // Ignore any reservations and volumes that the agent remembers from a previous ID. The log
+        // owned them and dropped them with that ID.
         let total = registration.info.resources.clone();
         let mut record = self.build_agent_record(&agent_id, &registration, &total);
         record.wall_registered = self.wall.as_secs();
@@ -78,7 +79,7 @@ impl Machine {
         Ok(())
     }
 
-    /// An agent is replaced by nobody but who registered it.
+    /// Checks that only the principal that registered an agent can replace it or re-register as it.
     fn check_agent_principal(
         &self,
         agent_id: &AgentId,
@@ -93,8 +94,8 @@ impl Machine {
         }
     }
 
-    /// Who is attached is alive: two agents say that they have the same address, as they
-    /// do when both are left at their default on the loopback device.
+    /// Rejects the registration if a connected, and therefore live, agent claims the same address.
+    /// This happens when two agents are both left at the default loopback address.
     fn check_address_not_in_use(
         &self,
         other: &AgentId,
@@ -110,7 +111,7 @@ impl Machine {
         )))
     }
 
-    /// Somebody may have come with an id that this term would make next.
+    /// Generates an agent ID, skipping any that an agent has already registered with.
     fn next_unused_agent_id(&mut self) -> AgentId {
         loop {
             let id = self.ids.next_agent_id();
@@ -120,8 +121,8 @@ impl Machine {
         }
     }
 
-    /// The agent did not get the answer to its first registration: nothing can have
-    /// happened on it since, and it may have the same id.
+    /// Returns whether this is a retry of a first registration whose response was lost. Nothing can
+    /// have happened on the agent since, so it may get the same ID.
     fn is_repeated_registration(
         &self,
         known: &AgentId,
@@ -137,7 +138,7 @@ impl Machine {
             && self.state.tasks_of_agent(known).next().is_none()
     }
 
-    // ------------------------------------------------------------ a known agent
+    // ------------------------------------------------------------ re-registration
 
     fn readmit_agent(
         &mut self,
@@ -155,7 +156,7 @@ impl Machine {
                     return Err(RegistrationRejection::shutdown("the agent was marked gone"));
                 }
                 self.check_same_host(record, &registration)?;
-                // Restored from a backup: the agent may know more than the log.
+                // After a restore from backup, the agent may know more than the log.
                 let fence = registration.register.fence.as_ref();
                 fence.is_some_and(|fence| fence.incarnation < self.state.cluster().incarnation)
             }
@@ -168,7 +169,7 @@ impl Machine {
         if let Some(other) = self.agents.find_by_address(&registration.address).cloned()
             && other != agent_id
         {
-            // Two agents cannot listen at one address: the other one is no more.
+            // Two agents cannot listen on one address, so the other one must be gone.
             self.check_agent_principal(&other, &registration)?;
             self.check_address_not_in_use(&other, &registration)?;
             self.remove_agent(&other, AgentRemovalReason::Replaced);
@@ -178,8 +179,8 @@ impl Machine {
         let was_unreachable = known
             .as_ref()
             .is_some_and(|record| record.state() == log::AgentState::Unreachable);
-        // A log that forgot the agent, or is older than it, goes on counting where the agent
-        // is: it takes a command with a number that it has seen for one that is done.
+        // If the log has forgotten the agent or is older than it, continue from the agent's command
+        // sequence number. The agent treats a command with a number it has already seen as done.
         let commands_done = registration.register.commands_done;
         let is_agent_ahead = should_adopt
             && known
@@ -221,13 +222,13 @@ impl Machine {
         }
         self.shut_down_unknown_executors(&agent_id, &registration);
         self.mark_operations_pending(&agent_id);
-        // Its last task may have been forgotten while it was unreachable.
+        // The agent's last task may have been removed while it was unreachable.
         self.finish_drain_if_empty(&agent_id);
         Ok(())
     }
 
-    /// Commands on their way may carry totals from before a reconfiguration: a last one
-    /// says what they are now.
+    /// Appends a command with the current total if the pending commands carry a total from before
+    /// the agent was reconfigured.
     fn supersede_stale_totals(&mut self, agent_id: &AgentId, total: &Resources) {
         let newest = self.state.pending_commands(agent_id).filter_map(|command| {
             match command.decode().kind {
@@ -265,8 +266,8 @@ impl Machine {
         Ok(())
     }
 
-    /// What runs or may come back has to fit into the totals. What is oversubscribed is not
-    /// known yet, and may be less than what is used of it.
+    /// Checks that running and unreachable tasks fit into `total`. Revocable resources are
+    /// excluded: the oversubscription estimate is not known yet and may be below the amount in use.
     fn check_usage_fits_total(
         &self,
         agent_id: &AgentId,
@@ -287,7 +288,7 @@ impl Machine {
         )))
     }
 
-    /// An older link of the same agent, if any, is closed: the newest one speaks.
+    /// Closes the agent's existing link, if any. The newest link wins.
     pub(crate) fn close_previous_link(&mut self, agent_id: &AgentId) {
         if let Some(connection) = self.agents.connection(agent_id) {
             self.detach_agent(agent_id);
@@ -326,8 +327,8 @@ impl Machine {
         record
     }
 
-    /// Binds the link: the agent is told its id, totals and pending commands, and
-    /// offered.
+    /// Binds the link to the agent, sends the agent its ID, total and pending commands, and starts
+    /// offering its resources.
     fn bind_agent_link(
         &mut self,
         agent_id: &AgentId,
@@ -358,7 +359,8 @@ impl Machine {
         self.publish_agent_status(agent_id);
     }
 
-    /// The agent's id, totals, pending commands, and a first ping.
+    /// Sends the registration response with the agent's ID and total, then its pending commands and
+    /// a first ping.
     pub(crate) fn send_registered(&mut self, agent_id: &AgentId, is_reregistration: bool) {
         let total_ping_timeout = self.config.total_ping_timeout();
         let total = self
@@ -380,7 +382,7 @@ impl Machine {
         self.send_to_agent(agent_id, ToAgent::Ping(link::Ping { connected: true }));
     }
 
-    /// Every command that the agent has not confirmed, in order.
+    /// Sends all commands that the agent has not confirmed, in order.
     pub(crate) fn send_pending_commands(&mut self, agent_id: &AgentId) {
         let pending = self.state.pending_commands(agent_id);
         let pending: Vec<_> = pending.map(|it| it.decode()).collect();
@@ -390,8 +392,8 @@ impl Machine {
     }
 }
 
-/// The totals after a re-registration: the log's, moved by what the operator changed in
-/// the agent's configuration. What is reserved or a volume cannot be configured away.
+/// Returns the agent's total after re-registration: the logged total, adjusted by the changes to
+/// the agent's configuration. Reserved resources and volumes cannot be removed by reconfiguration.
 fn total_after_reregistration(
     record: &AgentRecord,
     registration: &ValidatedRegistration,
@@ -418,7 +420,7 @@ fn total_after_reregistration(
     Ok(total)
 }
 
-/// Something of the row is to be replaced.
+/// Returns whether the registration changes the agent's record.
 fn is_record_outdated(
     record: &AgentRecord,
     registration: &ValidatedRegistration,

@@ -1,5 +1,5 @@
-//! Adoption: a log that does not know an agent, or was restored from a backup, takes over what the
-//! agent says that it runs.
+//! Adoption of the frameworks, executors and tasks that an agent reports, for when the log does not
+//! know the agent or was restored from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::registration::ValidatedRegistration;
 use crate::statuses::{self, MasterStatus, is_terminal};
 
 impl Machine {
-    /// Tasks of the log that have ended on the agent since the backup hold nothing: what it
-    /// runs now may be in their place.
+    /// Releases the resources of logged tasks that have ended on the agent since the backup. The
+    /// tasks that it runs now may be using those resources.
     pub(crate) fn release_tasks_ended_since_backup(
         &mut self,
         agent_id: &AgentId,
@@ -44,7 +44,8 @@ impl Machine {
         }
     }
 
-    /// The agent's stream tells the framework how.
+    /// Records the task's terminal state. The agent's own status update stream gives the framework
+    /// the details.
     fn mark_task_ended(&mut self, (framework_id, task_id): &(FrameworkId, TaskId), state: i32) {
         let Some(record) = self.state.task(framework_id, task_id).cloned() else {
             return;
@@ -65,14 +66,15 @@ impl Machine {
         self.send_event(framework_id, Event::Update(Box::new(status)));
     }
 
-    /// The log does not know the agent, or is a restored backup: what it reports is
-    /// taken over, except what belongs to completed frameworks.
+    /// Adopts everything that the agent reports, except what belongs to completed frameworks.
+    /// Called when the log does not know the agent or was restored from a backup.
     pub(crate) fn adopt_reported_state(
         &mut self,
         agent_id: &AgentId,
         registration: &ValidatedRegistration,
     ) {
-        // Whatever else an agent remembers, or says that it does: one of which nothing runs can subscribe anew.
+        // Adopt only frameworks with a running task or executor, whichever others the agent lists.
+        // The others can subscribe again.
         let running = registration.register.tasks.iter();
         let running = running.filter(|it| !is_terminal(it.state));
         let executors = registration.register.executors.iter();
@@ -116,12 +118,13 @@ impl Machine {
         })));
         self.framework_infos
             .insert(framework_id.clone(), Arc::new(info));
-        // No failover clock: it stays until it subscribes or is torn down (section 12).
+        // No failover timer is started: the framework stays until it subscribes or is torn down.
         let spec = self.framework_spec(&framework_id, false);
         self.allocator.add_framework(&framework_id, spec);
     }
 
-    /// `free` is what nobody uses there.
+    /// Adopts an executor if it fits into `free`, the agent's unused resources, and subtracts it
+    /// from them.
     pub(crate) fn adopt_executor(
         &mut self,
         agent_id: &AgentId,
@@ -168,7 +171,7 @@ impl Machine {
             return;
         };
         let known = self.state.task(&framework_id, &task_id).is_some();
-        // Told as lost when its agent was removed, it does not come back to life.
+        // A task that was reported lost when its agent was removed must not be resurrected.
         let ended = self
             .state
             .completed_tasks(&framework_id)
@@ -217,7 +220,7 @@ impl Machine {
         }
     }
 
-    /// What of the agent's total nobody uses.
+    /// Returns the part of the agent's total that no task or executor uses.
     pub(crate) fn unused_resources(&self, agent_id: &AgentId) -> Resources {
         let Some(agent) = self.agents.get(agent_id) else {
             return Resources::default();
@@ -228,7 +231,8 @@ impl Machine {
     }
 }
 
-/// Takes resources out of those that nobody uses, if they are among them. Revocable ones are in no total.
+/// Subtracts `resources` from `free` if they fit, and returns whether they did. Revocable resources
+/// are ignored, because totals never include them.
 fn try_consume(free: &mut Resources, resources: &Resources) -> bool {
     let required = resources.unallocate().non_revocable();
     let is_available = free.contains(&required);

@@ -1,5 +1,5 @@
-//! Agents that are unreachable or gone are not remembered for ever (behaviour section
-//! 11.2): the log drops them after two weeks, and the oldest when there are too many.
+//! Garbage collection of unreachable and gone agents. They are removed from the cluster state after
+//! two weeks, or oldest first when there are too many.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -16,12 +16,12 @@ pub(crate) const GC_INTERVAL: Duration = Duration::from_secs(15 * 60);
 const MAX_AGENT_AGE: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// `--registry_max_agent_count`.
 const MAX_AGENT_COUNT: usize = 100 * 1024;
-/// Dropped in one step; the rest follows a second later.
+/// Maximum number of agents removed per step. The rest follow a second later.
 const MAX_REMOVALS_PER_STEP: usize = 1000;
 
 impl Machine {
-    /// Drops what is too old or too much. Ages are by wall clocks: of display value
-    /// only, as is the knowledge that they end.
+    /// Removes agents over the age or count limit. Ages use wall-clock time, which is good enough
+    /// because the records and their expiry are only informational.
     pub(crate) fn garbage_collect_agents(&mut self) {
         if self.next_gc_at > self.now {
             return;

@@ -1,4 +1,4 @@
-//! The door of agents: what becomes of each frame that an agent's link brings.
+//! Entry point for agent messages: dispatches each message received on an agent link.
 
 use tepui_model::id::{AgentId, Principal};
 use tepui_model::link::agent_message::Kind as FromAgent;
@@ -14,7 +14,7 @@ use crate::registration::RegistrationRejection;
 use crate::unreachable::AgentRemovalReason;
 
 impl Machine {
-    /// A frame of an agent's link.
+    /// Handles one message from an agent link.
     pub(crate) fn handle_agent_message(
         &mut self,
         connection: ConnectionId,
@@ -24,7 +24,7 @@ impl Machine {
         let Some(kind) = message.kind else {
             return;
         };
-        // Both ways in: an agent that has not changed may have lost its permission.
+        // Authorize fast re-registration too: an unchanged agent may have lost its permission.
         if let FromAgent::Register(_) | FromAgent::Attach(_) = kind
             && let Err(forbidden) = self.authorize(principal.as_ref(), &agent_authz_requests())
         {
@@ -47,12 +47,14 @@ impl Machine {
             self.handle_fast_reregistration(connection, principal.as_ref(), attach);
             return;
         }
-        // Before its registration, or after it was taken over or removed: nothing to say.
+        // Ignore messages before registration, and after the link was replaced or the agent
+        // removed.
         let Some(agent_id) = self.agents.find_by_connection(connection).cloned() else {
             return;
         };
         match kind {
-            // The link puts pieces together, and keeps what is for readers, before anything comes here.
+            // Registration is handled above. The I/O shell reassembles `Piece` messages and passes
+            // `Usage` to readers, so neither gets here.
             FromAgent::Register(_)
             | FromAgent::Attach(_)
             | FromAgent::Piece(_)
@@ -79,7 +81,8 @@ impl Machine {
             }
             FromAgent::Oversubscribed(report) => self.handle_oversubscribed(&agent_id, &report),
             FromAgent::FenceRefused(_) => {
-                // It obeyed a newer leader: this one is deposed and will learn so from Raft.
+                // The agent has seen a newer leader. This master is deposed and will learn that
+                // from Raft.
                 self.detach_agent(&agent_id);
                 self.close_connection(
                     Destination::Agent(connection),
@@ -90,7 +93,8 @@ impl Machine {
         }
     }
 
-    /// Whether who comes as this agent is who registered it. Without authentication everybody is.
+    /// Returns whether `principal` is the one that registered the agent. Always true without
+    /// authentication.
     pub(crate) fn is_agent_owner(&self, agent_id: &AgentId, principal: Option<&Principal>) -> bool {
         let owner = self.state.agent(agent_id).map_or("", |it| &it.principal);
         owner.is_empty() || principal.is_none_or(|it| it.as_str() == owner)
@@ -102,7 +106,7 @@ impl Machine {
             .pending_commands(agent_id)
             .next()
             .is_some_and(|oldest| oldest.sequence <= up_to);
-        // Numbers that were never given out confirm nothing.
+        // Ignore sequence numbers that were never issued.
         if confirms && self.was_command_issued(agent_id, up_to) {
             self.log_operation(Kind::ConfirmCommands(log::ConfirmCommands {
                 agent_id: agent_id.as_str().to_owned(),
@@ -111,13 +115,13 @@ impl Machine {
         }
     }
 
-    /// Whether the agent was ever given a command with this number.
+    /// Returns whether a command with this sequence number was ever issued to the agent.
     fn was_command_issued(&self, agent_id: &AgentId, sequence: u64) -> bool {
         let record = self.state.agent(agent_id);
         record.is_some_and(|it| sequence <= it.last_command)
     }
 
-    /// An agent says what cannot be: it loses its connection, and the log has a line about it.
+    /// Closes the link of an agent that violated the protocol, and records that in the audit log.
     fn disconnect_for_protocol_violation(
         &mut self,
         connection: ConnectionId,
@@ -139,7 +143,7 @@ impl Machine {
     }
 }
 
-/// Why a number of commands is refused.
+/// Returns the error message for a `commands_done` value above the last issued command.
 pub(crate) fn unissued_command_message(commands_done: u64) -> String {
     format!("commands_done is {commands_done}: no command with that sequence number was issued")
 }

@@ -1,10 +1,10 @@
-//! The tasks of the log against those that a registering agent reports.
+//! Reconciles the tasks in the log with those that a re-registering agent reports.
 //!
 //! | log | agent | result |
 //! |---|---|---|
-//! | launch unconfirmed | no such task | awaited: the launch was sent again |
-//! | launch confirmed | no such task | LOST or DROPPED |
-//! | task terminal or unknown | task runs | killed; a restored cluster first adopts (`adoption`) |
+//! | launch unconfirmed | task unknown | still expected: the launch was resent |
+//! | launch confirmed | task unknown | LOST or DROPPED |
+//! | task terminal or unknown | task running | killed; a restored cluster adopts it first (see `adoption`) |
 
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,8 @@ impl Machine {
         }
         let logged_tasks: BTreeSet<_> = self.task_keys_of_agent(agent_id).into_iter().collect();
         for ((framework_id, task_id), task) in reported {
-            // An ended one only waits for an acknowledgement, which will come or be made up.
+            // A terminal task only awaits an acknowledgement, which the framework or the master
+            // will send.
             if !logged_tasks.contains(&(framework_id.clone(), task_id.clone()))
                 && !is_terminal(task.state)
             {
@@ -57,8 +58,8 @@ impl Machine {
         }
     }
 
-    /// Tasks whose launch the agent has not confirmed, and not done by command `done`: they
-    /// are sent again.
+    /// Returns the tasks in unconfirmed launch commands numbered above `commands_done`. These
+    /// commands are resent.
     pub(crate) fn unconfirmed_launches(
         &self,
         agent_id: &AgentId,
@@ -77,7 +78,8 @@ impl Machine {
         launching
     }
 
-    /// Containers of executors that the agent is to launch, and has not by command `done`.
+    /// Returns the container IDs of new executors in unconfirmed launch commands numbered above
+    /// `commands_done`.
     pub(crate) fn unconfirmed_executors(
         &self,
         agent_id: &AgentId,
@@ -100,7 +102,8 @@ impl Machine {
         was_unreachable: bool,
     ) {
         if !self.is_framework_live(framework_id) {
-            // It was away when its framework left, whose tasks go one after the other.
+            // The framework is being removed in batches, and the agent was disconnected when that
+            // began.
             self.kill_unknown_task(agent_id, framework_id, task_id);
             return;
         }
@@ -108,14 +111,15 @@ impl Machine {
             return;
         };
         if is_terminal(record.state) && !record.unreachable {
-            // The master ended it (its verdict stands) while it runs on.
+            // The master declared the task terminal. That decision stands even if the task is still
+            // running.
             if !is_terminal(task.state) {
                 self.kill_unknown_task(agent_id, framework_id, task_id);
             }
             return;
         }
         if !was_unreachable {
-            // Its stream sends what the framework has not acknowledged.
+            // The agent's status update stream resends whatever the framework has not acknowledged.
             return;
         }
         let verdict = MasterStatus {
@@ -131,8 +135,8 @@ impl Machine {
         self.send_event(framework_id, Event::Update(Box::new(status)));
     }
 
-    /// An unreachable agent is taken for one without executors. Now it says which run; others
-    /// will, since their tasks are launched again.
+    /// Restores the executors of an agent that was unreachable, and so was assumed to have none.
+    /// These are the executors that it reports, plus those that the resent launches will start.
     pub(crate) fn restore_executors(
         &mut self,
         agent_id: &AgentId,
@@ -145,7 +149,8 @@ impl Machine {
         let launched = self.state.pending_commands(agent_id);
         let launched = launched.flat_map(launched_tasks);
         let executors: Vec<_> = launched
-            // One that was said to run then may have ended meanwhile: its tasks are dropped.
+            // Skip executors that were already running at launch time. If one has exited since, its
+            // tasks are dropped.
             .filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty())
             .map(|it| link::AgentExecutor {
                 framework_id: it.framework_id.clone(),
@@ -159,8 +164,8 @@ impl Machine {
         }
     }
 
-    /// Executors of the log that the agent does not have, and does not get either, have ended: the word of that was lost
-    /// with its link, or with the leader who heard it.
+    /// Marks logged executors as exited if the agent neither runs them nor is about to launch them.
+    /// Their exit notification was lost with the link or with the leader that received it.
     pub(crate) fn reconcile_agent_executors(
         &mut self,
         agent_id: &AgentId,
@@ -176,7 +181,7 @@ impl Machine {
             container_id: record.container_id.clone(),
             framework_id: framework_id.as_str().to_owned(),
             executor_id: executor_id.as_str().to_owned(),
-            // Nobody knows it any more.
+            // The real exit status is lost.
             status: 0,
         });
         for exited in ended.collect::<Vec<_>>() {
@@ -184,7 +189,8 @@ impl Machine {
         }
     }
 
-    /// Executors that the log does not have, and could not take over, run for nobody, with what belongs to others.
+    /// Shuts down reported executors that are not in the log and could not be adopted. They are
+    /// orphans, using resources that belong to others.
     pub(crate) fn shut_down_unknown_executors(
         &mut self,
         agent_id: &AgentId,
@@ -206,7 +212,7 @@ impl Machine {
         }
     }
 
-    /// Unreachable with its launch still under way: it is awaited again.
+    /// Moves an unreachable task whose launch is still pending back to TASK_STAGING.
     fn restore_staging_task(&mut self, (framework_id, task_id): &(FrameworkId, TaskId)) {
         let Some(record) = self.state.task(framework_id, task_id).cloned() else {
             return;
@@ -254,7 +260,7 @@ impl Machine {
     }
 }
 
-/// The tasks that a command launches.
+/// Returns the tasks that a command launches.
 fn launched_tasks(command: &tepui_state::CommandRecord) -> Vec<log::RunTask> {
     match command.decode().kind {
         Some(log::command::Kind::RunTask(task)) => vec![task],

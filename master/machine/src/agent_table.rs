@@ -1,5 +1,5 @@
-//! Links of agents: who is attached in this term, whose pings are answered, who is
-//! awaited. What is known of an agent across terms is a row of the cluster state.
+//! The agent table: connections, health-check pings and re-registration timers for the current
+//! leader term. Agent data that outlives a term is a record in the cluster state.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,27 +14,29 @@ use tepui_model::time::Instant;
 use crate::input::ConnectionId;
 use crate::timers::Timers;
 
-/// An admitted agent as this term sees it. `host`, `total`, `address` and
-/// `capabilities` are read once from the row, so that no step decodes them again.
+/// Per-term state of an admitted agent. `host`, `total`, `address` and `capabilities` are decoded
+/// once from the agent's record, so that steps need not decode them again.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentTableEntry {
-    /// `None` until it attached in this term, and after its link broke.
+    /// `None` until the agent connects in this term, and after it disconnects.
     pub(crate) connection: Option<ConnectionId>,
-    /// It attached in this term, or was awaited since birth otherwise ("recovered").
+    /// Whether the agent has connected in this term. Until then it is "recovered": known only from
+    /// the log.
     pub(crate) has_connected: bool,
-    /// Pings since the last pong.
+    /// Number of pings since the last pong.
     pub(crate) unanswered_pings: u32,
     pub(crate) host: Arc<Host>,
     pub(crate) address: AgentAddr,
     pub(crate) capabilities: AgentFeatures,
-    /// Totals after reservations and volumes: the parsed form of the row's.
+    /// Total resources, including reservations and volumes, parsed from the agent's record.
     pub(crate) total: Arc<Resources>,
-    /// What it oversubscribes beyond that, as it said on this link; `None` for nothing.
+    /// Revocable resources on top of `total`, as reported on the current connection; `None` if
+    /// there are none.
     pub(crate) oversubscribed: Option<Arc<Resources>>,
 }
 
 impl AgentTableEntry {
-    /// All that may be offered of it.
+    /// Returns the total plus the oversubscribed resources.
     pub(crate) fn offerable_resources(&self) -> Resources {
         let mut all = Resources::clone(&self.total);
         if let Some(oversubscribed) = &self.oversubscribed {
@@ -44,7 +46,7 @@ impl AgentTableEntry {
     }
 }
 
-/// Where an agent's HTTP endpoint is.
+/// Address of an agent's HTTP endpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct AgentAddr {
     pub(crate) ip: Arc<str>,
@@ -52,14 +54,14 @@ pub(crate) struct AgentAddr {
 }
 
 impl AgentAddr {
-    /// Reads `ip:port` (an IPv6 address in brackets).
+    /// Parses `ip:port`. An IPv6 address is written in brackets.
     pub(crate) fn parse(address: &str) -> Option<AgentAddr> {
         let (ip, port) = address.rsplit_once(':')?;
         let ip = ip
             .strip_prefix('[')
             .and_then(|ip| ip.strip_suffix(']'))
             .unwrap_or(ip);
-        // The standard library's addresses are the shell's: here only the form counts.
+        // Only the syntax is checked: the `std::net` address types are reserved for the I/O shell.
         let looks_like_ip = !ip.is_empty()
             && ip
                 .bytes()
@@ -72,14 +74,14 @@ impl AgentAddr {
     }
 }
 
-/// What an agent can do, by the names of its registration. Beyond Mesos' own there
-/// are two of ours, so that master and agents may be upgraded one after the other.
+/// Capabilities named in an agent's registration. Two Tepui-specific ones extend those of Mesos, so
+/// that masters and agents can be upgraded separately.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct AgentFeatures {
     pub(crate) mesos: AgentCapabilities,
-    /// `TEPUI_CUSTOM_EXECUTOR`: runs executors of frameworks.
+    /// `TEPUI_CUSTOM_EXECUTOR`: the agent can run custom executors.
     pub(crate) custom_executor: bool,
-    /// `TEPUI_TASK_GROUP`: runs task groups on the default executor.
+    /// `TEPUI_TASK_GROUP`: the agent can run task groups on the default executor.
     pub(crate) task_group: bool,
 }
 
@@ -100,17 +102,18 @@ pub(crate) struct AgentTable {
     entries: BTreeMap<AgentId, AgentTableEntry>,
     by_connection: BTreeMap<ConnectionId, AgentId>,
     by_address: BTreeMap<(Arc<str>, u16), AgentId>,
-    // Next ping of agents seen in this term, whether their link is up or not.
+    // Next ping for each agent that has connected in this term, even if it is disconnected now.
     ping_timers: Timers<AgentId>,
-    // When an agent that is away becomes unreachable.
+    // When each disconnected agent becomes unreachable.
     reregistration_timers: Timers<AgentId>,
-    // Agents that were admitted at birth and have not come back yet.
+    // Number of agents recovered from the log that have not re-registered yet.
     recovered_count: usize,
-    // The last few totals: machines of a cluster come in few kinds, which are held once each.
+    // Recently seen totals. A cluster has few host types, so agents with equal totals share one
+    // copy.
     recent_totals: VecDeque<Arc<Resources>>,
 }
 
-/// More kinds at once are rare, and looking for one costs.
+/// Size of `recent_totals`. More host types at once are rare, and the lookup is linear.
 const MAX_RECENT_TOTALS: usize = 8;
 
 impl AgentTable {
@@ -126,7 +129,7 @@ impl AgentTable {
         }
     }
 
-    /// The total, shared with agents that had the same lately.
+    /// Interns `total`: returns a copy shared with recent agents that have the same total.
     pub(crate) fn intern_total(&mut self, total: Resources) -> Arc<Resources> {
         if let Some(known) = self.recent_totals.iter().find(|it| ***it == total) {
             return known.clone();
@@ -141,7 +144,7 @@ impl AgentTable {
         self.entries.get(agent_id)
     }
 
-    /// The connection of an attached agent.
+    /// Returns the agent's connection, if it is connected.
     pub(crate) fn connection(&self, agent_id: &AgentId) -> Option<ConnectionId> {
         self.entries.get(agent_id)?.connection
     }
@@ -150,14 +153,14 @@ impl AgentTable {
         self.connection(agent_id).is_some()
     }
 
-    /// Admitted, but not back since this term began.
+    /// Returns whether the agent is admitted but has not re-registered in this term.
     pub(crate) fn is_recovered(&self, agent_id: &AgentId) -> bool {
         self.entries
             .get(agent_id)
             .is_some_and(|agent| !agent.has_connected)
     }
 
-    /// Some agent is in that state.
+    /// Returns whether any admitted agent has yet to re-register in this term.
     pub(crate) fn has_recovered_agents(&self) -> bool {
         self.recovered_count > 0
     }
@@ -166,12 +169,12 @@ impl AgentTable {
         self.by_connection.get(&connection)
     }
 
-    /// Who was last known at an address.
+    /// Returns the agent last known at `address`.
     pub(crate) fn find_by_address(&self, address: &AgentAddr) -> Option<&AgentId> {
         self.by_address.get(&(address.ip.clone(), address.port))
     }
 
-    /// The one behind `last`, and the first behind the last one.
+    /// Returns the agent after `last` in ID order, wrapping around at the end.
     pub(crate) fn next_after(&self, last: Option<&AgentId>) -> Option<&AgentId> {
         let following = last.and_then(|last| {
             let following = (Bound::Excluded(last), Bound::Unbounded);
@@ -182,16 +185,17 @@ impl AgentTable {
             .map(|(id, _)| id)
     }
 
-    /// Every admitted agent, in order of its id.
+    /// Returns all admitted agents in ID order.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&AgentId, &AgentTableEntry)> {
         self.entries.iter()
     }
 
-    /// At birth: the agents of the log, in order of their ids, and until when each is awaited.
+    /// Fills the table at the start of a term with the agents in the log, sorted by ID, each with
+    /// its re-registration deadline.
     pub(crate) fn recover(&mut self, agents: Vec<(AgentId, AgentTableEntry, Instant)>) {
         debug_assert!(self.entries.is_empty());
         self.recovered_count = agents.len();
-        // From sorted lists: one by one costs several times as much.
+        // Build the maps from sorted lists; inserting one by one is several times slower.
         let mut addresses: Vec<_> = agents
             .iter()
             .map(|(id, agent, _)| ((agent.address.ip.clone(), agent.address.port), id.clone()))
@@ -208,8 +212,8 @@ impl AgentTable {
             .collect();
     }
 
-    /// Adds or replaces an attached agent. Its first ping goes out with the answer to its
-    /// registration and counts as unanswered until the pong.
+    /// Adds or replaces a connected agent. Its first ping is sent with the registration response
+    /// and counts as unanswered until the pong arrives.
     pub(crate) fn insert_connected(
         &mut self,
         agent_id: &AgentId,
@@ -234,7 +238,7 @@ impl AgentTable {
         self.ping_timers.set(agent_id.clone(), now + ping_interval);
     }
 
-    /// An agent that is known and away is attached. No ping is on its way.
+    /// Marks a known, disconnected agent as connected, with no ping in flight.
     pub(crate) fn mark_connected(
         &mut self,
         agent_id: &AgentId,
@@ -255,7 +259,8 @@ impl AgentTable {
         self.reregistration_timers.clear(agent_id);
     }
 
-    /// The link broke: pings go on being counted, and the re-registration clock runs.
+    /// Marks the agent as disconnected and starts its re-registration timer. Missed pings are still
+    /// counted.
     pub(crate) fn mark_disconnected(&mut self, agent_id: &AgentId, reregister_deadline: Instant) {
         let Some(agent) = self.entries.get_mut(agent_id) else {
             return;
@@ -267,7 +272,7 @@ impl AgentTable {
         }
     }
 
-    /// Forgets the agent; returns what was known.
+    /// Removes the agent and returns its entry.
     pub(crate) fn remove(&mut self, agent_id: &AgentId) -> Option<AgentTableEntry> {
         let agent = self.entries.remove(agent_id)?;
         if let Some(connection) = agent.connection {
@@ -283,29 +288,29 @@ impl AgentTable {
         Some(agent)
     }
 
-    /// The totals changed (a reservation, a volume).
+    /// Replaces the agent's total after a reservation or volume changed it.
     pub(crate) fn set_total(&mut self, agent_id: &AgentId, total: Resources) {
         if let Some(agent) = self.entries.get_mut(agent_id) {
             agent.total = Arc::new(total);
         }
     }
 
-    /// What the agent oversubscribes.
+    /// Replaces the agent's oversubscribed resources.
     pub(crate) fn set_oversubscribed(&mut self, agent_id: &AgentId, resources: Arc<Resources>) {
         if let Some(agent) = self.entries.get_mut(agent_id) {
             agent.oversubscribed = (!resources.is_empty()).then_some(resources);
         }
     }
 
-    /// A pong: nothing is unanswered.
+    /// Resets the count of unanswered pings.
     pub(crate) fn record_pong(&mut self, agent_id: &AgentId) {
         if let Some(agent) = self.entries.get_mut(agent_id) {
             agent.unanswered_pings = 0;
         }
     }
 
-    /// An agent whose ping is due: its count of unanswered pings before this one. The
-    /// next is set.
+    /// Returns an agent whose ping is due, with the number of its earlier pings that are
+    /// unanswered, and schedules its next ping.
     pub(crate) fn pop_due_ping(
         &mut self,
         now: Instant,
@@ -319,8 +324,7 @@ impl AgentTable {
         Some((agent_id, unanswered))
     }
 
-    /// An agent that did not come back in time.
-    /// Agents that may still come back.
+    /// Returns the disconnected agents whose re-registration timer is still running.
     pub(crate) fn disconnected(&self) -> impl Iterator<Item = &AgentId> {
         self.reregistration_timers.keys()
     }

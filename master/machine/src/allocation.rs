@@ -1,5 +1,5 @@
-//! The allocator's clock, and what becomes of its allotments: offers, and how they end
-//! without being accepted (behaviour section 3).
+//! Allocation scheduling and the offer life cycle: runs the allocator, turns its allocations into
+//! offers, and handles offers that are declined, rescinded or expired.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,49 +22,52 @@ use crate::machine::{Machine, holds_resources};
 use crate::offer_table::{self, OutstandingOffer};
 use crate::output::ViewChange;
 
-/// Between an event that frees resources and the run that offers them: long enough to
-/// gather a burst, short against a scheduler's round trip.
+/// Delay between an event that frees resources and the allocation run that offers them. Long enough
+/// to coalesce a burst, short compared with a scheduler's round trip.
 const COALESCE_DELAY: Duration = Duration::from_millis(1);
 
-/// The same at most for what a framework frees, or does not use, that is behind with what it was told. An offer for
-/// each task that ends would be one more thing to read, and each answer to it one task.
+/// Replaces [`COALESCE_DELAY`] for resources that a lagging framework frees or leaves unused. One
+/// offer per finished task would add to its backlog, and each ACCEPT would launch only one task.
 const LAGGING_COALESCE_DELAY: Duration = Duration::from_millis(20);
 
-/// When so many of its tasks have ended, it waits no longer: it may have no room for others.
+/// Number of finished tasks after which a lagging framework's resources are offered without the
+/// extra delay. It may have no capacity for new tasks until then.
 const MAX_COALESCED_RELEASES: usize = 4;
 
-/// Between two looks at every agent. The allocator looks by itself at whatever changed:
-/// this only bounds how long a mistake in that could last.
+/// Interval between scans of all agents. The allocator rechecks changed agents by itself; this only
+/// limits how long a bug in its change tracking could go uncorrected.
 const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Agents of which the allocator is told in one step after a birth: under a millisecond.
+/// Number of recovered agents loaded into the allocator per step at the start of a term. Takes
+/// under a millisecond.
 const AGENTS_LOADED_PER_STEP: usize = 32;
 
-/// When to allocate: every interval, and soon after events.
+/// Decides when the allocator runs: periodically, and shortly after events that trigger it.
 #[derive(Debug)]
 pub(crate) struct AllocationSchedule {
     interval: Duration,
     next_periodic_run: Instant,
     next_full_scan: Instant,
     triggered_run: Option<Instant>,
-    // Tasks that have ended since the last run.
+    // Number of tasks that have ended since the last run.
     releases_since_run: usize,
-    // How long after it was due the newest run began.
+    // How late the most recent run started.
     last_run_delay: Duration,
-    // Agents that the allocator was told of.
+    // Agents that have been added to the allocator.
     loaded_agents: BTreeSet<AgentId>,
-    // Agents of the log, last one first, of which it may not have been told since the birth.
+    // Recovered agents that may not have been added to the allocator yet, in reverse order.
     agents_to_load: Vec<AgentId>,
-    // When to go on with them: at once.
+    // Deadline for loading more of `agents_to_load`; always due.
     load_at: Instant,
-    // What tasks and executors of late were found to use.
+    // Parsed resource usage of recently loaded tasks and executors.
     task_usage_cache: ResourceParseCache<u8, ResourcesByRole>,
     executor_usage_cache: ResourceParseCache<wire::Resource, ResourcesByRole>,
-    // What tasks that ended of late gave back.
+    // Parsed resources of recently ended tasks.
     task_resources_cache: ResourceParseCache<u8, Arc<Resources>>,
 }
 
-/// The last few lists of resources that were read, decoded or as bytes: rows that follow each other are alike.
+/// Cache of the last few parsed resource lists, keyed by their wire form or bytes. Consecutive
+/// records usually have equal resources.
 #[derive(Debug)]
 pub(crate) struct ResourceParseCache<E, T> {
     entries: VecDeque<(Vec<E>, T)>,
@@ -79,7 +82,7 @@ impl<E, T> Default for ResourceParseCache<E, T> {
 }
 
 impl<E: Clone + PartialEq, T> ResourceParseCache<E, T> {
-    /// More kinds at once are rare, and looking for one costs.
+    /// More distinct lists at once are rare, and the lookup is linear.
     const CAPACITY: usize = 8;
 
     pub(crate) fn get_or_parse(&mut self, resources: &[E], parse: impl FnOnce(&[E]) -> T) -> &T {
@@ -117,14 +120,15 @@ impl AllocationSchedule {
         }
     }
 
-    /// At birth: agents of which the allocator is to be told soon, in order.
+    /// Queues recovered agents to be added to the allocator in the given order. Called at the start
+    /// of a term.
     pub(crate) fn queue_agents_to_load(&mut self, mut agents: Vec<AgentId>, now: Instant) {
         agents.reverse();
         self.agents_to_load = agents;
         self.load_at = now;
     }
 
-    /// Something changed that may make an offer possible.
+    /// Schedules a run after a change that may make an offer possible.
     pub(crate) fn trigger(&mut self, now: Instant) {
         self.trigger_at(now + COALESCE_DELAY);
     }
@@ -133,7 +137,7 @@ impl AllocationSchedule {
         self.triggered_run = Some(self.triggered_run.map_or(at, |before| before.min(at)));
     }
 
-    /// The resources of a task.
+    /// Returns the task's allocated resources, from the cache if possible.
     pub(crate) fn task_resources(&mut self, task: &TaskRecord) -> Arc<Resources> {
         let parse = |_: &[u8]| Arc::new(task.allocated_resources());
         self.task_resources_cache
@@ -159,9 +163,9 @@ impl AllocationSchedule {
 }
 
 impl Machine {
-    // ------------------------------------------------------------ what the allocator knows
+    // ------------------------------------------------------------ allocator inputs
 
-    /// A framework as the allocator sees it, from its row and description.
+    /// Builds the allocator's description of a framework from its record and `FrameworkInfo`.
     pub(crate) fn framework_spec(&self, framework_id: &FrameworkId, active: bool) -> FrameworkSpec {
         let record = self.state.framework(framework_id);
         let info = self.framework_infos.get(framework_id);
@@ -193,8 +197,8 @@ impl Machine {
         }
     }
 
-    /// Tells the allocator of an admitted agent, or of what changed about it; it is
-    /// offered while it is attached and not deactivated.
+    /// Adds an admitted agent to the allocator, or updates it there. Its resources are offered
+    /// while it is connected and not deactivated.
     pub(crate) fn sync_agent_to_allocator(&mut self, agent_id: &AgentId) {
         let Some(agent) = self.agents.get(agent_id) else {
             return;
@@ -227,7 +231,7 @@ impl Machine {
         self.allocation_schedule.trigger(self.now);
     }
 
-    /// An agent that is as the allocator knows it is back.
+    /// Resumes offers for an agent that reconnected unchanged.
     pub(crate) fn reactivate_agent_in_allocator(&mut self, agent_id: &AgentId) {
         if !self.allocation_schedule.loaded_agents.contains(agent_id) {
             self.sync_agent_to_allocator(agent_id);
@@ -237,7 +241,8 @@ impl Machine {
         }
     }
 
-    /// Tells the allocator what tasks and executors use on an agent that is new to it.
+    /// Adds the resources used by tasks and executors to the allocator, for an agent that was just
+    /// added to it.
     fn load_agent_usage(&mut self, agent_id: &AgentId) {
         let by_role = |resources: &[wire::Resource]| {
             tepui_allocator::split_by_role(&Resources::from_wire(resources).unwrap_or_default())
@@ -261,20 +266,20 @@ impl Machine {
         }
     }
 
-    /// Goes on telling the allocator of agents that were there at birth.
+    /// Adds the next batch of recovered agents to the allocator.
     fn load_next_agents(&mut self) {
         for _ in 0..AGENTS_LOADED_PER_STEP {
             let Some(agent_id) = self.allocation_schedule.agents_to_load.pop() else {
                 return;
             };
-            // It may be back, or gone, meanwhile.
+            // The agent may have re-registered or been removed in the meantime.
             if !self.allocation_schedule.loaded_agents.contains(&agent_id) {
                 self.sync_agent_to_allocator(&agent_id);
             }
         }
     }
 
-    /// The agent left: what was allocated on it is gone with it.
+    /// Removes an agent, and everything allocated on it, from the allocator.
     pub(crate) fn remove_agent_from_allocator(&mut self, agent_id: &AgentId) {
         if self.allocation_schedule.loaded_agents.remove(agent_id) {
             self.allocator.remove_agent(agent_id);
@@ -282,14 +287,14 @@ impl Machine {
         self.allocation_schedule.trigger(self.now);
     }
 
-    /// An operator took it out of the offers, or it drains.
+    /// Returns whether an operator has deactivated the agent or is draining it.
     pub(crate) fn is_deactivated(&self, agent_id: &AgentId) -> bool {
         self.state
             .agent(agent_id)
             .is_some_and(|record| record.deactivated || record.drain.is_some())
     }
 
-    /// Resources that nobody uses any more.
+    /// Returns the resources of a finished task or executor to the allocator.
     pub(crate) fn release_resources(
         &mut self,
         framework_id: &FrameworkId,
@@ -302,7 +307,8 @@ impl Machine {
         }
     }
 
-    /// What was left of an offer that the framework accepted. Nobody else waits for it for long.
+    /// Returns the remainder of an accepted offer to the allocator. Other frameworks wait for it
+    /// only briefly.
     pub(crate) fn return_unused_resources(
         &mut self,
         framework_id: &FrameworkId,
@@ -317,7 +323,8 @@ impl Machine {
         }
     }
 
-    /// Runs soon for the sake of a framework that has tasks.
+    /// Schedules a run for resources that a framework freed, with a longer delay if the framework
+    /// is lagging.
     fn trigger_coalesced_allocation(&mut self, framework_id: &FrameworkId) {
         let can_delay = self.is_framework_lagging(framework_id.as_str())
             && self.allocation_schedule.releases_since_run < MAX_COALESCED_RELEASES;
@@ -329,7 +336,7 @@ impl Machine {
         self.allocation_schedule.trigger_at(self.now + delay);
     }
 
-    /// Resources come back to the allocator, with a filter when they were refused.
+    /// Returns resources to the allocator, with a filter if `refuse_for` is set.
     pub(crate) fn recover_resources(
         &mut self,
         framework_id: &FrameworkId,
@@ -342,7 +349,7 @@ impl Machine {
         }
     }
 
-    /// Tells the allocator, if there is anything to tell.
+    /// Passes non-empty resources back to the allocator, and returns whether there were any.
     fn return_to_allocator(
         &mut self,
         framework_id: &FrameworkId,
@@ -357,7 +364,7 @@ impl Machine {
         !resources.is_empty()
     }
 
-    /// An offer ended unused.
+    /// Returns the resources of an unused offer to the allocator.
     pub(crate) fn recover_offer(&mut self, offer: &OutstandingOffer, refuse_for: Option<Duration>) {
         if offer.resources.is_empty() {
             return;
@@ -372,7 +379,7 @@ impl Machine {
         self.trigger_allocation_after_recovery(&offer.framework_id, refuse_for);
     }
 
-    /// Offers what came back.
+    /// Schedules a run to offer recovered resources, unless they can wait for the periodic one.
     fn trigger_allocation_after_recovery(
         &mut self,
         framework_id: &FrameworkId,
@@ -383,9 +390,10 @@ impl Machine {
         }
     }
 
-    /// Whether what comes back is offered soon: all but what a framework refuses while it has more offers to
-    /// answer. The answers to one event come call by call, and the others are to see together what
-    /// is in it; they wait for the next interval at most.
+    /// Returns whether recovered resources should trigger an allocation run. They do, unless a
+    /// framework declined them with a filter and still holds other offers. Responses to one OFFERS
+    /// event arrive as separate calls, and other frameworks should be offered those resources
+    /// together. They wait until the next periodic run at most.
     fn should_trigger_allocation(
         &self,
         framework_id: &FrameworkId,
@@ -395,26 +403,26 @@ impl Machine {
         !is_refused || !self.offers.has_offer_for(framework_id)
     }
 
-    /// Host names that may be offered; `None` = all.
+    /// Sets the host names whose agents may be offered; `None` allows all.
     pub(crate) fn set_whitelist(&mut self, hosts: Option<Vec<String>>) {
         self.allocator
             .set_whitelist(hosts.map(|hosts| hosts.into_iter().collect()));
         self.allocation_schedule.trigger(self.now);
     }
 
-    // ------------------------------------------------------------ runs
+    // ------------------------------------------------------------ allocation runs
 
-    /// One slice of a cycle, when one is due; the rest follows in the next steps, so that
-    /// inputs run between slices.
+    /// Runs one slice of an allocation cycle if one is due. The rest follows in later steps, so
+    /// that inputs are handled between slices.
     pub(crate) fn run_allocation(&mut self) {
         self.load_next_agents();
         if self.allocator.has_unsynced_roles() && !self.allocator.sync_next_role_batch() {
-            // All roles of all frameworks are known.
+            // The allocator now has all roles of all frameworks.
             self.allocation_schedule.trigger(self.now);
         }
         if !self.allocation_schedule.agents_to_load.is_empty() && self.state.quotas().len() > 0 {
-            // A quota could be passed while it is not known what is used of it. (Mesos waits for
-            // four agents out of five.)
+            // A quota could be exceeded while usage on some agents is unknown. (Mesos waits for 80%
+            // of the agents.)
             return;
         }
         let is_periodic_due = self.allocation_schedule.next_periodic_run <= self.now;
@@ -435,7 +443,7 @@ impl Machine {
         if is_periodic_due {
             self.allocation_schedule.next_periodic_run =
                 self.now + self.allocation_schedule.interval;
-            // With quotas, what is given back on one agent makes room on the others.
+            // With quotas, resources freed on one agent create headroom on the others.
             let is_full_scan_due = self.allocation_schedule.next_full_scan <= self.now;
             if is_full_scan_due || self.state.quotas().len() > 0 {
                 self.allocation_schedule.next_full_scan = self.now + FULL_SCAN_INTERVAL;
@@ -471,7 +479,8 @@ impl Machine {
                 resources,
             } = allocation;
             if !self.frameworks.is_connected(&framework) || !self.agents.is_connected(&agent) {
-                // The allocator was told before; nothing may leak all the same.
+                // Defensive: the allocator knows about disconnections, but resources must never
+                // leak.
                 self.allocator.recover_allocation(
                     self.now,
                     &framework,
@@ -540,12 +549,12 @@ impl Machine {
         Some(offer)
     }
 
-    // ------------------------------------------------------------ ends of offers
+    // ------------------------------------------------------------ offer removal
 
-    /// Takes an offer off the table; its resources stay allocated to the framework.
+    /// Removes an offer from the table. Its resources stay allocated to the framework.
     pub(crate) fn remove_offer(&mut self, number: u64) -> Option<OutstandingOffer> {
         let offer = self.offers.remove(number)?;
-        // Readers saw the rest of one that is being accepted go already.
+        // The remainder of a batched ACCEPT was already removed from the read view.
         if offer.original_resources.is_none() {
             let removed = ViewChange::OfferRemoved(offer.id.clone());
             self.output.view_changes.push(removed);
@@ -553,12 +562,13 @@ impl Machine {
         Some(offer)
     }
 
-    /// RESCIND: the framework is told, the resources come back without a filter.
+    /// Rescinds an offer: sends RESCIND and recovers the resources without a filter.
     pub(crate) fn rescind_offer(&mut self, number: u64) {
         self.rescind_offer_with_filter(number, None);
     }
 
-    /// RESCIND with a filter against offering the same again at once.
+    /// Rescinds an offer, with an optional filter that prevents offering the same resources again
+    /// immediately.
     pub(crate) fn rescind_offer_with_filter(&mut self, number: u64, refuse_for: Option<Duration>) {
         let Some(offer) = self.remove_offer(number) else {
             return;
@@ -568,14 +578,15 @@ impl Machine {
         self.send_event(&offer.framework_id, Event::Rescind(offer.id));
     }
 
-    /// Every offer of an agent is rescinded.
+    /// Rescinds all offers of an agent.
     pub(crate) fn rescind_agent_offers(&mut self, agent_id: &AgentId) {
         for number in self.offers.numbers_for_agent(agent_id) {
             self.rescind_offer(number);
         }
     }
 
-    /// The framework's offers come back silently (failover, disconnection, removal).
+    /// Recovers a framework's offers without sending RESCIND (on failover, disconnection or
+    /// removal).
     pub(crate) fn recover_framework_offers(&mut self, framework_id: &FrameworkId) {
         for number in self.offers.numbers_for_framework(framework_id) {
             if let Some(offer) = self.remove_offer(number) {
@@ -584,16 +595,18 @@ impl Machine {
         }
     }
 
-    /// Offers older than `--offer_timeout`.
+    /// Rescinds offers older than `--offer_timeout`.
     pub(crate) fn expire_offers(&mut self) {
         while let Some(number) = self.offers.next_expired(self.now) {
             self.rescind_offer(number);
         }
     }
 
-    /// How long what was offered at `made_at` is refused from now on. The answers to one event come
-    /// call by call, and no beat is to fall between them: what was offered in the second half of an
-    /// interval counts as refused in the next one, in which Mesos would have offered it.
+    /// Returns the filter duration, counted from now, for an offer made at `made_at`.
+    ///
+    /// Responses to one OFFERS event arrive as separate calls, and no allocation tick should fall
+    /// between them. An offer made in the second half of an interval therefore counts as declined
+    /// in the next interval, in which Mesos would have made it.
     pub(crate) fn filter_duration(
         &self,
         made_at: Instant,
@@ -602,7 +615,7 @@ impl Machine {
         let options = &self.config.allocator;
         let tick = options.round_up_to_tick(made_at);
         let is_late = tick.saturating_since(made_at) <= options.allocation_interval / 2;
-        // Behind the beat: on it would be in the interval before.
+        // Start just after the tick; the tick itself belongs to the previous interval.
         let filter_start = tick + Duration::from_nanos(1);
         refuse_for.map(|it| match is_late {
             true => it.saturating_add(filter_start.saturating_since(self.now)),
@@ -610,7 +623,7 @@ impl Machine {
         })
     }
 
-    /// DECLINE: ids that are not the framework's are ignored one by one.
+    /// Handles DECLINE. Offer IDs that do not belong to the framework are skipped individually.
     pub(crate) fn handle_decline(
         &mut self,
         framework_id: &FrameworkId,
@@ -632,7 +645,7 @@ impl Machine {
         }
     }
 
-    /// The number of an outstanding offer that was made to this framework.
+    /// Returns the number of an outstanding offer, if it was made to this framework.
     pub(crate) fn find_framework_offer(
         &self,
         framework_id: &FrameworkId,
@@ -643,13 +656,14 @@ impl Machine {
         (offer.framework_id == *framework_id).then_some(number)
     }
 
-    /// The number of an offer id that may be outstanding.
+    /// Returns the number in an offer ID issued in this term. The offer need not be outstanding.
     pub(crate) fn parse_offer_number(&self, offer_id: &OfferId) -> Option<u64> {
         self.ids.parse_offer_id(offer_id.as_str())
     }
 }
 
-/// Whether frameworks are not told of it: Mesos' agents use it among themselves.
+/// Returns whether the resource is omitted from offers. Mesos agents use `ephemeral_ports`
+/// internally.
 fn is_hidden_from_frameworks(resource: &tepui_model::Resource) -> bool {
     &*resource.name == "ephemeral_ports"
 }

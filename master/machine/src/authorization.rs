@@ -1,7 +1,8 @@
-//! Who may do what to what: requests as the actions that `--acls` is about.
+//! Authorization: maps requests to the ACL actions of `--acls`.
 //!
-//! Objects that only the state knows (whose a framework is, who reserved something) are looked up
-//! here. Each `match` names every request, so that a new one does not compile without what it needs.
+//! Objects that only the cluster state knows (a framework's principal, the principal of a
+//! reservation) are looked up here. Each `match` is exhaustive, so a new request type does not
+//! compile until its required permissions are defined.
 
 use tepui_auth::acls::{Action, Forbidden};
 use tepui_auth::users::{effective_user, is_root};
@@ -19,7 +20,7 @@ use crate::machine::Machine;
 use crate::output::AuditDenial;
 use crate::privileged::find_privileged_setting;
 
-/// Somebody's wish to do something to an object; without one, to nothing in particular.
+/// An ACL action to authorize, and the object that it applies to, if any.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct AuthzRequest {
     action: Action,
@@ -27,7 +28,7 @@ pub(crate) struct AuthzRequest {
 }
 
 impl AuthzRequest {
-    /// To nothing in particular.
+    /// Returns a single request without an object.
     fn without_object(action: Action) -> Vec<AuthzRequest> {
         vec![AuthzRequest {
             action,
@@ -35,7 +36,8 @@ impl AuthzRequest {
         }]
     }
 
-    /// To what belongs to each of these, or to nobody.
+    /// Returns one request per owner (`None` is an unowned object), or a single request without an
+    /// object if there are no owners.
     fn for_each_owner<'a>(
         action: Action,
         owners: impl Iterator<Item = Option<&'a str>>,
@@ -51,7 +53,7 @@ impl AuthzRequest {
         }
     }
 
-    /// To each of these; to nothing in particular where there are none.
+    /// Returns one request per object, or a single request without an object if there are none.
     fn for_each_object<T: AsRef<str>>(
         action: Action,
         objects: impl IntoIterator<Item = T>,
@@ -68,8 +70,8 @@ impl AuthzRequest {
     }
 }
 
-/// Every user that something of the task is run as: what its command or its executor's says, or the
-/// framework's.
+/// Returns every user that the task would run as: the users of its command and of its executor's
+/// command, defaulting to the framework's user.
 fn task_users<'a>(
     framework: &'a FrameworkInfo,
     task: &'a TaskInfo,
@@ -87,10 +89,10 @@ fn task_users<'a>(
 }
 
 impl Machine {
-    /// Whether all of this is permitted to somebody.
+    /// Checks that the principal is authorized for all of the requests.
     ///
     /// # Errors
-    /// The first thing that is not.
+    /// Returns the first denial.
     pub(crate) fn authorize(
         &self,
         principal: Option<&Principal>,
@@ -102,7 +104,7 @@ impl Machine {
             .try_for_each(|it| rules.authorize(principal, it.action, it.object.as_deref()))
     }
 
-    /// Notes for the audit log what a framework may not do, and returns why.
+    /// Records a denied framework action for the audit log and returns the reason.
     pub(crate) fn record_denial(
         &mut self,
         framework_id: &FrameworkId,
@@ -118,7 +120,7 @@ impl Machine {
         reason
     }
 
-    /// What an operator's request needs.
+    /// Returns the permissions that an operator request requires.
     pub(crate) fn operator_authz_requests(&self, request: &OperatorRequest) -> Vec<AuthzRequest> {
         match request {
             OperatorRequest::RaiseClusterVersion { .. } => {
@@ -188,15 +190,16 @@ impl Machine {
         }
     }
 
-    /// What a scheduler's call needs as a whole.
+    /// Returns the permissions that a scheduler call requires as a whole.
     pub(crate) fn call_authz_requests(&self, call: &Call) -> Vec<AuthzRequest> {
         match call {
             Call::Subscribe(it) | Call::UpdateFramework(it) => {
                 framework_authz_requests(&it.framework_info)
             }
-            // Each of its operations is asked for on its own.
+            // Each operation is authorized separately.
             Call::Accept { .. } => Vec::new(),
-            // They are about the framework's own, and that it is its own was seen before.
+            // These calls affect only the framework's own objects, and the caller has already been
+            // verified as that framework.
             Call::Teardown
             | Call::Decline { .. }
             | Call::AcceptInverseOffers { .. }
@@ -214,10 +217,11 @@ impl Machine {
         }
     }
 
-    /// Whether the framework may run the task as who it would be run as.
+    /// Checks that the framework may run the task as the task's users. With `--root_submissions`
+    /// off, also rejects root users and privileged containers.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason for the denial.
     pub(crate) fn check_task_permissions(
         &self,
         framework_id: &FrameworkId,
@@ -262,10 +266,11 @@ impl Machine {
         Ok(())
     }
 
-    /// Whether the framework may do this with what it was offered. Tasks are asked for one by one.
+    /// Checks that the framework may apply this offer operation. Tasks are authorized individually
+    /// by [`Machine::check_task_permissions`].
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the first denial.
     pub(crate) fn check_operation_permissions(
         &self,
         framework_id: &FrameworkId,
@@ -282,21 +287,21 @@ impl Machine {
     }
 }
 
-/// What a framework needs to be what it says.
+/// Returns the permissions that a framework requires to subscribe with its roles.
 pub(crate) fn framework_authz_requests(info: &FrameworkInfo) -> Vec<AuthzRequest> {
     let roles = info.roles.iter().map(|it| it.as_str());
     AuthzRequest::for_each_object(Action::RegisterFrameworks, roles)
 }
 
-/// What an agent needs to be one.
+/// Returns the permissions that an agent requires to register.
 pub(crate) fn agent_authz_requests() -> Vec<AuthzRequest> {
     AuthzRequest::without_object(Action::RegisterAgents)
 }
 
-/// What an operation on resources needs.
+/// Returns the permissions that an offer operation requires.
 fn operation_authz_requests(kind: &OperationKind) -> Vec<AuthzRequest> {
     match kind {
-        // See `permit_task`; and operators launch nothing.
+        // Launches are checked by `check_task_permissions`; operators cannot launch tasks.
         OperationKind::Launch { .. } | OperationKind::LaunchGroup { .. } => Vec::new(),
         OperationKind::Reserve { source, resources } => reserve_authz_requests(source, resources),
         OperationKind::Unreserve { resources } => {
@@ -338,12 +343,12 @@ fn operation_authz_requests(kind: &OperationKind) -> Vec<AuthzRequest> {
             };
             AuthzRequest::for_each_object(action, reservation_role(source))
         }
-        // It is refused in any case, with what is wrong about it.
+        // Validation rejects it anyway, with a more specific error.
         OperationKind::Invalid { .. } => Vec::new(),
     }
 }
 
-/// The role that a resource is reserved to.
+/// Returns the role that a resource is reserved for.
 fn reservation_role(resource: &Resource) -> Option<&str> {
     resource.reservation_role().map(|it| it.as_str())
 }
@@ -359,8 +364,11 @@ fn reservation_principals<'a>(
     dynamic.map(|it| it.principal.as_ref().map(|it| it.as_str()))
 }
 
-/// With a source, everything that its reservations have beyond those of the result is taken away,
-/// and the rest of the result's is put there; without one it is the innermost.
+/// Returns the permissions that a RESERVE operation requires.
+///
+/// With a source, the source's reservations beyond the prefix shared with the result are
+/// unreserved, and the result's remaining reservations are reserved. Without a source, only the
+/// innermost reservation is added.
 fn reserve_authz_requests(source: &Resources, resources: &Resources) -> Vec<AuthzRequest> {
     let Some(source) = source.iter().next() else {
         return AuthzRequest::for_each_object(

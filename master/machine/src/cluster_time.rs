@@ -1,7 +1,9 @@
-//! Cluster time on an idle cluster (DESIGN section 5, Time). It is known to the next leader as far
-//! as entries carried it, so without entries the time of this term would be forgotten with it, and
-//! whoever is away would be waited for longer with each change of leader. While such a clock runs,
-//! and only then, time alone is logged.
+//! Logs cluster time on an idle cluster.
+//!
+//! The next leader knows cluster time only up to the last log entry. Without entries, the time
+//! elapsed in this term would be lost, and every leader change would extend the timeouts of
+//! disconnected agents and frameworks. An entry with only a timestamp is therefore logged while
+//! such a timeout is running, and only then.
 
 use core::time::Duration;
 
@@ -9,12 +11,12 @@ use tepui_model::time::Instant;
 
 use crate::machine::Machine;
 
-/// How much of a running clock a change of leader may forget.
+/// Maximum elapsed time of a running timeout that a leader change can lose.
 pub(crate) const TIMESTAMP_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Machine {
-    /// Asks for an entry when nothing was logged for [`INTERVAL`] and a clock runs that the next
-    /// leader goes on with.
+    /// Requests a timestamp-only entry if nothing was logged for [`TIMESTAMP_INTERVAL`] and a
+    /// timeout is running that the next leader would continue.
     pub(crate) fn log_timestamp_if_due(&mut self) {
         if self.next_timestamp_at > self.now {
             return;
@@ -28,7 +30,7 @@ impl Machine {
         self.output.needs_timestamp = self.has_logged_disconnection();
     }
 
-    /// When to look again; never while nobody is away.
+    /// Returns when to check again, or `None` while no agent or framework is disconnected.
     pub(crate) fn next_timestamp_deadline(&self) -> Option<Instant> {
         let mut frameworks = self.frameworks.disconnected();
         let any_disconnected =
@@ -36,8 +38,9 @@ impl Machine {
         any_disconnected.then_some(self.next_timestamp_at)
     }
 
-    /// Somebody is away whose time-out a later leader counts from the log. Those that were
-    /// connected to the last leader get their whole time from every next one.
+    /// Returns whether any agent or framework has a timeout that a later leader would compute from
+    /// the log. Those that were still connected to the previous leader get a full timeout from each
+    /// new leader.
     fn has_logged_disconnection(&self) -> bool {
         let is_framework_disconnected = |id| {
             let record = self.state.framework(id);

@@ -1,25 +1,27 @@
-//! The state as the log has it: moved only by committed entries and never rolled back.
+//! The committed cluster state: changed only by committed log entries and never rolled back.
 //!
-//! On a leader the machine's state is ahead of it. Both come to hold the same rows, and then hold
-//! them once: [`Reign`](crate::reign::Reign) hands its state over with the entry after which the
-//! two are equal.
+//! On a leader, the state machine's state runs ahead of it. To avoid storing equal records twice,
+//! [`LeaderTerm`](crate::group_commit::LeaderTerm) hands over a snapshot of its state, tagged with
+//! the entry after which the two are equal, and the records are then shared.
 
 use tepui_model::log::operation::Kind;
 use tepui_state::{ApplyError, ClusterState, EncodedEntry};
 
-/// The state after the newest entry that was applied; see the module's documentation.
+/// The cluster state after the last applied entry; see the module documentation.
 #[derive(Debug)]
 pub struct CommittedState {
-    /// What readers and births copy. Only [`CommittedState::apply`] brings entries to it.
+    /// Cloned for readers and for recovering a state machine. Entries are applied only through
+    /// [`CommittedState::apply`].
     pub state: ClusterState,
-    // Term and sequence number of the newest entry.
+    // Term and sequence number of the last applied entry.
     last_applied: (u64, u64),
-    // The machine's state after the entry named, which was not committed yet when it came.
+    // The state machine's state after the given entry, which was not yet committed when the
+    // snapshot arrived.
     leader_snapshot: Option<((u64, u64), Box<ClusterState>)>,
 }
 
 impl CommittedState {
-    /// The state as it was stored, or as it came from another master.
+    /// Wraps a state loaded from disk or received from another master.
     pub fn new(state: ClusterState) -> CommittedState {
         CommittedState {
             state,
@@ -28,11 +30,11 @@ impl CommittedState {
         }
     }
 
-    /// Applies an entry: number `sequence` of its term. Returns what nobody needs any more, to be
-    /// dropped where there is time for it.
+    /// Applies the entry at `position` (term and sequence number). Returns any obsolete state, so
+    /// that the caller can drop it off the hot path.
     ///
     /// # Errors
-    /// It cannot be applied, or the state before it is not the leader's.
+    /// The entry cannot be applied, or the state before it differs from the leader's.
     pub fn apply(
         &mut self,
         position: (u64, u64),
@@ -41,10 +43,11 @@ impl CommittedState {
         self.apply_with_observer(position, entry, |_, _, _| {})
     }
 
-    /// The same for somebody who looks at operations, as in [`ClusterState::apply_encoded`].
+    /// Like [`CommittedState::apply`], but passes the operations to `observer`, as
+    /// [`ClusterState::apply_encoded`] does.
     ///
     /// # Errors
-    /// As there.
+    /// See [`ClusterState::apply_encoded`].
     pub fn apply_with_observer(
         &mut self,
         position: (u64, u64),
@@ -56,8 +59,8 @@ impl CommittedState {
         Ok(self.share_if_caught_up())
     }
 
-    /// Holds the rows of a leader's machine once the entry `at` has been applied, after which
-    /// that had them. Returns what nobody needs any more.
+    /// Shares records with `state`, the leader's state after the entry at `position`, as soon as
+    /// that entry is applied. Returns any obsolete state for the caller to drop.
     pub fn share_records(
         &mut self,
         position: (u64, u64),
@@ -67,8 +70,8 @@ impl CommittedState {
         self.share_if_caught_up()
     }
 
-    /// The leadership is over: what its machine decided may never be committed. Returns what
-    /// nobody needs any more.
+    /// Discards the leader's snapshot when leadership ends, since its changes may never be
+    /// committed. Returns it for the caller to drop.
     pub fn discard_leader_snapshot(&mut self) -> Option<ClusterState> {
         self.leader_snapshot.take().map(|(_, state)| *state)
     }

@@ -1,5 +1,5 @@
-//! What an operator sets, as the machine needs it: durations, limits, who the
-//! master is. Names follow the Mesos flags.
+//! Configuration of the state machine: timeouts, limits and the master's identity. Names follow the
+//! Mesos flags.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,62 +10,66 @@ use tepui_auth::acls::Authorizer;
 use tepui_model::role::Role;
 use tepui_model::wire;
 
-/// Settings of one machine. Equal on every master of a cluster where they decide
-/// replicated facts; nothing depends on it for safety.
+/// Settings of the state machine. Those that affect replicated state should be equal on all masters
+/// of a cluster, but safety does not depend on it.
 #[derive(Clone, Debug)]
 pub struct MachineConfig {
-    /// Cluster id given to a state that has none yet (`FormCluster`).
+    /// Cluster ID assigned to a state that has none yet (`FormCluster`).
     pub cluster_id: String,
-    /// Of this master's store: one more than the state's after a restoration or recovery.
+    /// Incarnation of this master's store. After a restore or disaster recovery it is one higher
+    /// than the state's.
     pub incarnation: u64,
-    /// What SUBSCRIBED and GET_MASTER say about this master; `id` is replaced by
-    /// the master id of the birth.
+    /// Describes this master in SUBSCRIBED and GET_MASTER. `id` is replaced by the term's master
+    /// ID.
     pub master_info: wire::MasterInfo,
-    /// Between two HEARTBEAT events of a subscription; 15 s.
+    /// Interval between HEARTBEAT events on a subscription. Default: 15 s.
     pub heartbeat_interval: Duration,
-    /// `--agent_ping_timeout`: between two pings of an agent; 15 s.
+    /// `--agent_ping_timeout`: interval between pings of an agent. Default: 15 s.
     pub agent_ping_timeout: Duration,
-    /// `--max_agent_ping_timeouts`: pings without an answer until unreachable; 5.
+    /// `--max_agent_ping_timeouts`: number of unanswered pings after which an agent is unreachable.
+    /// Default: 5.
     pub max_agent_ping_timeouts: u32,
-    /// `--agent_reregister_timeout`: how long a disconnected agent may stay away; 10 min.
+    /// `--agent_reregister_timeout`: how long a disconnected agent has to re-register. Default: 10
+    /// min.
     pub agent_reregister_timeout: Duration,
-    /// `--offer_timeout`: age at which an offer is rescinded; `None` = never.
+    /// `--offer_timeout`: age at which an offer is rescinded; `None` means never.
     pub offer_timeout: Option<Duration>,
-    /// `--preemption`: which roles may preempt and be preempted; none by default.
+    /// `--preemption`: which roles may preempt or be preempted. Default: none.
     pub preemption: PreemptionConfig,
-    /// `--root_submissions`: frameworks and tasks may run as root; true.
+    /// `--root_submissions`: whether frameworks and tasks may run as root. Default: true.
     pub root_submissions: bool,
-    /// `--acls` and `--operators`; [`Input::Rules`](crate::input::Input::Rules) replaces them.
+    /// The ACLs from `--acls` and `--operators`. Replaced at run time by
+    /// [`MasterInput::UpdateAcls`](crate::input::MasterInput::UpdateAcls).
     pub authorizer: Arc<Authorizer>,
-    /// `--roles`: when set, the only roles that frameworks may subscribe to.
+    /// `--roles`: if set, the only roles that frameworks may subscribe to.
     pub roles: Option<BTreeSet<String>>,
-    /// `--require_agent_domain`: agents without a domain are refused.
+    /// `--require_agent_domain`: whether agents without a fault domain are rejected.
     pub require_agent_domain: bool,
-    /// The allocator's settings, `allocation_interval` among them.
+    /// Allocator settings, including `allocation_interval`.
     pub allocator: AllocatorOptions,
-    /// Steps of work (agent and client pairs) of one slice of an allocation cycle;
-    /// about 1 ms.
+    /// Number of (agent, allocator client) pairs examined per slice of an allocation cycle; about 1
+    /// ms of work.
     pub allocation_budget: u32,
-    /// Tasks of a framework that is removed that end in one step.
+    /// Number of tasks terminated per step while a framework is being removed.
     pub task_removals_per_step: usize,
-    /// `--max_operator_event_stream_subscribers` and the like stay in the shell;
-    /// this bounds the tasks that one explicit RECONCILE may name.
+    /// Maximum number of tasks in one explicit RECONCILE. Limits such as
+    /// `--max_operator_event_stream_subscribers` are enforced by the I/O shell.
     pub max_reconcile_tasks: usize,
-    /// `--state_quota`: what one principal's variables and leases may hold in the state service.
+    /// `--state_quota`: size limit for each principal's variables and leases in the state service.
     pub state_quota: StateQuota,
 }
 
-/// Bytes that principals may have in the state service.
+/// Per-principal storage quota of the state service, in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateQuota {
-    /// Of each principal that is not named.
+    /// Quota of principals not listed in `by_principal`.
     pub default_bytes: u64,
-    /// By principal.
+    /// Quotas of individual principals.
     pub by_principal: BTreeMap<String, u64>,
 }
 
 impl StateQuota {
-    /// What a principal may have; the empty name is that of all who have no account.
+    /// Returns a principal's quota. The empty name stands for all unauthenticated clients.
     pub fn limit_for(&self, principal: &str) -> u64 {
         self.by_principal
             .get(principal)
@@ -75,7 +79,7 @@ impl StateQuota {
 }
 
 impl From<u64> for StateQuota {
-    /// The same for everybody.
+    /// Gives every principal the same quota.
     fn from(default_bytes: u64) -> StateQuota {
         StateQuota {
             default_bytes,
@@ -84,24 +88,25 @@ impl From<u64> for StateQuota {
     }
 }
 
-/// Who may take resources from whom by having tasks killed; see `docs/decisions/0008-preemption.md`.
+/// Which roles may reclaim resources by having other roles' tasks killed; see
+/// `docs/decisions/0008-preemption.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreemptionConfig {
-    /// By role; a setting holds for the roles below it that have none of their own. Roles
-    /// without one neither preempt nor are preempted.
+    /// Settings by role. Sub-roles without their own setting inherit it. Roles without any neither
+    /// preempt nor are preempted.
     pub roles: BTreeMap<String, RolePriority>,
-    /// How long victims have to end.
+    /// Time that preempted tasks have to terminate.
     pub grace_period: Duration,
 }
 
-/// How important a role is.
+/// Preemption settings of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RolePriority {
-    /// Higher is more important; a role takes from lower ones alone.
+    /// Higher values are more important. A role preempts only roles of lower priority.
     pub priority: i64,
-    /// What its frameworks REQUEST may be taken from others.
+    /// Whether a REQUEST by this role's frameworks may preempt other tasks.
     pub preempts: bool,
-    /// Its tasks may be killed for more important ones.
+    /// Whether this role's tasks may be killed for roles of higher priority.
     pub preemptible: bool,
 }
 
@@ -115,7 +120,7 @@ impl Default for PreemptionConfig {
 }
 
 impl PreemptionConfig {
-    /// The setting of the role or of the nearest role around it.
+    /// Returns the setting of the role, or of its nearest ancestor that has one.
     pub fn priority_for(&self, role: &Role) -> Option<&RolePriority> {
         let mut name = role.as_str();
         loop {
@@ -147,24 +152,25 @@ impl Default for MachineConfig {
             allocation_budget: 20_000,
             task_removals_per_step: 500,
             max_reconcile_tasks: 1_000_000,
-            // Both schedulers of ours, where they have no accounts, and others.
+            // Enough for both built-in schedulers plus other clients when all are unauthenticated
+            // and share one quota.
             state_quota: (192 << 20).into(),
         }
     }
 }
 
 impl MachineConfig {
-    /// Time without a ping after which an agent gives a master up:
-    /// `agent_ping_timeout` times `max_agent_ping_timeouts` (75 s).
+    /// Returns how long an agent waits for a ping before it considers the master lost:
+    /// `agent_ping_timeout` times `max_agent_ping_timeouts` (75 s by default).
     pub fn total_ping_timeout(&self) -> Duration {
         self.agent_ping_timeout * self.max_agent_ping_timeouts
     }
 
-    /// Where clients reach this master: `host:port`.
+    /// Returns the `host:port` at which clients reach this master.
     pub fn client_address(&self) -> String {
         let info = &self.master_info;
         match info.hostname().contains(':') {
-            // An IPv6 address in place of a name.
+            // The host name is an IPv6 address.
             true => format!("[{}]:{}", info.hostname(), info.port),
             false => format!("{}:{}", info.hostname(), info.port),
         }

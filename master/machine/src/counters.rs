@@ -1,6 +1,5 @@
-//! What the machine counts, under the names of Mesos' metrics (`metrics.tsv`,
-//! prefix `master/`). They begin at zero with each term, and go on when a machine takes
-//! the place of one that panicked.
+//! Metric counters of the master, named as in Mesos (`metrics.tsv`, prefix `master/`). They start
+//! at zero in each term and are preserved when the state machine is rebuilt after a panic.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use tepui_model::wire::{OperationState, offer::operation};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $variant:ident => $name:literal,)*) => {
-        /// One counter each.
+        /// Identifies a counter.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Counter {
             $($(#[$doc])* #[doc = concat!("`master/", $name, "`.")] $variant,)*
@@ -71,25 +70,25 @@ counters! {
     TasksGone => "tasks_gone",
     TasksGoneByOperator => "tasks_gone_by_operator",
     AllocationRuns => "allocator/allocation_runs",
-    /// Not of Mesos:
+    /// Tepui-specific:
     TasksLaunched => "tasks_launched",
-    /// Not of Mesos:
+    /// Tepui-specific:
     OffersMade => "offers_made",
-    /// Not of Mesos:
+    /// Tepui-specific:
     OffersRescinded => "offers_rescinded",
-    /// Those of them that lay while somebody else could use them. Not of Mesos:
+    /// Idle offers rescinded because another framework could use them. Tepui-specific:
     IdleOffersRescinded => "offers_rescinded_hoarded",
-    /// Not of Mesos:
+    /// Tepui-specific:
     TasksPreempted => "tasks_preempted",
 }
 
-/// All counters of one machine.
+/// The values of all counters of a state machine.
 #[derive(Clone, Debug)]
 pub struct MasterCounters {
     values: Vec<u64>,
-    // Terminal states by (state, source, reason), numbers of the v1 enums; reason -1 = none.
+    // Terminal task updates by (state, source, reason), as v1 enum values. Reason -1 means none.
     terminal_tasks: BTreeMap<(i32, i32, i32), u64>,
-    // Operations on offers that are over, by (type, state), numbers of the v1 enums.
+    // Terminal offer operations by (type, state), as v1 enum values.
     operations: BTreeMap<(i32, i32), u64>,
 }
 
@@ -124,25 +123,25 @@ impl MasterCounters {
         *self.operations.entry(key).or_default() += 1;
     }
 
-    /// The value of one counter.
+    /// Returns the value of one counter.
     pub fn get(&self, counter: Counter) -> u64 {
         self.values[counter as usize]
     }
 
-    /// Every counter with its name below `master/`.
+    /// Returns every counter with its name, without the `master/` prefix.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         NAMES.iter().copied().zip(self.values.iter().copied())
     }
 
-    /// Operations on offers that are over, by numbers of `Offer.Operation.Type` and
-    /// `OperationState`, for `master/operations/<type>/<state>`.
+    /// Returns the counts of terminal offer operations by `Offer.Operation.Type` and
+    /// `OperationState` value, for `master/operations/<type>/<state>`.
     pub fn operations(&self) -> impl Iterator<Item = (i32, i32, u64)> + '_ {
         let all = self.operations.iter();
         all.map(|((kind, state), count)| (*kind, *state, *count))
     }
 
-    /// Terminal task states counted by numbers of `TaskState`, `TaskStatus.Source`
-    /// and `TaskStatus.Reason` (`None` when the status had none), for
+    /// Returns the counts of terminal tasks by `TaskState`, `TaskStatus.Source` and
+    /// `TaskStatus.Reason` value (`None` if the status had no reason), for
     /// `master/<task_state>/<source>/<reason>`.
     pub fn terminal_tasks(&self) -> impl Iterator<Item = (i32, i32, Option<i32>, u64)> + '_ {
         self.terminal_tasks

@@ -1,7 +1,8 @@
-//! Frameworks that leave their tasks to the master, as `tepui run --detach` does.
+//! Detached frameworks, which disconnect and leave their tasks to the master, as
+//! `tepui run --detach` does.
 //!
-//! They say so by a label. Nobody comes back to acknowledge what becomes of the tasks: the master does it, and
-//! removes the framework after the last of them.
+//! A label marks such a framework. It never reconnects, so the master acknowledges its status
+//! updates and removes it after its last task ends.
 
 use bytes::Bytes;
 
@@ -13,7 +14,8 @@ use tepui_model::{
 use crate::machine::Machine;
 
 impl Machine {
-    /// Whether nobody will come back for a framework's tasks. A change of leader is not its leaving.
+    /// Returns whether the framework has the detached label and has disconnected. A leader change
+    /// does not count as a disconnection.
     pub(crate) fn is_detached_framework(&self, framework_id: &FrameworkId) -> bool {
         if self.frameworks.is_connected(framework_id) {
             return false;
@@ -25,7 +27,7 @@ impl Machine {
             && labels.is_some_and(|it| it.labels.iter().any(|label| label.key == DETACHED))
     }
 
-    /// Acknowledges an update that its framework will never see.
+    /// Acknowledges a status update on behalf of a detached framework, which will never see it.
     pub(crate) fn acknowledge_if_detached(
         &mut self,
         framework_id: &FrameworkId,

@@ -1,4 +1,5 @@
-//! Draining of agents (behaviour section 11.9): durable, done when nothing is left.
+//! Agent draining. The drain state is replicated, and a drain completes when nothing is left on the
+//! agent.
 
 use tepui_model::id::AgentId;
 use tepui_model::log;
@@ -9,8 +10,8 @@ use crate::machine::Machine;
 use crate::unreachable::AgentRemovalReason;
 
 impl Machine {
-    /// A draining agent without tasks (every terminal update acknowledged) and operations
-    /// is DRAINED, and gone when that was asked for.
+    /// Marks a draining agent DRAINED once it has no tasks (all terminal updates are acknowledged)
+    /// and no operations. Also marks it gone if the operator requested that.
     pub(crate) fn finish_drain_if_empty(&mut self, agent_id: &AgentId) {
         let Some(record) = self.state.agent(agent_id) else {
             return;
@@ -18,7 +19,7 @@ impl Machine {
         let Some(drain) = &record.drain else {
             return;
         };
-        // Not while it is being removed.
+        // An agent missing from the table is being removed; skip it.
         if self.agents.get(agent_id).is_none()
             || drain.state != DrainState::Draining as i32
             || self.state.tasks_of_agent(agent_id).next().is_some()

@@ -1,4 +1,4 @@
-//! EXPLAIN: why a framework or a role is offered what it is offered.
+//! The EXPLAIN call: reports why a framework or role is, or is not, offered resources.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,15 @@ use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
 use crate::output::{Destination, MessageBody, OutboxMessage, ResponseStatus, SendCondition};
 
-/// Agents times clients looked at: some ten milliseconds.
+/// Maximum number of (agent, allocator client) pairs examined; takes on the order of 10 ms.
 const EXPLAIN_BUDGET: usize = 30_000;
 
 impl Machine {
-    /// Answers for a framework, a role, or a framework in a role. What is refused is the
-    /// framework, whose field the door names as its clients know it, or that there is neither.
-    /// Of frameworks that `principal` may not see nothing is told but what others lack by them.
+    /// Handles EXPLAIN for a framework, a role, or a framework in a role.
+    ///
+    /// The request is rejected if it names neither, or if the framework is unknown; the API handler
+    /// adds the field name that its clients use. Frameworks that `principal` may not view appear
+    /// only anonymously, as the reason why others lack resources.
     pub(crate) fn handle_explain(
         &mut self,
         reply: RequestId,
@@ -75,11 +77,12 @@ impl Machine {
     }
 }
 
-/// Who asks, and what frameworks are called to him.
+/// The requesting principal: decides which frameworks and roles the response shows, and how it
+/// names them.
 struct ExplainViewer<'a> {
     machine: &'a Machine,
     principal: Option<&'a Principal>,
-    /// How many frameworks have a name.
+    /// Number of frameworks with each name.
     name_counts: BTreeMap<&'a str, usize>,
 }
 
@@ -106,7 +109,7 @@ impl<'a> ExplainViewer<'a> {
         info.is_none_or(|it| self.is_authorized(Action::ViewFrameworks, effective_user(&it.user)))
     }
 
-    /// A reason without the roles that he may not see.
+    /// Returns the reason without the roles that the principal may not view.
     fn redact_reason(&self, reason: &AllocationReason) -> AllocationReason {
         let can_view_role = |role: &Role| self.is_authorized(Action::ViewRoles, role.as_str());
         let mut redacted = reason.clone();
@@ -120,7 +123,8 @@ impl<'a> ExplainViewer<'a> {
         redacted
     }
 
-    /// A framework in a role: by its name, or by its id where several have that name or it has none.
+    /// Formats a framework in a role. Uses the framework's name, or its ID if the name is empty or
+    /// ambiguous.
     fn display_name(&self, framework: &FrameworkId, role: &Role) -> String {
         let info = self.machine.framework_infos.get(framework);
         let name = info.map(|it| it.name.as_str());
@@ -167,7 +171,8 @@ fn client_to_wire(
     let mut reasons: Vec<explanation::Reason> = Vec::new();
     for group in &entry.groups {
         let new = reason_to_wire(group, now, viewer);
-        // Groups may differ in nothing but who has it, which is not told to everybody.
+        // Merge groups that differ only in which framework holds the resources, which may be hidden
+        // from this principal.
         let is_held_by_others = matches!(
             group.reason,
             AllocationReason::Claimed { .. } | AllocationReason::FullyAllocated { .. }

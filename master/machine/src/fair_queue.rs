@@ -1,12 +1,14 @@
-//! Whose inputs the machine takes next.
+//! Fair queue of the state machine's inputs.
 //!
-//! One queue per connection, served round robin with a quantum, so that a busy client delays
-//! itself. Agents come first, but for some turns.
+//! Each connection has its own queue. The queues are served round robin with a quantum, so a busy
+//! client delays only itself. Agents have priority, except that a fixed share of the turns goes to
+//! clients.
 //!
 //! # Invariants
-//! - Inputs of one connection are taken in the order in which they came.
-//! - None is left out but those that a later one of the same turn makes pointless, and those of nobody.
-//! - Who waits has a turn, whatever the others send.
+//! - The inputs of a connection are dequeued in arrival order.
+//! - An input is dropped only if a later one in the same turn supersedes it, or if its connection
+//!   is gone.
+//! - No connection starves, whatever the others send.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,32 +19,32 @@ use crate::{
     input::{ConnectionId, MasterInput},
 };
 
-/// Inputs taken from one connection before the next one has its turn.
+/// Maximum number of inputs dequeued from one connection per turn.
 pub const QUANTUM: usize = 16;
 
-/// Every so manieth turn is a client's, if one waits: after a failover all agents of a large
-/// cluster come back, and frameworks need not wait for the last of them.
+/// Every n-th turn goes to a waiting client. After a failover all agents of a large cluster
+/// re-register, and frameworks should not have to wait for the last of them.
 const CLIENT_TURN_INTERVAL: u64 = 8;
 
-/// What a connection is, in order of precedence.
+/// The priority class of a connection, highest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ConnectionClass {
-    /// Agents: their pongs and updates keep the cluster alive.
+    /// Agents, whose pongs and status updates keep the cluster alive.
     Agent,
     /// Schedulers and operators.
     Client,
 }
 
-/// Inputs taken out of one queue.
+/// The inputs dequeued from one connection in one turn.
 #[derive(Debug)]
 pub struct QueueTurn<R> {
-    /// The connection that sent them, and is to blame for them.
+    /// The connection that sent the inputs; it is held responsible if one of them causes a panic.
     pub source: ConnectionId,
-    /// In order.
+    /// The inputs, in arrival order.
     pub inputs: Vec<MasterInput>,
-    /// How many places are free again in its queue.
+    /// Number of slots freed in the connection's queue.
     pub freed_slots: usize,
-    /// As [`Rota::connect`] was given it.
+    /// The value passed to [`FairQueue::connect`].
     pub permits: R,
 }
 
@@ -51,17 +53,17 @@ struct ConnectionQueue<R> {
     class: ConnectionClass,
     inputs: VecDeque<MasterInput>,
     permits: R,
-    // It is in its class's ring.
+    // The connection is in the round-robin ring of its class.
     is_in_ring: bool,
-    // Nobody is left who could send: it goes when it is empty.
+    // The sender is gone; the queue is removed once it is empty.
     closed: bool,
 }
 
-/// The queues; see the module's documentation. `R` is what the shell keeps with each of them, such
-/// as the room that is left in it.
+/// Per-connection input queues, served round robin; see the module documentation. `R` is data that
+/// the I/O shell attaches to each queue, such as the permits that limit its length.
 #[derive(Debug)]
 pub struct FairQueue<R = ()> {
-    // What a slice of a long call costs.
+    // Maximum cost of one batch of a large ACCEPT.
     batch_budget: usize,
     queues: BTreeMap<ConnectionId, ConnectionQueue<R>>,
     rings: [VecDeque<ConnectionId>; 2],
@@ -80,7 +82,7 @@ impl<R> Default for FairQueue<R> {
 }
 
 impl<R: Clone> FairQueue<R> {
-    /// The same, with slices that cost so much, see [`slices`].
+    /// Sets the maximum cost of one ACCEPT batch; see [`accept_batches`].
     #[must_use]
     pub fn with_batch_budget(self, batch_budget: usize) -> FairQueue<R> {
         FairQueue {
@@ -89,7 +91,7 @@ impl<R: Clone> FairQueue<R> {
         }
     }
 
-    /// A connection is open.
+    /// Adds a queue for a new connection.
     pub fn connect(&mut self, source: ConnectionId, class: ConnectionClass, permits: R) {
         let queue = ConnectionQueue {
             class,
@@ -101,7 +103,7 @@ impl<R: Clone> FairQueue<R> {
         self.queues.insert(source, queue);
     }
 
-    /// Queues what a connection says; what is said of one that is forgotten comes too late.
+    /// Enqueues an input. Drops it if the connection's queue has already been removed.
     pub fn push(&mut self, source: ConnectionId, input: MasterInput) {
         let Some(queue) = self.queues.get_mut(&source) else {
             return;
@@ -113,7 +115,7 @@ impl<R: Clone> FairQueue<R> {
         }
     }
 
-    /// A connection has ended: what it said before still counts.
+    /// Marks a connection as closed. Inputs that are already queued are still delivered.
     pub fn close(&mut self, source: ConnectionId) {
         if let Some(queue) = self.queues.get_mut(&source) {
             queue.closed = true;
@@ -123,7 +125,7 @@ impl<R: Clone> FairQueue<R> {
         }
     }
 
-    /// Takes out what a connection still wanted: it is to blame for a panic.
+    /// Removes and returns the queued inputs of a connection that caused a panic.
     pub fn discard(&mut self, source: ConnectionId) -> Option<QueueTurn<R>> {
         let queue = self.queues.get_mut(&source)?;
         let inputs: Vec<MasterInput> = queue.inputs.drain(..).collect();
@@ -135,17 +137,17 @@ impl<R: Clone> FairQueue<R> {
         })
     }
 
-    /// Inputs that wait.
+    /// Returns the number of queued inputs.
     pub fn len(&self) -> usize {
         self.queues.values().map(|it| it.inputs.len()).sum()
     }
 
-    /// Nobody waits for a turn.
+    /// Returns whether no connection is waiting for a turn.
     pub fn is_empty(&self) -> bool {
         self.rings.iter().all(VecDeque::is_empty)
     }
 
-    /// One connection's turn.
+    /// Dequeues the inputs of the next connection, or returns `None` if all queues are empty.
     pub fn next_turn(&mut self) -> Option<QueueTurn<R>> {
         self.turns = self.turns.wrapping_add(1);
         let clients_first = self.turns.is_multiple_of(CLIENT_TURN_INTERVAL);
@@ -159,7 +161,7 @@ impl<R: Clone> FairQueue<R> {
                 (true, true) => return None,
             };
             let source = ring.pop_front()?;
-            // Discarded, and perhaps closed since: its turn is nobody's.
+            // Skip a connection whose inputs were discarded; it may also have been closed since.
             match self.queues.get_mut(&source) {
                 Some(queue) if !queue.inputs.is_empty() => break (ring, source),
                 Some(queue) => queue.is_in_ring = false,
@@ -167,7 +169,7 @@ impl<R: Clone> FairQueue<R> {
             }
         };
         let queue = self.queues.get_mut(&source)?;
-        // A slice is as much as a turn may cost.
+        // One ACCEPT batch uses up a whole turn.
         let batch_position = queue
             .inputs
             .iter()
@@ -177,15 +179,15 @@ impl<R: Clone> FairQueue<R> {
             .map_or(QUANTUM, |at| at + 1)
             .min(queue.inputs.len());
         let is_closed = queue.closed;
-        // An empty queue keeps no room: there is one for every agent.
+        // Release the buffer of an empty queue, because there is one queue per agent.
         let inputs = match length == queue.inputs.len() {
             true => std::mem::take(&mut queue.inputs),
             false => queue.inputs.drain(..length).collect(),
         };
         let freed_slots = inputs.iter().filter(|it| !is_non_final_batch(it)).count();
         let mut inputs = Vec::from(inputs);
-        // Whoever asked has gone meanwhile, perhaps to another connection, whose subscription
-        // this one would end.
+        // Drop a SUBSCRIBE from a closed connection. The client may have resubscribed on another
+        // connection, and this call would end that subscription.
         inputs.retain(|input| !(is_closed && matches!(input, MasterInput::Subscribe(_))));
         drop_superseded_confirmations(&mut inputs);
         let permits = queue.permits.clone();
@@ -206,13 +208,14 @@ impl<R: Clone> FairQueue<R> {
     }
 }
 
-/// It took no place in the queue of its own: the last slice stands for all.
+/// Returns whether the input is an ACCEPT batch other than the last. It occupies no queue slot: the
+/// last batch accounts for the whole call.
 fn is_non_final_batch(input: &MasterInput) -> bool {
     matches!(input, MasterInput::SchedulerCall(it) if it.batch.has_next)
 }
 
-/// An agent confirms each command, and with it all before. A turn is in one entry of the log, for which its last
-/// confirmation is enough.
+/// Drops `CommandsDone` messages that are below the last one of the turn. Confirmations are
+/// cumulative and a turn goes into a single log entry, so the last one is enough.
 fn drop_superseded_confirmations(inputs: &mut Vec<MasterInput>) {
     let confirmed = |input: &MasterInput| match input {
         MasterInput::AgentMessage { message, .. } => match &message.kind {
@@ -240,7 +243,7 @@ mod tests {
         fair_queue
     }
 
-    /// Connection and number of inputs of the next turn.
+    /// Returns the connection ID and the number of inputs of the next turn.
     fn next_turn_summary(fair_queue: &mut FairQueue) -> Option<(u64, usize)> {
         fair_queue
             .next_turn()
@@ -286,7 +289,7 @@ mod tests {
         let done = |up_to| FromAgent::CommandsDone(link::CommandsDone { up_to });
         let pong = || FromAgent::Pong(link::Pong::default());
         let mut fair_queue = queue_with(&[(1, ConnectionClass::Agent)]);
-        // What cannot be true is for the machine to find.
+        // An implausible confirmation is kept, for the state machine to detect.
         for kind in [done(1), pong(), done(900), done(2), done(3), pong()] {
             fair_queue.push(ConnectionId(1), agent_input(kind));
         }
@@ -328,7 +331,7 @@ mod tests {
         fair_queue.push(ConnectionId(1), MasterInput::Tick);
         fair_queue.push(ConnectionId(2), subscribe(2));
         fair_queue.close(ConnectionId(1));
-        // What else it has sent counts.
+        // The connection's other inputs are still delivered.
         let first = fair_queue.next_turn().expect("inputs are queued");
         assert!(matches!(first.inputs[..], [MasterInput::Tick]) && first.freed_slots == 2);
         assert_eq!(next_turn_summary(&mut fair_queue), Some((2, 1)));

@@ -1,9 +1,9 @@
-//! The return of an agent that has not changed: one small frame after a change of leader.
+//! Fast re-registration of an unchanged agent: a single small message after a leader change.
 //!
-//! The agent sends a digest of what a registration would say ([`tepui_model::digest`]). When it
-//! is the one over the log's rows, nothing of the tables in `attach` and `compare` applies but
-//! the first line: the agent is attached, unconfirmed commands are sent again, and nothing is
-//! logged. Otherwise the agent is asked for a registration.
+//! The agent sends a digest of its full registration ([`tepui_model::digest`]). If it equals the
+//! digest computed from the replicated records, the checks in `admission` and `agent_reconcile` are
+//! skipped: the agent is attached, unconfirmed commands are resent, and its registration is not
+//! logged again. Otherwise the master asks the agent for a full registration.
 
 use tepui_model::digest::{Digest, DigestHeader};
 use tepui_model::id::{AgentId, Principal};
@@ -19,7 +19,8 @@ use crate::machine::Machine;
 use crate::statuses::is_terminal;
 
 impl Machine {
-    /// A frame of an agent that thinks the log has it as it is.
+    /// Handles an `Attach` message, sent by an agent that expects the replicated state to match its
+    /// own.
     pub(crate) fn handle_fast_reregistration(
         &mut self,
         connection: ConnectionId,
@@ -50,7 +51,7 @@ impl Machine {
             ToAgent::Registered(link::Registered {
                 agent_id: attach.agent_id,
                 total_ping_timeout_ns: u64::try_from(timeout).unwrap_or(u64::MAX),
-                // It has them.
+                // The agent already knows its total resources.
                 total: Vec::new(),
                 reregistered: true,
             }),
@@ -59,8 +60,8 @@ impl Machine {
         self.mark_operations_pending(&agent_id);
     }
 
-    /// Whether a frame answers an invitation of this term. One that was sent before the term
-    /// may tell of a past in which tasks of this term do not exist.
+    /// Returns whether a registration was sent in response to this term's leader, or names no term
+    /// (0). One from an earlier term may be stale and lack the tasks launched in this term.
     pub(crate) fn is_current_or_unset_term(&self, term: u64) -> bool {
         term == 0 || term == self.state.cluster().term
     }
@@ -98,7 +99,7 @@ impl Machine {
         self.publish_agent_status(agent_id);
     }
 
-    /// The log holds the agent as its digest says.
+    /// Returns whether the replicated state matches the agent's digest.
     fn matches_logged_state(&self, agent_id: &AgentId, attach: &link::Attach) -> bool {
         let (Some(record), Some(link)) = (self.state.agent(agent_id), self.agents.get(agent_id))
         else {
@@ -106,14 +107,15 @@ impl Machine {
         };
         let commands_done = attach.commands_done;
         record.state() == log::AgentState::Admitted
-            // A log that is older than the agent.
+            // Otherwise the log is older than the agent's state.
             && commands_done <= record.last_command
             && !self.is_machine_down(&link.host.hostname, &link.address.ip)
             && self.expected_digest(agent_id, record, commands_done) == Some(attach.digest)
     }
 
-    /// The digest that an agent has which is as the log says and has done the commands up to
-    /// `done`; nothing when its tasks need more than a comparison.
+    /// Returns the digest of an agent that matches the replicated state and has executed its
+    /// commands up to `commands_done`. Returns `None` if the agent has unreachable tasks, which
+    /// need a full registration.
     fn expected_digest(
         &self,
         agent_id: &AgentId,

@@ -1,5 +1,5 @@
-//! Frameworks that go: disconnection, the failover time-out, removal (behaviour
-//! section 2.3). Clocks are in cluster time and advance only while a leader leads.
+//! Framework disconnection, failover timeout and removal. Timeouts use cluster time, which advances
+//! only while there is a leader.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,23 +19,25 @@ use crate::lifecycle::TaskDisposition;
 use crate::machine::{Machine, holds_resources};
 use crate::output::{Destination, ResponseStatus, ViewChange};
 
-/// So many frameworks without tasks may wait for the end of their time-out, which may be years away.
+/// Maximum number of disconnected frameworks without tasks. Their failover timeout may be years
+/// long.
 const MAX_IDLE_FRAMEWORKS: usize = 1000;
-/// Removed in one step because there are more; the next steps go on.
+/// Maximum number of frameworks over [`MAX_IDLE_FRAMEWORKS`] removed per step. Later steps remove
+/// the rest.
 const MAX_EVICTIONS_PER_STEP: usize = 100;
-/// Between two steps of the removal of a framework with many tasks.
+/// Delay between steps of the incremental removal of a framework with many tasks.
 const REMOVAL_STEP_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Machine {
-    /// A subscription's stream broke.
+    /// Handles the loss of a subscription's stream.
     pub(crate) fn handle_scheduler_disconnected(&mut self, connection: ConnectionId) {
         if let Some(framework_id) = self.frameworks.find_by_connection(connection).cloned() {
             self.disconnect_framework(&framework_id);
         }
     }
 
-    /// Offers come back, filters are dropped, the failover clock starts; with a time-out
-    /// of 0 (the default of Mesos) the framework is removed at once.
+    /// Recovers the framework's offers, drops its filters and starts its failover timer. With a
+    /// timeout of 0 (the Mesos default) the framework is removed immediately.
     fn disconnect_framework(&mut self, framework_id: &FrameworkId) {
         if self.frameworks.close_session(framework_id).is_none() {
             return;
@@ -69,9 +71,9 @@ impl Machine {
         self.allocation_schedule.trigger(self.now);
     }
 
-    /// To be called when a framework or a task of it has left: one that is away and has no task
-    /// is among those that may become too many. If it left its tasks to the master, it is removed
-    /// at the end of this step.
+    /// Counts a disconnected framework without tasks toward [`MAX_IDLE_FRAMEWORKS`]. A detached one
+    /// is instead removed at the end of this step. Call this whenever a framework disconnects or
+    /// one of its tasks is removed.
     pub(crate) fn track_idle_framework(&mut self, framework_id: &FrameworkId) {
         if self.frameworks.is_connected(framework_id)
             || self.frameworks.is_being_removed(framework_id)
@@ -79,7 +81,7 @@ impl Machine {
             return;
         }
         let record = self.state.framework(framework_id);
-        // A change of leader is not its leaving.
+        // A leader change does not count as a disconnection.
         let Some(since) = record.and_then(|it| it.disconnected_at_ns) else {
             return;
         };
@@ -94,8 +96,8 @@ impl Machine {
         }
     }
 
-    /// Frameworks of the last leader that have not come to this one are away, too, once they had
-    /// their time.
+    /// Counts the previous leader's frameworks as idle if they have no tasks and have not
+    /// resubscribed within `agent_reregister_timeout`.
     pub(crate) fn track_idle_recovered_frameworks(&mut self) {
         if self.now < self.recovered_at + self.config.agent_reregister_timeout {
             return;
@@ -116,8 +118,8 @@ impl Machine {
         }
     }
 
-    /// Frameworks that did not come back in time; and of those without tasks, should too many be
-    /// away, the ones that left first.
+    /// Removes frameworks whose failover timeout has expired. If there are too many idle
+    /// frameworks, also removes those that disconnected first.
     pub(crate) fn expire_frameworks(&mut self) {
         while let Some(framework_id) = self.frameworks.pop_failover_timeout(self.now) {
             if !self.frameworks.is_connected(&framework_id) {
@@ -129,7 +131,7 @@ impl Machine {
             else {
                 break;
             };
-            // An agent may have brought a task back.
+            // A returning agent may have restored one of its tasks.
             if self
                 .state
                 .tasks_of_framework(&framework_id)
@@ -141,8 +143,9 @@ impl Machine {
         }
     }
 
-    /// Removal, by TEARDOWN or time-out: agents shut the framework down, its tasks are
-    /// over (KILLED, FRAMEWORK_REMOVED; nobody is told), its id is refused from now on.
+    /// Removes a framework after TEARDOWN or its failover timeout. Agents shut it down, its tasks
+    /// become KILLED with reason FRAMEWORK_REMOVED (no updates are sent), and its ID is rejected
+    /// from then on.
     pub(crate) fn remove_framework(&mut self, framework_id: &FrameworkId) {
         if !self.is_framework_live(framework_id) {
             return;
@@ -163,7 +166,8 @@ impl Machine {
             .collect();
         let agents: Vec<AgentId> = agents.into_iter().map(AgentId::from).collect();
         for agent_id in &agents {
-            // One that is unreachable is told when it comes back, behind the launches that it has not heard of.
+            // An unreachable agent gets the command when it returns, after any launches that it has
+            // not received yet.
             let record = self.state.agent(agent_id);
             let is_unreachable =
                 record.is_some_and(|it| it.state() == log::AgentState::Unreachable);
@@ -178,7 +182,7 @@ impl Machine {
         }
         let budget = self.config.task_removals_per_step;
         let first_over_budget = self.state.tasks_of_framework(framework_id).nth(budget);
-        // Older releases would take one that is half gone for one that is away.
+        // Older releases would mistake a partly removed framework for a disconnected one.
         let supports_incremental_removal =
             self.state.cluster_version() >= INCREMENTAL_REMOVAL_VERSION;
         match first_over_budget.is_some() && supports_incremental_removal {
@@ -195,8 +199,8 @@ impl Machine {
         self.allocation_schedule.trigger(self.now);
     }
 
-    /// A framework with many tasks goes bit by bit: others are served in between. The next leader knows it by the time
-    /// at which it has left.
+    /// Starts removing a framework with many tasks in batches, so that other inputs are served in
+    /// between. The next leader recognizes it by the [`REMOVAL_IN_PROGRESS`] disconnection time.
     fn begin_incremental_removal(&mut self, framework_id: &FrameworkId) {
         self.log_operation(Kind::FrameworkDisconnected(log::FrameworkDisconnected {
             framework_id: framework_id.as_str().to_owned(),
@@ -215,7 +219,8 @@ impl Machine {
             .schedule_removal_step(framework_id, self.now);
     }
 
-    /// Ends some tasks of a framework that is being removed, as [`Kind::RemoveFramework`] does with the last of them.
+    /// Terminates the next batch of tasks of a framework being removed. [`Kind::RemoveFramework`]
+    /// does the same for the last batch.
     pub(crate) fn continue_incremental_removal(&mut self) {
         let Some(framework_id) = self.frameworks.next_due_removal(self.now).cloned() else {
             return;
@@ -245,7 +250,8 @@ impl Machine {
 
     fn finish_framework_removal(&mut self, framework_id: &FrameworkId) {
         let mut agents: BTreeSet<AgentId> = BTreeSet::new();
-        // Added up: the allocator is told once for each agent, not for each of its tasks.
+        // Sum the resources, so that the allocator is called once per agent instead of once per
+        // task.
         let mut used: BTreeMap<AgentId, Resources> = BTreeMap::new();
         for (_, task) in self.state.tasks_of_framework(framework_id) {
             let agent_id = task.agent_id.clone();
@@ -275,7 +281,7 @@ impl Machine {
         self.output
             .view_changes
             .push(ViewChange::FrameworkRemoved(framework_id.clone()));
-        // What it had there may have been all that was left.
+        // The framework's tasks and operations may have been the last ones on a draining agent.
         for agent_id in &agents {
             self.finish_drain_if_empty(agent_id);
         }

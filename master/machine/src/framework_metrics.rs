@@ -1,15 +1,15 @@
-//! What is counted of one framework, for `master/frameworks/<name>/<id>/` in the metrics.
+//! Per-framework metrics, exported under `master/frameworks/<name>/<id>/`.
 //!
-//! The machine counts where calls and events pass, and whoever reads the metrics looks at the
-//! same numbers: a count costs an addition, and no step waits for a reader. They begin at zero
-//! when the framework subscribes for the first time in a term.
+//! The state machine increments the counters as it handles calls and events, and the metrics
+//! endpoint reads the same atomics. An update costs one addition, and a step never waits for a
+//! reader. The counters start at zero when the framework first subscribes in a leader term.
 
 use std::array;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tepui_model::event::Event;
 
-/// Counts by the number of an enum's value, which is below `N`.
+/// One counter per enum value, indexed by the value's number, which must be below `N`.
 #[derive(Debug)]
 pub struct EnumCounters<const N: usize>([AtomicU64; N]);
 
@@ -24,35 +24,36 @@ impl<const N: usize> EnumCounters<N> {
         self.0.get(usize::try_from(number).ok()?)
     }
 
-    /// Numbers from `N` on belong to no value that is known here, and count as nothing.
+    /// Increments the counter of an enum value. Unknown numbers (negative, or `N` and above) are
+    /// ignored.
     pub(crate) fn add(&self, number: impl Into<i32>, amount: usize) {
         if let Some(counter) = self.counter(number.into()) {
             counter.fetch_add(amount as u64, Relaxed);
         }
     }
 
-    /// How often the value with this number was counted.
+    /// Returns the counter of the enum value with this number.
     pub fn get(&self, number: impl Into<i32>) -> u64 {
         self.counter(number.into()).map_or(0, |it| it.load(Relaxed))
     }
 
-    /// All values together.
+    /// Returns the sum of all counters.
     pub fn sum(&self) -> u64 {
         self.0.iter().map(|it| it.load(Relaxed)).sum()
     }
 }
 
-/// What became of offers.
+/// The offer events that are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
 pub enum OfferOutcome {
-    /// Made and sent.
+    /// Sent to the framework.
     Sent,
-    /// Named by an ACCEPT that was valid.
+    /// Used in a valid ACCEPT.
     Accepted,
-    /// Named by a DECLINE.
+    /// Listed in a DECLINE.
     Declined,
-    /// Taken back.
+    /// Rescinded by the master.
     Rescinded,
 }
 
@@ -62,24 +63,24 @@ impl From<OfferOutcome> for i32 {
     }
 }
 
-/// The counts of one framework.
+/// The metrics of one framework.
 #[derive(Debug, Default)]
 pub struct FrameworkMetrics {
-    /// Calls that were let in, by `scheduler.Call.Type`.
+    /// Admitted calls, by `scheduler.Call.Type`.
     pub calls: EnumCounters<18>,
-    /// Events on their way to it, by `scheduler.Event.Type`.
+    /// Events queued for the framework, by `scheduler.Event.Type`.
     pub events: EnumCounters<12>,
-    /// Its offers, by [`OfferFate`].
+    /// Offers, by [`OfferOutcome`].
     pub offers: EnumCounters<4>,
-    /// Operations on offers that took effect, by `Offer.Operation.Type`: each task of a LAUNCH
-    /// counts, and each LAUNCH_GROUP.
+    /// Applied offer operations, by `Offer.Operation.Type`. A LAUNCH counts once per task, a
+    /// LAUNCH_GROUP once.
     pub operations: EnumCounters<15>,
-    /// Tasks that ended, by `TaskState`.
+    /// Tasks that reached a terminal state, by `TaskState`.
     pub terminal_tasks: EnumCounters<14>,
 }
 
 impl FrameworkMetrics {
-    /// An event is on its way.
+    /// Counts an event that is queued for the framework.
     pub(crate) fn record_event(&self, event: &Event) {
         self.events.add(event.kind(), 1);
         match event {

@@ -1,5 +1,5 @@
-//! Subscriptions: which framework is connected how, and what is due for it. What is
-//! known of a framework across terms is a row of the cluster state.
+//! The framework table: subscriptions and timers for the current leader term. Framework data that
+//! outlives a term is a record in the cluster state.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,24 +17,24 @@ use crate::output::{Destination, MessageBody, OutboxMessage, SendCondition};
 use crate::reconcile::PendingReconciliation;
 use crate::timers::Timers;
 
-/// Between two looks at all tasks of a framework.
+/// Minimum interval between scans of a framework's tasks to recount its unacknowledged bytes.
 const UNACKNOWLEDGED_RECOUNT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One open subscription.
+/// An open subscription.
 #[derive(Clone, Debug)]
 pub(crate) struct FrameworkSession {
     pub(crate) connection: ConnectionId,
     pub(crate) stream_id: Arc<str>,
     pub(crate) transport: SchedulerTransport,
     pub(crate) format: FrameworkFormat,
-    /// The framework's; set when the session opens.
+    /// The framework's metrics; set when the session opens.
     pub(crate) metrics: Arc<FrameworkMetrics>,
-    /// Between what it is told and what it says.
+    /// How long the framework takes to acknowledge status updates.
     pub(crate) ack_latency: AckLatency,
 }
 
 impl FrameworkSession {
-    /// An event on its way to the subscription, counted.
+    /// Counts an event and wraps it in a message to this subscription.
     pub(crate) fn outgoing_event(
         &self,
         event: Arc<Event>,
@@ -52,23 +52,23 @@ impl FrameworkSession {
     }
 }
 
-/// All open subscriptions and the clocks of frameworks.
+/// All open subscriptions and framework timers.
 #[derive(Debug)]
 pub(crate) struct FrameworkTable {
     sessions: BTreeMap<FrameworkId, FrameworkSession>,
     by_connection: BTreeMap<ConnectionId, FrameworkId>,
-    // Of those that were connected in this term.
+    // Metrics of the frameworks that have connected in this term.
     metrics_by_framework: BTreeMap<FrameworkId, Arc<FrameworkMetrics>>,
-    // Of connected frameworks that asked.
+    // Reconciliations in progress, for connected frameworks that requested one.
     reconciliations: BTreeMap<FrameworkId, PendingReconciliation>,
-    // Bytes of descriptions of tasks that have ended and are not acknowledged, and when they were added up.
+    // Total `TaskInfo` size of terminal, unacknowledged tasks, and when it was computed.
     unacknowledged_bytes: BTreeMap<FrameworkId, (Instant, usize)>,
     heartbeat_timers: Timers<FrameworkId>,
-    // Of disconnected frameworks: when `failover_timeout` is over.
+    // When the `failover_timeout` of each disconnected framework expires.
     failover_timers: Timers<FrameworkId>,
-    // Those that are being removed, bit by bit.
+    // Next removal step of each framework that is being removed incrementally.
     removal_timers: Timers<FrameworkId>,
-    // Of those that have no task: since when they are away.
+    // Disconnection time of each disconnected framework that has no tasks.
     idle_since: Timers<FrameworkId, ClusterTime>,
 }
 
@@ -99,7 +99,7 @@ impl FrameworkTable {
         self.by_connection.get(&connection)
     }
 
-    /// The lag of its subscription.
+    /// Returns the acknowledgement latency tracker of the framework's subscription.
     pub(crate) fn ack_latency_mut(
         &mut self,
         framework_id: &FrameworkId,
@@ -109,19 +109,20 @@ impl FrameworkTable {
             .map(|it| &mut it.ack_latency)
     }
 
-    /// Whether it has other things to do than to wait for the next word.
+    /// Returns whether the framework has a backlog of status updates, and so is not waiting for the
+    /// next one.
     pub(crate) fn is_lagging(&self, framework_id: &str, now: Instant) -> bool {
         let session = self.sessions.get(framework_id);
         session.is_some_and(|it| it.ack_latency.is_lagging(now))
     }
 
-    /// Every connected framework, in order of its id.
+    /// Returns all connected frameworks in ID order.
     pub(crate) fn connected(&self) -> impl Iterator<Item = &FrameworkId> {
         self.sessions.keys()
     }
 
-    /// Opens a subscription and stops the failover clock; the one before, if any, is
-    /// returned: its connection is to be closed.
+    /// Opens a subscription and stops the failover timer. Returns the previous session, if any; the
+    /// caller must close its connection.
     pub(crate) fn open_session(
         &mut self,
         framework_id: &FrameworkId,
@@ -148,14 +149,14 @@ impl FrameworkTable {
         previous
     }
 
-    /// Changes what the framework understands (UPDATE_FRAMEWORK).
+    /// Changes the resource and offer format that the framework receives (UPDATE_FRAMEWORK).
     pub(crate) fn set_format(&mut self, framework_id: &FrameworkId, format: FrameworkFormat) {
         if let Some(session) = self.sessions.get_mut(framework_id) {
             session.format = format;
         }
     }
 
-    /// Closes the subscription.
+    /// Closes the framework's subscription and returns it.
     pub(crate) fn close_session(&mut self, framework_id: &FrameworkId) -> Option<FrameworkSession> {
         let session = self.sessions.remove(framework_id)?;
         self.by_connection.remove(&session.connection);
@@ -164,12 +165,13 @@ impl FrameworkTable {
         Some(session)
     }
 
-    /// The same of all that have asked.
+    /// Returns the reconciliation state of all frameworks that requested one.
     pub(crate) fn reconciliations(&self) -> impl Iterator<Item = &PendingReconciliation> {
         self.reconciliations.values()
     }
 
-    /// What the subscription is still to be told because it asked; `None` when there is none.
+    /// Returns the reconciliation results still to be sent to the framework, or `None` if it is not
+    /// connected.
     pub(crate) fn reconciliation_mut(
         &mut self,
         framework_id: &FrameworkId,
@@ -182,12 +184,12 @@ impl FrameworkTable {
         })
     }
 
-    /// What is counted of the framework, once it was connected in this term.
+    /// Returns the framework's metrics, if it has connected in this term.
     pub(crate) fn metrics(&self, framework_id: &FrameworkId) -> Option<&Arc<FrameworkMetrics>> {
         self.metrics_by_framework.get(framework_id)
     }
 
-    /// Goes on counting where a machine before this one stopped.
+    /// Restores a framework's metrics from the previous state machine after a panic.
     pub(crate) fn set_metrics(
         &mut self,
         framework_id: FrameworkId,
@@ -196,7 +198,7 @@ impl FrameworkTable {
         self.metrics_by_framework.insert(framework_id, metrics);
     }
 
-    /// Forgets the framework's clocks and counts too.
+    /// Removes the framework's timers and metrics.
     pub(crate) fn remove(&mut self, framework_id: &FrameworkId) {
         self.metrics_by_framework.remove(framework_id);
         self.unacknowledged_bytes.remove(framework_id);
@@ -210,24 +212,24 @@ impl FrameworkTable {
         self.failover_timers.set(framework_id.clone(), at);
     }
 
-    /// Frameworks that may still come back.
+    /// Returns the disconnected frameworks whose failover timer is still running.
     pub(crate) fn disconnected(&self) -> impl Iterator<Item = &FrameworkId> {
         self.failover_timers.keys()
     }
 
-    /// A framework whose failover time-out is over.
+    /// Removes and returns a framework whose failover timeout has expired.
     pub(crate) fn pop_failover_timeout(&mut self, now: Instant) -> Option<FrameworkId> {
         self.failover_timers.pop_due(now)
     }
 
-    /// What was found last; see [`Frameworks::set_unacknowledged`].
+    /// Returns the last computed total; see [`FrameworkTable::set_unacknowledged_bytes`].
     pub(crate) fn unacknowledged_bytes(&self, framework_id: &FrameworkId) -> usize {
         self.unacknowledged_bytes
             .get(framework_id)
             .map_or(0, |it| it.1)
     }
 
-    /// A task with a description of so many bytes is no more.
+    /// Subtracts the `TaskInfo` size of a removed task from the framework's total.
     pub(crate) fn subtract_unacknowledged_bytes(
         &mut self,
         framework_id: &FrameworkId,
@@ -238,7 +240,7 @@ impl FrameworkTable {
         }
     }
 
-    /// Whether it is time to add them up again.
+    /// Returns whether the framework's unacknowledged bytes should be recounted.
     pub(crate) fn is_unacknowledged_recount_due(
         &self,
         framework_id: &FrameworkId,
@@ -258,7 +260,8 @@ impl FrameworkTable {
             .insert(framework_id.clone(), (now, bytes));
     }
 
-    /// The framework goes, and comes back no more; its tasks follow step by step, the next ones then.
+    /// Marks the framework as being removed for good, and schedules the removal of its next batch
+    /// of tasks for `next`.
     pub(crate) fn schedule_removal_step(&mut self, framework_id: &FrameworkId, next: Instant) {
         self.remove(framework_id);
         self.removal_timers.set(framework_id.clone(), next);
@@ -268,7 +271,7 @@ impl FrameworkTable {
         self.removal_timers.get(framework_id).is_some()
     }
 
-    /// One of those whose next tasks are due.
+    /// Returns a framework whose next removal step is due.
     pub(crate) fn next_due_removal(&self, now: Instant) -> Option<&FrameworkId> {
         self.removal_timers
             .first()
@@ -276,12 +279,12 @@ impl FrameworkTable {
             .map(|(_, id)| id)
     }
 
-    /// The framework is away and has no task.
+    /// Records that the framework is disconnected and has no tasks.
     pub(crate) fn set_idle(&mut self, framework_id: &FrameworkId, since: ClusterTime) {
         self.idle_since.set(framework_id.clone(), since);
     }
 
-    /// The one that has been away for longest, of more than `kept` without tasks.
+    /// Removes and returns the longest-disconnected idle framework, if there are more than `limit`.
     pub(crate) fn pop_idle_over_limit(&mut self, limit: usize) -> Option<FrameworkId> {
         match self.idle_since.len() > limit {
             true => self.idle_since.pop(),
@@ -289,14 +292,14 @@ impl FrameworkTable {
         }
     }
 
-    /// A framework whose HEARTBEAT is due; the next one is set.
+    /// Returns a framework whose HEARTBEAT is due, and schedules its next one.
     pub(crate) fn pop_due_heartbeat(
         &mut self,
         now: Instant,
         interval: Duration,
     ) -> Option<FrameworkId> {
         let framework_id = self.heartbeat_timers.pop_due(now)?;
-        // Counted from now: after a stall one heartbeat is enough.
+        // Schedule from now, so that a stall is followed by only one heartbeat.
         self.heartbeat_timers
             .set(framework_id.clone(), now + interval);
         Some(framework_id)
@@ -311,8 +314,7 @@ impl FrameworkTable {
         all.into_iter().filter_map(Timers::next_deadline).min()
     }
 
-    /// Section 2.1 item 9, the last three checks: does the call ride on the current
-    /// subscription?
+    /// Checks that a call belongs to the framework's current subscription.
     pub(crate) fn validate_stream(
         &self,
         session: &FrameworkSession,

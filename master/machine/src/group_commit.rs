@@ -1,15 +1,17 @@
-//! One leadership: the machine of a term, and everything between it and the log.
+//! Group commit: batches the steps of the leader's state machine into log entries, for one leader
+//! term.
 //!
-//! What steps decide is collected until [`Reign::flush`] makes one entry of it: every operation
-//! of its steps, never half of a step. What they want to send waits in the [`Outbox`] under the
-//! entry's sequence number; when the replica says that the entry is committed, first readers get
-//! it, then the messages leave.
+//! Step outputs accumulate until [`LeaderTerm::flush`] turns them into one log entry. An entry
+//! holds all operations of its steps; a step is never split. Outgoing messages wait in the
+//! [`Outbox`] under the entry's sequence number. When the replica reports the entry as committed,
+//! the read view is updated first and the messages are sent afterwards.
 //!
-//! A panic inside a step takes nothing down: nothing of that step has left. What earlier steps
-//! decided is committed, then another machine is born from the committed state with the
-//! connections and offers that the one before it had.
+//! A panic inside a step does not crash the master, because no output of that step has been
+//! released. Earlier steps are committed, and then a new state machine is recovered from the
+//! committed state and takes over the connections and offers of the old one.
 //!
-//! Pure: the master's thread and the simulator do what [`Flush`] says and nothing on their own.
+//! This module does no I/O: the master's state machine thread and the simulator only execute the
+//! returned [`FlushActions`].
 
 use std::collections::VecDeque;
 
@@ -34,29 +36,30 @@ use crate::output::{
 };
 use crate::recovery_state::RecoveryState;
 
-/// How much a leadership does at once.
+/// Group commit and backpressure limits of a leader term.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderTermLimits {
-    /// Steps of one entry at most: it should not grow beyond what one sync carries.
+    /// Maximum number of steps per entry, so that an entry does not outgrow a single fsync.
     pub max_entry_steps: usize,
-    /// Encoded operations of one entry at most, approximately.
+    /// Approximate maximum size of an entry's encoded operations.
     pub max_entry_bytes: usize,
-    /// Bytes proposed and not committed before stepping pauses.
+    /// Stepping pauses when more than this many bytes are proposed but not committed.
     pub max_in_flight_bytes: usize,
-    /// Entries proposed and not committed before stepping pauses: fewer than the log's threads
-    /// take without making anybody wait, so that a stalled disk refuses no proposal.
+    /// Stepping pauses when this many entries are proposed but not committed. Must be lower than
+    /// what the log threads accept without blocking, so that a stalled disk never causes a proposal
+    /// to be rejected.
     pub max_in_flight_entries: usize,
-    /// Entries after which one carries the hash of the state.
+    /// After this many entries without a state hash, the next entry carries one.
     pub max_unhashed_entries: u32,
-    /// Changed rows after which one does: what is compared at once must not keep a replica from
-    /// its other work for long.
+    /// After this many changed records, the next entry carries a state hash. This limits how long
+    /// verifying a hash keeps a replica from its other work.
     pub max_unhashed_records: usize,
-    /// The machine's state, the committed one and that of readers hold each row once: what entries
-    /// made three of is shared again so often. A row that lives shorter is never shared, and its
-    /// changes cost no copy.
+    /// How often records are deduplicated. The state machine, the committed state and the read view
+    /// share their records, but applying an entry gives each its own copy. A record that lives for
+    /// less than this interval is never shared, so changing it costs no copy.
     pub share_interval: Duration,
-    /// How long an entry is kept open for others: one that nobody waits for, or one behind another
-    /// that is on its way.
+    /// Maximum time that an entry stays open for further steps, if no client is waiting for it or
+    /// an earlier entry is in flight.
     pub group_commit_delay: Duration,
 }
 
@@ -75,101 +78,105 @@ impl Default for LeaderTermLimits {
     }
 }
 
-/// What a term begins with.
+/// The initial inputs of a leader term.
 #[derive(Debug)]
 pub struct TermStart {
-    /// The term.
+    /// The Raft term.
     pub term: u64,
-    /// Everything that is committed.
+    /// The committed state.
     pub state: ClusterState,
-    /// Ids carry it; no two terms have the same.
+    /// The prefix of the IDs generated in this term; unique per term.
     pub master_id: String,
-    /// Of the ids and ties that the machine draws.
+    /// Seed for the state machine's random IDs and tie-breaking.
     pub seed: u64,
 }
 
-/// What is to be done, in the order of the fields.
+/// Actions for the I/O shell to execute, in field order.
 #[must_use]
 #[derive(Default, Debug)]
 pub struct FlushActions {
-    /// For readers. Before anything leaves: a client that was answered sees its write.
+    /// Updates for the read view. Applied before any message is sent, so that a client that has
+    /// received a response can read its own write.
     pub view_updates: Vec<ViewUpdate>,
-    /// To be appended to the log; [`Reign::committed`] is to hear of it.
+    /// An entry to append to the log. Report its commit to [`LeaderTerm::on_committed`].
     pub proposal: Option<EntryProposal>,
-    /// For the audit log.
+    /// Denied requests, for the audit log.
     pub denied: Vec<AuditDenial>,
-    /// What may leave now.
+    /// Messages that may be sent now.
     pub to_send: Vec<OutboxMessage>,
-    /// A confirmation of leadership to be begun now; [`Reign::confirmed`] is to hear of it.
+    /// A leadership confirmation round to start now. Report its completion to
+    /// [`LeaderTerm::on_leadership_confirmed`].
     pub confirm_leadership: Option<ReadIndexRound>,
-    /// For [`CommittedState::share`](crate::committed::CommittedState::share): the state after the entry with
-    /// this sequence number.
+    /// A sequence number and the state after that entry, for
+    /// [`CommittedState::share`](crate::on_committed::CommittedState::share).
     pub shared_state: Option<(u64, Box<ClusterState>)>,
-    /// A machine has panicked, and all that it decided is committed: the committed state is
-    /// needed for [`Reign::succeed`].
+    /// The state machine has panicked and all of its operations are committed. Pass the committed
+    /// state to [`LeaderTerm::recover_from_panic`].
     pub needs_committed_state: bool,
 }
 
-/// An entry of the log, encoded.
+/// An encoded log entry to propose.
 #[derive(Debug)]
 pub struct EntryProposal {
-    /// Its number within the term, from 1 on without a gap.
+    /// Sequence number within the term; starts at 1 and has no gaps.
     pub sequence: u64,
-    /// A [`log::Entry`].
+    /// The encoded [`operations::Entry`].
     pub entry: Bytes,
 }
 
-/// What readers see next.
+/// An update for the read view.
 #[derive(Debug)]
 pub enum ViewUpdate {
-    /// A machine was born over this state: what is volatile begins anew, with what is shown next.
+    /// A new state machine has started from this state. The view discards its volatile state and
+    /// rebuilds it from the following updates.
     Reset {
         /// The committed state.
         state: Box<ClusterState>,
-        /// In place of one of the same term: who subscribed has been told of all this.
+        /// The state machine replaces one that panicked in the same term, so event subscribers have
+        /// already seen this state.
         after_panic: bool,
     },
     /// A committed entry.
     Entry {
-        /// A [`log::Entry`]: the bytes that the log has.
+        /// The encoded [`operations::Entry`], exactly as stored in the log.
         entry: Bytes,
-        /// The changes that belong to it, in order.
+        /// The volatile changes that accompany the entry, in order.
         changes: Vec<ViewChange>,
-        /// When it was proposed.
+        /// When the entry was proposed.
         proposed_at: Instant,
     },
-    /// Changes that no entry belongs to.
+    /// Volatile changes that accompany no entry.
     Changes(Vec<ViewChange>),
-    /// The rows as they are now, to be shared with the machine.
+    /// The state machine's current state, so that the view can share its records.
     SharedState(Box<ClusterState>),
 }
 
-// An entry on its way.
+// An entry that is proposed but not yet committed.
 #[derive(Debug)]
 struct InFlightEntry {
     sequence: u64,
     proposed_at: Instant,
     entry: Bytes,
     changes: Vec<ViewChange>,
-    // The state after it, for readers to share its rows.
+    // The state after this entry, if the read view is to share its records.
     state: Option<Box<ClusterState>>,
 }
 
-// Since the last flush.
+// The step outputs since the last flush, which will form the next entry.
 #[derive(Debug, Default)]
 struct PendingEntry {
     outputs: Vec<MasterOutput>,
-    // When the first of them was made that decided something.
+    // Time of the first step that logged an operation.
     first_operation_at: Option<Instant>,
-    // Somebody waits for one of them.
+    // A client or agent is waiting for one of the outputs.
     has_waiter: bool,
-    // Their operations as fields of an entry: what is left to add to an
-    // entry is little, and how long it gets is known.
+    // The operations, already encoded as entry fields. This leaves little to encode at the flush
+    // and gives the entry's size in advance.
     encoded: Vec<u8>,
 }
 
 impl PendingEntry {
-    // `machine` is as it is after the step.
+    // `machine` is the state machine after the step.
     fn add(&mut self, now: Instant, mut output: MasterOutput, machine: &Machine) {
         self.has_waiter |= is_latency_sensitive(&output, machine);
         if !output.operations.is_empty() {
@@ -181,9 +188,9 @@ impl PendingEntry {
     }
 }
 
-// Whether somebody waits for what a step decided. Nobody does for the note that an agent has its commands, nor for
-// an acknowledgement that nothing follows soon: of a task that runs on, or that is no more. A framework that is behind
-// waits for no state of its tasks.
+// Returns whether a client or agent is waiting for a step's output. These outputs can be delayed:
+// an agent's confirmation of commands; an acknowledgement that no update will follow soon, because
+// the task keeps running or has been removed; and task state changes of a lagging framework.
 fn is_latency_sensitive(output: &MasterOutput, machine: &Machine) -> bool {
     let is_deferrable = |it: &log::Operation| match &it.kind {
         Some(Kind::ConfirmCommands(_) | Kind::RemoveTask(_)) => true,
@@ -196,7 +203,8 @@ fn is_latency_sensitive(output: &MasterOutput, machine: &Machine) -> bool {
         }
         _ => false,
     };
-    // One that rests on no operation repeats what was lost.
+    // An acknowledgement without an operation is the retransmission of a lost one, and is not
+    // delayed.
     let has_operations = !output.operations.is_empty();
     let can_delay = |it: &OutboxMessage| match &it.message {
         MessageBody::ToAgent(it) => {
@@ -213,22 +221,22 @@ fn is_latency_sensitive(output: &MasterOutput, machine: &Machine) -> bool {
     !(has_no_other_effects && is_deferrable && output.messages.iter().all(can_delay))
 }
 
-// Whether a task runs, and its framework has been told so. What comes before that is followed by TASK_RUNNING, which
-// its agent may not say earlier.
+// Returns whether the task is running and TASK_RUNNING has been sent to its framework. In earlier
+// states TASK_RUNNING is still to come, and the agent may not send it before the acknowledgement.
 fn is_reported_running(task: &TaskRecord) -> bool {
     let running = TaskState::TaskRunning as i32;
     task.state == running && task.last_status().is_some_and(|it| it.state == running)
 }
 
-// Whether the machine can be stepped.
+// Whether the state machine can be stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MachineHealth {
     Healthy,
-    // It panicked, and another one takes its place; whether the state for that was asked for.
+    // The state machine has panicked and awaits replacement, which needs the committed state.
     Panicked { state_requested: bool },
 }
 
-/// One leadership; see the module's documentation.
+/// The state machine of one leader term and its group commit state; see the module documentation.
 #[derive(Debug)]
 pub struct LeaderTerm {
     term: u64,
@@ -236,28 +244,27 @@ pub struct LeaderTerm {
     health: MachineHealth,
     limits: LeaderTermLimits,
     pending: PendingEntry,
-    // They need nothing.
+    // Replies that need neither a commit nor a leadership confirmation.
     immediate_replies: Vec<OutboxMessage>,
     outbox: Outbox,
-    // Of the newest entry proposed.
+    // Sequence number of the last proposed entry.
     sequence: u64,
     // Oldest first.
     in_flight: VecDeque<InFlightEntry>,
     in_flight_bytes: usize,
     recovery_state: RecoveryState,
-    // Of the state before the next entry, when that is to carry it.
+    // Hash of the state before the next entry, if that entry is to carry one.
     next_entry_hash: Option<u64>,
-    // Since the last one that did.
     entries_since_hash: u32,
-    // Of the newest step.
+    // Wall time of the last step.
     wall: WallTime,
-    // The newest entry after which the state was shared, and when.
+    // The last entry after which the state was shared, and when that happened.
     last_shared: (u64, Instant),
     pending_resets: Vec<ViewUpdate>,
 }
 
 impl LeaderTerm {
-    /// This master leads. What the birth decides is to be flushed before anything is stepped.
+    /// Starts a leader term. The caller must flush the initial operations before the first step.
     pub fn begin(
         start: TermStart,
         now: Instant,
@@ -298,51 +305,53 @@ impl LeaderTerm {
         }
     }
 
-    /// The term.
+    /// Returns the Raft term.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Number of the newest entry of the term.
+    /// Returns the sequence number of the term's last proposed entry.
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// The machine. After a panic it is good for nothing but its counters.
+    /// Returns the state machine. After a panic, only its counters are valid.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// What the steps since the last flush answered, in order.
+    /// Returns the outputs of the steps since the last flush, in order.
     pub fn pending_outputs(&self) -> &[MasterOutput] {
         &self.pending.outputs
     }
 
-    /// The hash of the machine's state right after a flush, when the next entry is to carry it.
+    /// Returns the hash of the state as of the last flush, if the next entry is to carry one.
     pub fn next_entry_hash(&self) -> Option<u64> {
         self.next_entry_hash
     }
 
-    /// No step may be made until the replica has said something: too much is on its way to the disk,
-    /// or the machine has panicked.
+    /// Returns whether stepping must wait for an event from the replica, because too much is in
+    /// flight (backpressure) or the state machine has panicked.
     pub fn is_paused(&self) -> bool {
         self.has_panicked()
             || self.in_flight_bytes > self.limits.max_in_flight_bytes
             || self.in_flight.len() >= self.limits.max_in_flight_entries
     }
 
-    /// The machine has panicked, and [`Reign::succeed`] is awaited.
+    /// Returns whether the state machine has panicked and awaits
+    /// [`LeaderTerm::recover_from_panic`].
     pub fn has_panicked(&self) -> bool {
         self.health != MachineHealth::Healthy
     }
 
-    /// Enough for one entry: it is time to flush.
+    /// Returns whether the pending entry has reached its size limit and should be flushed.
     pub fn is_full(&self) -> bool {
         self.pending.outputs.len() >= self.limits.max_entry_steps
             || self.pending.encoded.len() >= self.limits.max_entry_bytes
     }
 
-    /// When to step with [`Input::Tick`] or to flush, at the latest; never while paused.
+    /// Returns the latest time at which to step with [`MasterInput::Tick`] or to flush. Returns
+    /// `None` while paused.
     pub fn next_deadline(&self) -> Option<Instant> {
         if self.is_paused() {
             return None;
@@ -355,13 +364,14 @@ impl LeaderTerm {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Whether a step with [`Input::Tick`] is due: a busy intake must not starve the machine's own
-    /// deadlines.
+    /// Returns whether a step with [`MasterInput::Tick`] is due. The caller checks this so that a
+    /// busy input queue cannot starve the state machine's timers.
     pub fn is_tick_due(&self, now: Instant) -> bool {
         !self.is_paused() && self.machine.next_deadline().is_some_and(|at| at <= now)
     }
 
-    /// One step. Whoever catches a panic of it says so to [`Reign::survive`].
+    /// Steps the state machine. A caller that catches a panic must report it to
+    /// [`LeaderTerm::handle_panic`].
     pub fn step(&mut self, now: Instant, wall: WallTime, input: MasterInput) {
         debug_assert!(
             !self.has_panicked(),
@@ -377,14 +387,16 @@ impl LeaderTerm {
         self.pending.add(now, output, &self.machine);
     }
 
-    /// Answers that may leave at once, whatever becomes of the steps since the last flush.
+    /// Takes the replies that may be sent immediately, whether or not the pending steps are ever
+    /// committed.
     pub fn take_immediate_replies(&mut self) -> Vec<OutboxMessage> {
         std::mem::take(&mut self.immediate_replies)
     }
 
-    /// Whether the next flush has time until [`Reign::next_deadline`], or until something is committed: with what
-    /// comes until then it is one entry instead of two. Nobody waits for what was decided, or another entry is on
-    /// its way, whose sync this one's would have to wait for.
+    /// Group commit: returns whether the flush may be delayed until [`LeaderTerm::next_deadline`]
+    /// or the next commit, so that later steps share its log entry. It may if no client is waiting
+    /// on the pending operations, or if an earlier entry is in flight and this one would queue
+    /// behind its fsync anyway.
     pub fn can_delay_flush(&self, now: Instant) -> bool {
         let is_due = |at: Option<Instant>| at.is_some_and(|it| it <= now);
         let has_entry_in_flight = !self.in_flight.is_empty();
@@ -398,9 +410,10 @@ impl LeaderTerm {
             && !self.is_full()
     }
 
-    /// The step with this input panicked: `source`, whose connection it came on, is closed by now.
-    /// Returns its principal, if it has one. To be flushed at once: what was decided before goes
-    /// its way.
+    /// Records that the step with `input` panicked, and returns the principal responsible, if any.
+    ///
+    /// The caller has already closed `source`, the connection that sent the input. It must flush
+    /// immediately afterwards, so that earlier steps are committed.
     pub fn handle_panic(&mut self, source: ConnectionId, input: &MasterInput) -> Option<String> {
         self.health = MachineHealth::Panicked {
             state_requested: false,
@@ -410,8 +423,8 @@ impl LeaderTerm {
         self.recovery_state.evict_panic_source(source, input)
     }
 
-    /// The committed state has come that was asked for: another machine goes on with the term. To
-    /// be flushed at once.
+    /// Continues the term with a new state machine, recovered from the requested committed state.
+    /// The caller must flush immediately afterwards.
     pub fn recover_from_panic(
         &mut self,
         state: ClusterState,
@@ -435,7 +448,7 @@ impl LeaderTerm {
         let (mut machine, output) =
             Machine::recover_after_panic(state, self.term, now, wall, id_state, config);
         let restored = self.recovery_state.restore(&mut machine, now, wall);
-        // From here on they have what this machine took over, no more.
+        // From here on, track only the offers that the new state machine has taken over.
         self.recovery_state.clear_offers();
         self.machine = machine;
         self.health = MachineHealth::Healthy;
@@ -446,12 +459,13 @@ impl LeaderTerm {
         }
     }
 
-    /// A connection was closed that the machine has not heard of yet.
+    /// Forgets a closed connection whose disconnection the state machine has not processed yet.
     pub fn forget_connection(&mut self, connection: ConnectionId) {
         self.recovery_state.forget_connection(connection);
     }
 
-    /// Ends a drain: what its steps decided becomes one entry, and what depends on it waits.
+    /// Turns the pending steps into one log entry, and holds the messages that depend on it until
+    /// it commits.
     pub fn flush(&mut self, now: Instant) -> FlushActions {
         (self.pending.first_operation_at, self.pending.has_waiter) = (None, false);
         let outputs = &mut self.pending.outputs;
@@ -475,7 +489,7 @@ impl LeaderTerm {
             ..FlushActions::default()
         };
         if operations == 0 && !stamp {
-            // Behind the entries on their way.
+            // Nothing to log. View changes must still follow the entries in flight.
             match self.in_flight.back_mut() {
                 Some(last) => last.changes.extend(changes),
                 None if changes.is_empty() && flush.view_updates.is_empty() => {}
@@ -494,7 +508,7 @@ impl LeaderTerm {
         flush
     }
 
-    /// Everything up to the entry with this number is committed.
+    /// Handles the commit of all entries up to and including `sequence`.
     pub fn on_committed(&mut self, sequence: u64) -> FlushActions {
         let mut flush = FlushActions::default();
         while let Some(first) = self.in_flight.pop_front_if(|it| it.sequence <= sequence) {
@@ -513,7 +527,7 @@ impl LeaderTerm {
         flush
     }
 
-    /// A confirmation of leadership came back.
+    /// Handles a completed leadership confirmation round.
     pub fn on_leadership_confirmed(&mut self, round: ReadIndexRound) -> FlushActions {
         FlushActions {
             to_send: self.outbox.on_read_index(round),
@@ -529,7 +543,7 @@ impl LeaderTerm {
     ) -> EntryProposal {
         self.sequence += 1;
         let cluster_time = self.machine.cluster_time(now);
-        // The machine's own state moves its clock as every replica will.
+        // Advance the state machine's cluster time as every replica will when it applies the entry.
         self.machine.advance_cluster_time(cluster_time);
         let header = log::Entry {
             decided_term: self.term,
@@ -539,12 +553,13 @@ impl LeaderTerm {
             wall_time: self.wall.as_secs(),
             authors,
         };
-        // Behind the operations: the order of fields means nothing to who reads them.
+        // Append the other fields after the operations; protobuf decoders accept any field order.
         let encoded = &mut self.pending.encoded;
         header
             .encode(encoded)
             .expect("encoding into a Vec cannot fail");
-        // A copy: it waits in the log's tail, whose bounds count what it says, and the room serves the next one.
+        // Copy to an exact-size buffer: the entry stays in the log's in-memory tail, whose limits
+        // count length and not capacity. The encoding buffer is reused for the next entry.
         let entry = Bytes::copy_from_slice(encoded);
         encoded.clear();
         encoded.shrink_to(self.limits.max_entry_bytes);
@@ -566,21 +581,22 @@ impl LeaderTerm {
         }
     }
 
-    // When the rows are to be shared again, if any changed since they were.
+    // Returns when the records are next due to be shared, or `None` if no entry was proposed since
+    // they last were.
     fn next_share_at(&self) -> Option<Instant> {
         let (sequence, at) = self.last_shared;
         (sequence != self.sequence).then_some(at + self.limits.share_interval)
     }
 
-    // Lets the committed state and readers hold the rows that the machine holds. Between two
-    // drains alone: the state is that after the newest entry.
+    // Lets the committed state and the read view share the state machine's records. Only valid at
+    // the end of a flush, when the state is exactly that after the last entry.
     fn share_state_if_due(&mut self, now: Instant, flush: &mut FlushActions) {
         if self.next_share_at().is_none_or(|at| at > now) {
             return;
         }
         self.last_shared = (self.sequence, now);
-        // Hashed first: what one copy hashes later, the others would have to copy. Followers hash
-        // with the next entry, before much has come together.
+        // Hash before cloning: hashing a shared record later would force a copy of it. Followers
+        // hash with the next entry, before many changes have accumulated.
         self.next_entry_hash = Some(self.machine.state_hash());
         let state = Box::new(self.machine.state().clone());
         match self.in_flight.back_mut() {
@@ -592,7 +608,8 @@ impl LeaderTerm {
         flush.shared_state = Some((self.sequence, state));
     }
 
-    // Before the steps of an entry: its hash is that of the state before it.
+    // Must run before the first step of an entry, because an entry carries the hash of the state
+    // before it.
     fn compute_hash_if_due(&mut self) {
         let due = self.entries_since_hash >= self.limits.max_unhashed_entries
             || self.machine.state().unhashed_len() >= self.limits.max_unhashed_records;
@@ -601,8 +618,8 @@ impl LeaderTerm {
         }
     }
 
-    // The state that the next machine begins with must have everything that the one before it
-    // decided.
+    // Returns `true` once after a panic, as soon as no entry is in flight: the new state machine
+    // must start from a state that contains every operation of the old one.
     fn take_state_request(&mut self) -> bool {
         let should_request = self.health
             == MachineHealth::Panicked {
@@ -618,9 +635,10 @@ impl LeaderTerm {
     }
 }
 
-// Who asked for the operations of one step, whose first has this number in its entry.
+// Converts a step's author to its log form. `first_operation` is the index of the step's first
+// operation within the entry.
 fn to_log_author(first_operation: usize, it: OperationAuthor) -> log::Author {
-    // An entry has far fewer: each takes some bytes.
+    // Cannot overflow in practice: every operation takes several bytes of the entry.
     let to_index = |index: usize| u32::try_from(index).unwrap_or(u32::MAX);
     log::Author {
         from: to_index(first_operation),

@@ -1,10 +1,10 @@
-//! The ids that a term makes (behaviour section 1): all carry the master id of the
-//! birth, so that no two terms ever make the same one.
+//! ID generation. Framework, agent and offer IDs start with the term's master ID, so two terms
+//! never generate the same ID.
 
 use tepui_allocator::random::mix;
 use tepui_model::id::{AgentId, FrameworkId, OfferId, Uuid};
 
-/// Makes ids; nothing of it is replicated.
+/// Generates IDs. Its state is not replicated.
 #[derive(Clone, Debug)]
 pub(crate) struct IdGenerator {
     master_id: String,
@@ -27,7 +27,7 @@ impl IdGenerator {
         }
     }
 
-    /// A seed for what the next machine of this term draws itself.
+    /// Returns a random seed for the state machine that replaces this one after a panic.
     pub(crate) fn next_seed(&mut self) -> u64 {
         self.uuid_count += 1;
         mix(self.seed ^ mix(self.uuid_count))
@@ -37,34 +37,34 @@ impl IdGenerator {
         &self.master_id
     }
 
-    /// `<master id>-NNNN`, four digits at least.
+    /// Returns the next framework ID: `<master id>-NNNN`, with at least four digits.
     pub(crate) fn next_framework_id(&mut self) -> FrameworkId {
         let id = format!("{}-{:04}", self.master_id, self.framework_count);
         self.framework_count += 1;
         FrameworkId::from(id)
     }
 
-    /// `<master id>-S<n>`.
+    /// Returns the next agent ID: `<master id>-S<n>`.
     pub(crate) fn next_agent_id(&mut self) -> AgentId {
         let id = format!("{}-S{}", self.master_id, self.agent_count);
         self.agent_count += 1;
         AgentId::from(id)
     }
 
-    /// Number of the next offer or inverse offer.
+    /// Returns the number for the next offer or inverse offer.
     pub(crate) fn next_offer_number(&mut self) -> u64 {
         let number = self.offer_count;
         self.offer_count += 1;
         number
     }
 
-    /// `<master id>-O<n>`.
+    /// Formats an offer ID: `<master id>-O<n>`.
     pub(crate) fn offer_id(&self, number: u64) -> OfferId {
         OfferId::from(format!("{}-O{number}", self.master_id))
     }
 
-    /// The number in an offer id of this term; `None` for ids that this term never
-    /// wrote (other spellings of the same number included).
+    /// Returns the number in an offer ID, or `None` if this term never issued the ID. Other
+    /// spellings of an issued number are rejected too.
     pub(crate) fn parse_offer_id(&self, id: &str) -> Option<u64> {
         let digits = id
             .strip_prefix(self.master_id.as_str())?
@@ -80,8 +80,8 @@ impl IdGenerator {
             .filter(|number| *number < self.offer_count)
     }
 
-    /// A random-looking UUID (version 4 layout) drawn from the seed: container ids,
-    /// operation uuids.
+    /// Returns a pseudorandom version 4 UUID derived from the seed, for container IDs and operation
+    /// UUIDs.
     pub(crate) fn next_uuid(&mut self) -> Uuid {
         self.uuid_count += 1;
         let high = mix(self.seed ^ mix(self.uuid_count));

@@ -1,16 +1,16 @@
-//! Offers that lie while somebody else could use them.
+//! Rescinds idle offers while other frameworks are starved.
 //!
-//! A framework may hold an offer for as long as it likes as long as nobody else has a use for it.
-//! When a framework that wants offers has none, offers that lie are looked through, the oldest
-//! first: one that somebody who waits would take is rescinded, and who held it is **dormant** from
-//! then on - served after all others - until it answers an offer, or a while has passed. So
-//! frameworks that neither accept nor decline hold what nobody else wants, and no more.
-//! (`docs/decisions/0007-offers-that-lie.md`; `--offer_timeout` rescinds by age alone, as in
-//! Mesos.)
+//! A framework may hold an offer indefinitely if no other framework can use it. When a framework
+//! that wants offers has none, idle offers are scanned, oldest first. An offer that a starved
+//! framework would take is rescinded. Its holder becomes **dormant**, which means it is served
+//! after all others, until it responds to an offer or a timeout expires. Frameworks that neither
+//! accept nor decline therefore hold only resources that no other framework wants. See
+//! `docs/decisions/0007-offers-that-lie.md`. In contrast, `--offer_timeout` rescinds by age alone,
+//! as in Mesos.
 //!
-//! A framework that subscribes for the first time holds nothing yet, so by fairness alone it comes first in each
-//! of its roles, and one that comes and goes again and again would keep everything from all others. It is therefore
-//! served after them until it has answered an offer, for an allocation interval at most.
+//! A newly subscribed framework holds nothing, so DRF puts it first in each of its roles. A client
+//! that keeps subscribing new frameworks could thus starve all others. A newcomer is therefore
+//! served last until it responds to an offer, for at most one allocation interval.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,42 +22,45 @@ use tepui_model::time::Instant;
 use crate::counters::Counter;
 use crate::machine::Machine;
 
-/// Offers looked at in one look; the next one goes on behind them.
+/// Maximum number of offers examined per scan; the next scan resumes after them.
 const MAX_OFFERS_PER_SCAN: usize = 1024;
 
-/// Frameworks asked in one look whether they would take something: about a millisecond.
+/// Maximum number of checks per scan of whether a framework would take an offer; about 1 ms of
+/// work.
 const MAX_FRAMEWORK_CHECKS_PER_SCAN: usize = 2048;
 
-/// How long a framework is dormant that does not answer; twice as long each further time.
+/// How long an unresponsive framework stays dormant. Doubles with each repeat.
 const INITIAL_DORMANCY: Duration = Duration::from_secs(60);
 
-/// A framework that answers, but slowly, has twice the time that it took, and no more than this.
+/// Upper limit for the idle timeout of a slow framework, which is twice its observed response time.
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Offers that were taken back last, of which a late answer is known.
+/// Number of recently rescinded offers that are remembered to recognize late responses.
 const MAX_TRACKED_RESCINDS: usize = 1024;
 
-/// Doublings of that.
+/// Maximum number of times that [`INITIAL_DORMANCY`] is doubled.
 const MAX_DOUBLINGS: u32 = 6;
 
-/// Who lets offers lie.
+/// Tracks frameworks that leave offers idle.
 #[derive(Debug)]
 pub(crate) struct IdleOffers {
-    /// Not before.
+    /// Earliest time of the next scan.
     next_scan_at: Instant,
-    /// Somebody waited at the last look, or something happened since: another one is due then.
+    /// Whether a scan is due at `next_scan_at`: a framework was starved at the last scan, or
+    /// something has changed since.
     is_scan_pending: bool,
-    /// The last offer that was looked at, when there were too many for one look.
+    /// Number of the last offer examined, if one scan could not cover all offers.
     cursor: u64,
-    /// Until when, and how often in a row.
+    /// End of each framework's dormancy, and how often its duration has doubled.
     dormant: BTreeMap<FrameworkId, (Instant, u32)>,
-    /// Offers that were taken back: whose, and when they were made.
+    /// Holder and creation time of recently rescinded offers.
     rescinded: BTreeMap<u64, (FrameworkId, Instant)>,
-    /// How long an offer to frameworks lies that have answered too late.
+    /// Extended idle timeouts of frameworks that have responded late.
     idle_timeouts: BTreeMap<FrameworkId, Duration>,
-    /// Frameworks that answered an offer since they were last dormant.
+    /// Frameworks that have responded to an offer since they were last dormant.
     responsive: BTreeSet<FrameworkId>,
-    /// Frameworks that came a moment ago and have answered nothing, and until when that counts.
+    /// New frameworks that have not responded to an offer yet, and when their newcomer status
+    /// expires.
     newcomers: BTreeMap<FrameworkId, Instant>,
 }
 
@@ -75,14 +78,14 @@ impl IdleOffers {
         }
     }
 
-    /// When to look again; none while nobody waits.
+    /// Returns the time of the next scan, or `None` while no framework is starved.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.is_scan_pending.then_some(self.next_scan_at)
     }
 }
 
 impl Machine {
-    /// The framework was never here before.
+    /// Marks a framework that subscribed for the first time as a newcomer.
     pub(crate) fn mark_newcomer(&mut self, framework_id: &FrameworkId) {
         let until = self.now + self.config.allocator.allocation_interval;
         self.allocator.set_newcomer(framework_id, true);
@@ -91,7 +94,7 @@ impl Machine {
             .insert(framework_id.clone(), until);
     }
 
-    /// Who has waited for long enough is served as everybody.
+    /// Gives newcomers normal priority once their allocation interval has passed.
     pub(crate) fn expire_newcomers(&mut self) {
         let now = self.now;
         let is_expired = |_: &FrameworkId, until: &mut Instant| *until <= now;
@@ -101,7 +104,7 @@ impl Machine {
         }
     }
 
-    /// The framework answered an offer, in time or not.
+    /// Records that the framework responded to offers, whether in time or late.
     pub(crate) fn record_offer_response(
         &mut self,
         framework_id: &FrameworkId,
@@ -110,7 +113,8 @@ impl Machine {
         for offer_id in offer_ids {
             let number = self.parse_offer_number(offer_id);
             let rescinded = number.and_then(|it| self.idle_offers.rescinded.get(&it));
-            // Some decide about all that they were offered every few seconds.
+            // A late response extends the timeout: some frameworks process all their offers in a
+            // batch every few seconds.
             if let Some((_, made_at)) = rescinded.filter(|(holder, _)| holder == framework_id) {
                 let made_at = *made_at;
                 let latency = ((self.now - made_at) * 2).min(MAX_IDLE_TIMEOUT);
@@ -131,7 +135,8 @@ impl Machine {
         }
     }
 
-    /// After a cycle: rescinds what lies and somebody who waits would take.
+    /// Rescinds idle offers that a starved framework would take. Called after each allocation
+    /// cycle.
     pub(crate) fn rescind_idle_offers(&mut self) {
         if self.now < self.idle_offers.next_scan_at {
             self.idle_offers.is_scan_pending = !self.offers.is_empty();
@@ -152,7 +157,7 @@ impl Machine {
             return;
         }
         self.idle_offers.is_scan_pending = true;
-        // Who is known to answer has a whole interval.
+        // Timeout for unresponsive frameworks; responsive ones get a full interval.
         let base_timeout = starved.idle_offer_timeout(interval, self.offers.len());
         let numbers = self
             .offers
@@ -175,7 +180,7 @@ impl Machine {
             };
             let extended_timeout = self.idle_offers.idle_timeouts.get(&offer.framework_id);
             let timeout = timeout.max(extended_timeout.copied().unwrap_or_default());
-            // What an ACCEPT still works on is its own.
+            // Never rescind the remainder of a batched ACCEPT in progress.
             if self.now < offer.made_at + timeout || offer.original_resources.is_some() {
                 continue;
             }
@@ -215,7 +220,8 @@ impl Machine {
         self.allocator.set_dormant(framework_id, true);
     }
 
-    /// Those whose time is over have another chance, but are remembered for as long again.
+    /// Ends expired dormancies. Each is remembered for the same duration again, so that a repeat
+    /// doubles it.
     fn expire_dormancy(&mut self) {
         let (now, state) = (self.now, &self.state);
         let mut expired = Vec::new();

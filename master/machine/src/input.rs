@@ -1,9 +1,10 @@
-//! What the machine is told: a closed list, so that everything that can change
-//! the cluster is read in one place.
+//! Inputs of the state machine. The list is closed, so everything that can change the cluster is
+//! listed in one place.
 //!
-//! The shell decodes, authenticates and validates syntax before it makes an
-//! input; what is left to refuse here depends on the state. A refusal is an
-//! [`Output`](crate::output::Output), never an error of [`step`](crate::Machine::step).
+//! The I/O shell decodes, authenticates and checks syntax before it builds an input; only
+//! state-dependent validation is left to the state machine. A rejection is a
+//! [`MasterOutput`](crate::output::MasterOutput), never an error from
+//! [`step`](crate::Machine::step).
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -16,195 +17,199 @@ use tepui_model::link;
 use tepui_model::role::Role;
 use tepui_model::wire;
 
-/// One connection of the shell (a scheduler's event stream or an agent's link),
-/// unique within the life of the process. Never replicated.
+/// Identifies a connection of the I/O shell (a scheduler's event stream or an agent link). Unique
+/// within the process and never replicated.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
-/// One request that waits for an answer, unique within the life of the process.
+/// Identifies a request that awaits a response. Unique within the process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// How a scheduler's events travel. An enum from day one, so that the v0 wire can
-/// join without a change of the tables.
+/// The transport of a scheduler's events. An enum, so that the v0 protocol can be added without
+/// changing the tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SchedulerTransport {
-    /// `/api/v1/scheduler`, RecordIO of JSON.
+    /// `/api/v1/scheduler` with RecordIO-framed JSON.
     V1Json,
-    /// `/api/v1/scheduler`, RecordIO of protobuf.
+    /// `/api/v1/scheduler` with RecordIO-framed protobuf.
     V1Protobuf,
-    /// `tepui.scheduler.v1.Scheduler`.
+    /// The gRPC service `tepui.scheduler.v1.Scheduler`.
     Grpc,
 }
 
-/// Everything that can happen to the machine.
+/// An input to the state machine.
 #[derive(Clone, Debug)]
 pub enum MasterInput {
-    /// Time went on: the shell steps with this when [`next_deadline`](crate::Machine::next_deadline) is due.
+    /// Time has passed. The I/O shell sends this when
+    /// [`next_deadline`](crate::Machine::next_deadline) is due.
     Tick,
-    /// A scheduler subscribes (section 2.2).
+    /// A scheduler's SUBSCRIBE call.
     Subscribe(SubscribeInput),
-    /// Any other scheduler call (sections 2.1, 3, 4, 6-9).
+    /// Any other scheduler call.
     SchedulerCall(SchedulerCall),
-    /// A subscription's stream broke or was closed by its client (section 2.3).
-    /// Unknown connections and those already taken over are ignored.
+    /// A subscription's stream failed or was closed by the client. Unknown and superseded
+    /// connections are ignored.
     SchedulerDisconnected {
-        /// The connection given at subscription.
+        /// The subscription's connection.
         connection: ConnectionId,
     },
-    /// The reader of a subscription fell behind with its events, or caught up: no offers
-    /// are made to the framework meanwhile, so that what waits for it is bounded by what it
-    /// has launched. Unknown connections are ignored.
+    /// Backpressure: a subscriber fell behind on its events, or caught up. A framework gets no
+    /// offers while it is behind, so its backlog is limited by the tasks it has already launched.
+    /// Unknown connections are ignored.
     SchedulerBackpressure {
-        /// The connection given at subscription.
+        /// The subscription's connection.
         connection: ConnectionId,
-        /// Whether it is behind.
+        /// Whether the subscriber is behind.
         is_behind: bool,
     },
-    /// The reader of a subscription came to [`Message::Turn`](crate::output::Message::Turn): it has
-    /// read everything that was sent before. Unknown connections are ignored.
+    /// A subscriber reached a
+    /// [`MessageBody::CatchUpMarker`](crate::output::MessageBody::CatchUpMarker), so it has read
+    /// everything sent before that. Unknown connections are ignored.
     SchedulerCaughtUp {
-        /// The connection given at subscription.
+        /// The subscription's connection.
         connection: ConnectionId,
     },
-    /// A frame of an agent's link. The first one of a connection must be `Register`.
+    /// A message on an agent link. The first one on a connection must be `Register` or `Attach`.
     AgentMessage {
-        /// The link it came on.
+        /// The link on which the message arrived.
         connection: ConnectionId,
-        /// Who authenticated at the door of the link.
+        /// The principal that authenticated the link, if any.
         principal: Option<Principal>,
-        /// The frame. `Register.address` must be the `ip:port` of the agent's HTTP endpoint.
+        /// The message. `Register.address` must be the `ip:port` of the agent's HTTP endpoint.
         message: Box<link::AgentMessage>,
     },
-    /// An agent's link broke (section 11.2).
+    /// An agent link was closed or failed.
     AgentDisconnected {
-        /// The link.
+        /// The link's connection.
         connection: ConnectionId,
     },
-    /// A write of an operator, by `/api/v1`, gRPC or an endpoint.
+    /// An operator write, received through `/api/v1`, gRPC or an HTTP endpoint.
     Operator(OperatorInput),
     /// A request to the state service.
     State(StateInput),
-    /// Somebody wants to see the variables whose names begin with `prefix`, and every change.
+    /// A client starts watching the variables whose names begin with `prefix`. It receives a
+    /// snapshot and then every change.
     StateWatch {
-        /// Where the events go.
+        /// The connection that receives the events.
         connection: ConnectionId,
-        /// Whose variables: who authenticated, if anybody.
+        /// The authenticated principal, if any, whose variables are watched.
         principal: Option<Principal>,
-        /// Empty for all.
+        /// Name prefix; empty matches all variables.
         prefix: Arc<str>,
     },
-    /// A watch ended. Unknown connections are ignored.
+    /// A watch was closed. Unknown connections are ignored.
     StateWatchClosed {
-        /// The connection given at its beginning.
+        /// The watch's connection.
         connection: ConnectionId,
     },
-    /// The file of `--whitelist` changed: host names that may be offered; `None` = all.
+    /// The `--whitelist` file changed. Holds the host names whose agents may be offered; `None`
+    /// allows all.
     UpdateWhitelist(Option<Vec<String>>),
-    /// Who may do what from now on. Who is connected stays so.
+    /// Replaces the ACLs. Existing connections stay open.
     UpdateAcls(Arc<Authorizer>),
-    /// Panics. Made by a listener only when the master was started for a test of
-    /// the shell's recovery (`--inject_panics`); never otherwise.
+    /// Makes the step panic, to test the I/O shell's panic recovery. Sent only if the master was
+    /// started with `--inject_panics`.
     InjectPanic {
-        /// The connection to blame.
+        /// The connection to which the panic is attributed.
         connection: Option<ConnectionId>,
     },
 }
 
-/// A subscription (section 2.2).
+/// A SUBSCRIBE call and the connection on which it arrived.
 #[derive(Clone, Debug)]
 pub struct SubscribeInput {
-    /// Where the events go: the shell answers 200 with `Mesos-Stream-Id` at once
-    /// when the first message for this connection leaves the outbox.
+    /// The connection that receives the events. The I/O shell responds 200 with `Mesos-Stream-Id`
+    /// as soon as the first message for it leaves the outbox.
     pub connection: ConnectionId,
-    /// `Mesos-Stream-Id` that the shell drew for this subscription.
+    /// The `Mesos-Stream-Id` that the I/O shell generated for this subscription.
     pub stream_id: Arc<str>,
-    /// How the events travel.
+    /// The transport of the events.
     pub transport: SchedulerTransport,
-    /// Who authenticated, if anybody.
+    /// The authenticated principal, if any.
     pub principal: Option<Principal>,
-    /// The call, valid as far as section 2.1 item 6 goes.
+    /// The call, which has passed stateless validation.
     pub subscribe: Box<Subscribe>,
 }
 
-/// What tells on which subscription a call rides (section 2.1 item 9).
+/// Identifies the subscription to which a call belongs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StreamRef {
-    /// An HTTP request or a unary gRPC call: the `Mesos-Stream-Id`, when sent.
+    /// An HTTP request or a unary gRPC call, with its `Mesos-Stream-Id` header if present.
     Header(Option<Arc<str>>),
-    /// A call inside a gRPC subscription.
+    /// A call on a gRPC subscription stream.
     Connection(ConnectionId),
 }
 
 /// A scheduler call other than SUBSCRIBE.
 #[derive(Clone, Debug)]
 pub struct SchedulerCall {
-    /// Where the answer (202, 200, 400, 403) goes; `None` inside a gRPC stream,
-    /// where an accepted call has no answer and a refused one closes the stream
-    /// with the status.
+    /// The request that receives the response (202, 200, 400 or 403). `None` on a gRPC stream,
+    /// where an accepted call has no response and a rejected one closes the stream with the status.
     pub reply: Option<RequestId>,
     /// `Call.framework_id`, required by call validation.
     pub framework_id: FrameworkId,
-    /// On which subscription it rides.
+    /// The subscription to which the call belongs.
     pub stream: StreamRef,
-    /// Who authenticated, if anybody.
+    /// The authenticated principal, if any.
     pub principal: Option<Principal>,
-    /// The call. `Call::Subscribe` here is refused (400).
+    /// The call. `Call::Subscribe` is rejected here with 400.
     pub call: Call,
-    /// The whole call, but for an ACCEPT that was cut up, see [`slices`](crate::slices).
+    /// The position within a large ACCEPT that was split (see
+    /// [`accept_batches`](crate::accept_batches)); the default for any other call.
     pub batch: AcceptBatch,
 }
 
-/// Which part of a call this is.
+/// The position of a batch within a split ACCEPT. The default stands for a whole call.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct AcceptBatch {
-    /// There is one before it.
+    /// Whether an earlier batch precedes this one.
     pub has_previous: bool,
-    /// There is one behind it.
+    /// Whether another batch follows this one.
     pub has_next: bool,
 }
 
-/// A request to the state service. Sizes and names were checked by the shell.
+/// A request to the state service. The I/O shell has already validated sizes and names.
 #[derive(Clone, Debug)]
 pub struct StateInput {
-    /// Where the answer goes.
+    /// The request that receives the response.
     pub reply: RequestId,
-    /// Whose variables: who authenticated, if anybody.
+    /// The authenticated principal, if any, whose variables are accessed.
     pub principal: Option<Principal>,
-    /// What is asked.
+    /// The requested operation.
     pub request: StateRequest,
 }
 
-/// What must be there for a commit to happen.
+/// A compare-and-swap precondition of a commit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VersionCondition {
-    /// Of a variable.
+    /// The variable's name.
     pub name: Arc<str>,
-    /// Its version; 0 = there must be none.
+    /// The expected version; 0 means that the variable must not exist.
     pub version: u64,
 }
 
-/// What a commit does to one variable.
+/// A commit's change to one variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum VariableWrite {
-    /// Sets it.
+    /// Sets the variable.
     Set {
-        /// Its name.
+        /// The variable's name.
         name: Arc<str>,
-        /// What it shall be.
+        /// The new value.
         value: Bytes,
-        /// On which lease it hangs; 0 = on none.
+        /// The lease to which the variable is attached; 0 for none.
         lease_id: u64,
     },
-    /// Removes it, if it is there.
+    /// Deletes the variable if it exists.
     Expunge {
-        /// Its name.
+        /// The variable's name.
         name: Arc<str>,
     },
 }
 
 impl VariableWrite {
-    /// Of the variable.
+    /// Returns the variable's name.
     pub fn name(&self) -> &Arc<str> {
         match self {
             VariableWrite::Set { name, .. } | VariableWrite::Expunge { name } => name,
@@ -212,167 +217,171 @@ impl VariableWrite {
     }
 }
 
-/// The client's name for a write, so that it can be sent again.
+/// A client-chosen identity of a write, which makes retries idempotent.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct IdempotencyKey {
-    /// Drawn anew for every write; empty = it is not sent again.
+    /// Generated for each write; empty if the write is never retried.
     pub id: Bytes,
-    /// It was sent before, and may have taken effect.
+    /// Whether the write was sent before and may have taken effect.
     pub is_retry: bool,
-    /// A revision of the account that the client knew before it sent it first.
+    /// A revision of the principal's store that the client saw before its first attempt.
     pub seen_revision: u64,
 }
 
-/// What the state service can do.
+/// An operation of the state service.
 #[derive(Clone, Debug)]
 pub enum StateRequest {
-    /// One variable.
+    /// Reads one variable.
     Get {
-        /// Its name.
+        /// The variable's name.
         name: Arc<str>,
     },
-    /// Variables by prefix, a page.
+    /// Lists one page of variables by prefix.
     List {
-        /// Empty for all.
+        /// Name prefix; empty matches all variables.
         prefix: Arc<str>,
-        /// Only names after this one.
+        /// Returns only names that sort after this one.
         after: Option<Arc<str>>,
-        /// At most so many; held within bounds.
+        /// Maximum page size; clamped to the server's limits.
         limit: usize,
     },
-    /// Sets and removes variables, all of them or none, in one revision.
+    /// Sets and deletes variables atomically, in one revision.
     Commit {
-        /// What must be there; all of it.
+        /// Preconditions, all of which must hold.
         conditions: Vec<VersionCondition>,
-        /// What shall be; each name at most once.
+        /// The changes; at most one per name.
         writes: Vec<VariableWrite>,
-        /// The client's name for the write.
+        /// Identifies the write across retries.
         idempotency_key: IdempotencyKey,
     },
-    /// A new lease; its id is the revision of the answer.
+    /// Creates a lease. Its ID is the revision in the response.
     GrantLease {
-        /// How long it lives without renewal.
+        /// How long the lease lasts without renewal.
         ttl: Duration,
-        /// The client's name for the write.
+        /// Identifies the write across retries.
         idempotency_key: IdempotencyKey,
     },
-    /// The lease lives for its whole time again.
+    /// Extends a lease to its full TTL.
     RenewLease {
-        /// Which.
+        /// The lease to renew.
         lease_id: u64,
     },
-    /// Ends a lease and what hangs on it.
+    /// Revokes a lease and deletes the variables attached to it.
     RevokeLease {
-        /// Which.
+        /// The lease to revoke.
         lease_id: u64,
-        /// The client's name for the write.
+        /// Identifies the write across retries.
         idempotency_key: IdempotencyKey,
     },
 }
 
-/// An operator's write. Reads are served by the shell's view.
+/// An operator write. Reads are served by the I/O shell's read view.
 #[derive(Clone, Debug)]
 pub struct OperatorInput {
-    /// Where the answer goes.
+    /// The request that receives the response.
     pub reply: RequestId,
-    /// Who authenticated, if anybody.
+    /// The authenticated principal, if any.
     pub principal: Option<Principal>,
-    /// This master asks for itself, and needs nobody's permission.
+    /// Whether the master itself made the request, which then skips authorization.
     pub is_internal: bool,
-    /// What is asked.
+    /// The requested operation.
     pub request: OperatorRequest,
 }
 
-/// The operator writes that the machine knows; `permissions` says what each needs.
+/// The operator writes that the state machine handles. `permissions` defines the authorization that
+/// each needs.
 #[derive(Clone, Debug)]
 pub enum OperatorRequest {
-    /// From here on the log may use what releases of an older version do not know. The shell
-    /// has asked every voter. 200 also when the cluster is there already, 400 when this
-    /// master does not know the version.
+    /// Raises the cluster version, after which the log may use features unknown to older releases.
+    /// The I/O shell has already checked every voter. Returns 200 even if the cluster is already at
+    /// this version, and 400 if this master does not support it.
     RaiseClusterVersion {
         /// The new version.
         version: u64,
     },
-    /// TEARDOWN, `/teardown`: 200, or 400 for an unknown framework.
+    /// TEARDOWN or `/teardown`. Returns 200, or 400 for an unknown framework.
     Teardown {
         /// The framework to remove.
         framework_id: FrameworkId,
     },
-    /// MARK_AGENT_GONE: 200 (also when it is gone already), 404 for an unknown agent.
+    /// MARK_AGENT_GONE. Returns 200 (even if the agent is already gone), or 404 for an unknown
+    /// agent.
     MarkAgentGone {
-        /// The agent.
+        /// The agent to mark gone.
         agent_id: AgentId,
     },
-    /// DEACTIVATE_AGENT: no more offers of it.
+    /// DEACTIVATE_AGENT: stops offering the agent's resources.
     DeactivateAgent {
-        /// The agent.
+        /// The agent to deactivate.
         agent_id: AgentId,
     },
-    /// REACTIVATE_AGENT: only when merely deactivated or DRAINED (400 otherwise).
+    /// REACTIVATE_AGENT: resumes offers of a deactivated or DRAINED agent. Returns 400 while it is
+    /// still draining.
     ReactivateAgent {
-        /// The agent.
+        /// The agent to reactivate.
         agent_id: AgentId,
     },
-    /// DRAIN_AGENT (section 11.9): its tasks are killed, it is not offered any more.
+    /// DRAIN_AGENT: kills the agent's tasks and stops offering its resources.
     DrainAgent {
-        /// The agent.
+        /// The agent to drain.
         agent_id: AgentId,
-        /// Longest grace period of a task, nanoseconds; `None` = the tasks' own.
+        /// Upper limit for a task's kill grace period, in nanoseconds. With `None`, each task's own
+        /// applies.
         max_grace_period_ns: Option<u64>,
-        /// Mark the agent gone when drained.
+        /// Whether to mark the agent gone once it is drained.
         mark_gone: bool,
     },
-    /// UPDATE_WEIGHTS, PUT `/weights`; weights in millionths, at least 1.
+    /// UPDATE_WEIGHTS or PUT `/weights`. Weights are in millionths and at least 1.
     UpdateWeights {
-        /// Role and weight; other roles keep theirs.
+        /// Pairs of role and weight. Other roles keep their weights.
         weights: Vec<(String, u64)>,
     },
-    /// UPDATE_QUOTA: configurations replace those of the same roles; an empty one removes.
+    /// UPDATE_QUOTA. Each configuration replaces its role's quota; an empty one removes it.
     UpdateQuota {
-        /// Skip the checks against consumption and capacity.
+        /// Whether to skip the checks against consumption and cluster capacity.
         force: bool,
-        /// One configuration a role, top-level roles only.
+        /// One configuration per role; any role except `*`.
         configs: Vec<wire::quota::QuotaConfig>,
     },
-    /// RESERVE_RESOURCES, UNRESERVE_RESOURCES, CREATE_VOLUMES, DESTROY_VOLUMES,
-    /// GROW_VOLUME, SHRINK_VOLUME and their endpoints: one offer operation, 202, or
-    /// 409 when the resources are not free.
+    /// RESERVE_RESOURCES, UNRESERVE_RESOURCES, CREATE_VOLUMES, DESTROY_VOLUMES, GROW_VOLUME,
+    /// SHRINK_VOLUME and their HTTP endpoints. Applies one offer operation. Returns 202, or 409 if
+    /// the resources are not available.
     AgentOperation {
-        /// The agent.
+        /// The agent that has the resources.
         agent_id: AgentId,
         /// RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME or SHRINK_VOLUME.
         operation: Box<wire::offer::Operation>,
     },
-    /// EXPLAIN: why a framework, a role, or a framework in a role is offered what it is; the
-    /// answer is an [`Explanation`](crate::output::Message::Explanation), or a refusal. Changes
-    /// nothing. Not of Mesos.
+    /// EXPLAIN (Tepui-specific): reports why a framework, a role, or a framework in a role is or is
+    /// not offered resources. The response is an
+    /// [`Explanation`](crate::output::MessageBody::Explanation) or a rejection. Read-only.
     Explain {
-        /// The framework.
+        /// The framework to explain.
         framework_id: Option<FrameworkId>,
-        /// The role and those below it.
+        /// The role to explain, including its sub-roles.
         role: Option<Role>,
     },
-    /// Kill one task in its framework's place, as KILL does: 202, or 404 for a task
-    /// that is not active. Not of Mesos.
+    /// Kills a task on behalf of its framework, as KILL does (Tepui-specific). Returns 202, or 404
+    /// if the task is not active.
     KillTask {
-        /// Whose it is.
+        /// The task's framework.
         framework_id: FrameworkId,
-        /// The task.
+        /// The task to kill.
         task_id: TaskId,
     },
-    /// UPDATE_MAINTENANCE_SCHEDULE, POST `/maintenance/schedule` (section 14).
+    /// UPDATE_MAINTENANCE_SCHEDULE or POST `/maintenance/schedule`.
     UpdateMaintenanceSchedule {
         /// Replaces the whole schedule.
         schedule: wire::maintenance::Schedule,
     },
-    /// START_MAINTENANCE, POST `/machine/down`.
+    /// START_MAINTENANCE or POST `/machine/down`.
     StartMaintenance {
-        /// Machines in DRAINING mode.
+        /// The machines to take down, which must be in DRAINING mode.
         machines: Vec<wire::MachineId>,
     },
-    /// STOP_MAINTENANCE, POST `/machine/up`.
+    /// STOP_MAINTENANCE or POST `/machine/up`.
     StopMaintenance {
-        /// Machines in DOWN mode.
+        /// The machines to bring up, which must be in DOWN mode.
         machines: Vec<wire::MachineId>,
     },
 }

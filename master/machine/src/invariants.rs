@@ -1,4 +1,4 @@
-//! What must always hold of the machine's tables.
+//! Invariant checks for the state machine's tables.
 
 use tepui_model::id::AgentId;
 use tepui_model::log;
@@ -7,8 +7,8 @@ use tepui_model::resources::Resources;
 use crate::machine::Machine;
 
 impl Machine {
-    /// Panics when a table contradicts itself, another one or the state. After every step in
-    /// tests: takes time in proportion to everything.
+    /// Panics if a table is inconsistent with itself, another table or the cluster state. Takes
+    /// time linear in the whole state; tests call it after every step.
     pub fn check_invariants(&self) {
         self.frameworks.check_invariants();
         self.agents.check_invariants();
@@ -49,13 +49,13 @@ impl Machine {
         }
     }
 
-    /// The agent whose turn it is to be checked when `last` was checked before.
+    /// Returns the agent to check after `last`, in round-robin order.
     pub fn next_agent_to_check(&self, last: Option<&AgentId>) -> Option<&AgentId> {
         self.agents.next_after(last)
     }
 
-    /// Panics when tables contradict each other about one agent. In production: takes time in
-    /// proportion to what the agent runs and was offered of.
+    /// Panics if the tables are inconsistent for one agent. Used in production; takes time linear
+    /// in the agent's tasks, executors and offers.
     pub fn check_agent_invariants(&self, agent_id: &AgentId) {
         self.check_agent_tables(agent_id);
         self.allocator.check_agent(agent_id);
@@ -89,9 +89,9 @@ impl Machine {
             );
             offered.add(&offer.resources);
         }
-        // No resource is used twice: what is offered and what tasks and executors use fits into
-        // the total. Of what is oversubscribed more may be used than there is by now, but not
-        // offered.
+        // No resource is used twice: offered and used resources together fit into the total.
+        // Revocable usage may exceed the current oversubscription estimate, but revocable offers
+        // may not.
         let used = self.used_resources(agent_id);
         let free = agent.offerable_resources().difference(&used);
         assert!(
@@ -118,7 +118,7 @@ mod tests {
     use tepui_model::time::{Instant, WallTime};
     use tepui_state::ClusterState;
 
-    /// A machine that was born over these agents with 2 cpus each.
+    /// Returns a state machine recovered from a state that has these agents, with 2 CPUs each.
     fn machine_with_agents(agents: &[&str]) -> Machine {
         let recover = |state, term| {
             let (now, wall) = (Instant(1), WallTime(1.0));

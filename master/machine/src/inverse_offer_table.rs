@@ -1,5 +1,5 @@
-//! Outstanding inverse offers (behaviour section 14): at most one per framework and
-//! agent; what was answered; when one may be made again. They die with the term.
+//! The table of outstanding inverse offers, at most one per framework and agent, and the filters
+//! that delay the next one after a response. It lasts for one leader term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,16 +7,17 @@ use tepui_model::id::{AgentId, FrameworkId};
 use tepui_model::time::Instant;
 use tepui_model::wire;
 
-/// All inverse offers. Their ids are numbered together with the offers'.
+/// All inverse offers. Their IDs share one number sequence with offers.
 #[derive(Debug, Default)]
 pub(crate) struct InverseOfferTable {
     by_number: BTreeMap<u64, (AgentId, FrameworkId)>,
     by_pair: BTreeMap<(AgentId, FrameworkId), u64>,
-    // After an answer: not before. Dropped by REVIVE and with the agent.
+    // Earliest time of the next inverse offer after a response. Cleared by REVIVE and when the
+    // agent is removed.
     filters: BTreeMap<(AgentId, FrameworkId), Instant>,
-    /// Agents that an operator deactivated or drains, and since when.
+    /// Agents that an operator deactivated or is draining, and since when.
     pub(crate) deactivated_since: BTreeMap<AgentId, wire::TimeInfo>,
-    /// Of the schedule, by machine, with the place of their window in it.
+    /// Maintenance windows by (host name, IP address), each with its index in the schedule.
     pub(crate) maintenance_windows: BTreeMap<(String, String), (usize, wire::Unavailability)>,
 }
 
@@ -25,7 +26,7 @@ impl InverseOfferTable {
         self.by_number.get(&number)
     }
 
-    /// True when none is outstanding for the pair and no answer holds it back.
+    /// Returns whether the pair has neither an outstanding inverse offer nor an active filter.
     pub(crate) fn may_offer(
         &self,
         agent_id: &AgentId,
@@ -50,7 +51,7 @@ impl InverseOfferTable {
         Some(pair)
     }
 
-    /// The pair was answered: none is made again before `until`.
+    /// Suppresses inverse offers for the pair until `until`, after a response.
     pub(crate) fn add_filter(
         &mut self,
         agent_id: AgentId,
@@ -60,13 +61,13 @@ impl InverseOfferTable {
         self.filters.insert((agent_id, framework_id), until);
     }
 
-    /// REVIVE and disconnection drop a framework's filters.
+    /// Clears a framework's filters, on REVIVE or disconnection.
     pub(crate) fn clear_framework_filters(&mut self, framework_id: &FrameworkId) {
         self.filters
             .retain(|(_, framework), _| framework != framework_id);
     }
 
-    /// Numbers of the agent's inverse offers; its filters are dropped.
+    /// Clears the agent's filters and returns the numbers of its inverse offers.
     pub(crate) fn clear_agent_filters_and_list_offers(
         &mut self,
         agent_id: &AgentId,
@@ -82,7 +83,7 @@ impl InverseOfferTable {
         offered.map(|(_, number)| *number).collect()
     }
 
-    /// Numbers of the framework's inverse offers.
+    /// Returns the numbers of the framework's inverse offers.
     pub(crate) fn numbers_for_framework(&self, framework_id: &FrameworkId) -> BTreeSet<u64> {
         self.by_number
             .iter()
@@ -91,12 +92,12 @@ impl InverseOfferTable {
             .collect()
     }
 
-    /// The first moment at which a filter ends.
+    /// Returns when the next filter expires.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.filters.values().min().copied()
     }
 
-    /// Forgets filters that are over.
+    /// Removes expired filters and returns whether there were any.
     pub(crate) fn expire_filters(&mut self, now: Instant) -> bool {
         let before = self.filters.len();
         self.filters.retain(|_, until| *until > now);

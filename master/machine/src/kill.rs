@@ -1,4 +1,4 @@
-//! KILL and SHUTDOWN (behaviour section 7).
+//! The KILL and SHUTDOWN calls.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,9 +12,9 @@ use crate::machine::Machine;
 use crate::statuses::is_terminal;
 
 impl Machine {
-    /// KILL. The intent is a fact of the log: it reaches the agent now or when it comes
-    /// back. A task that is not active is reconciled instead; one on another agent than
-    /// said is left alone.
+    /// Handles KILL. The intent is logged, so it reaches the agent now or when it reconnects. A
+    /// task that is not active is reconciled instead. The call is ignored if the task is on an
+    /// agent other than `agent_id`.
     pub(crate) fn handle_kill(
         &mut self,
         framework_id: &FrameworkId,
@@ -44,8 +44,8 @@ impl Machine {
         self.issue_kill_command(framework_id, task_id, &agent_id, payload);
     }
 
-    /// Logs and sends the kill; one that waits unconfirmed with the same policy is sent
-    /// again, so that repetitions do not fill the log.
+    /// Logs and sends a kill command. If an unconfirmed command with the same kill policy is
+    /// pending, resends that instead, so that retries do not fill the log.
     pub(crate) fn issue_kill_command(
         &mut self,
         framework_id: &FrameworkId,
@@ -71,8 +71,8 @@ impl Machine {
         self.send_to_agent(agent_id, ToAgent::Command(command));
     }
 
-    /// SHUTDOWN of an executor: no acknowledgement, nothing for unknown ones. A command
-    /// task is an executor of its own, named like the task.
+    /// Handles SHUTDOWN of an executor. No acknowledgement is sent, and unknown executors are
+    /// ignored. A command task counts as its own executor, with the task's ID.
     pub(crate) fn handle_shutdown_executor(
         &mut self,
         framework_id: &FrameworkId,

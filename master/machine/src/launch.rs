@@ -1,6 +1,6 @@
-//! LAUNCH and LAUNCH_GROUP: what depends on the state, in the order of behaviour
-//! sections 4.3 and 4.4, then the facts and the command. A task that passes is in the
-//! log before anybody hears of it.
+//! The LAUNCH and LAUNCH_GROUP operations: state-dependent validation in the order that Mesos uses,
+//! then the log operations and the agent command. A valid task is committed to the log before any
+//! message about it is sent.
 
 use std::sync::Arc;
 
@@ -26,13 +26,13 @@ use crate::counters::Counter;
 use crate::machine::Machine;
 use crate::statuses::is_terminal;
 
-/// A task whose description has more bytes is launched only when not too much has ended that nobody has acknowledged.
+/// `TaskInfo` size above which a launch is subject to [`MAX_UNACKNOWLEDGED_BYTES`].
 const LARGE_TASK_INFO_BYTES: usize = 32 << 10;
-/// Bytes of the descriptions of a framework's tasks of that kind.
+/// Limit for the total `TaskInfo` size of a framework's terminal, unacknowledged tasks.
 const MAX_UNACKNOWLEDGED_BYTES: usize = 256 << 20;
 
 impl Machine {
-    /// Each task on its own: one that fails does not touch the others.
+    /// Handles LAUNCH. Tasks are independent: an invalid one does not affect the others.
     pub(crate) fn launch_tasks(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
         let OperationKind::Launch { tasks } = &operation.kind else {
             return;
@@ -67,7 +67,7 @@ impl Machine {
         }
     }
 
-    /// All tasks or none.
+    /// Handles LAUNCH_GROUP, which launches either all tasks or none.
     pub(crate) fn launch_group(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
         let OperationKind::LaunchGroup { executor, tasks } = &operation.kind else {
             return;
@@ -107,12 +107,13 @@ impl Machine {
         }
         for (index, task) in tasks.iter().enumerate() {
             let container_id = match executor.kind {
-                // Within the executor's.
+                // The task gets its own container, nested in the executor's.
                 ExecutorKind::Default => self.ids.next_uuid().to_string(),
                 _ => self.executor_container_id(accept, &executor, executor_record.as_ref()),
             };
             consume_resources(accept, &task.resources);
-            // It may be a thousand times as long as a task: the first one says it for all.
+            // Only the first task carries the `ExecutorInfo`, which may be a thousand times the
+            // size of a task.
             let task_executor = (index == 0).then_some((&*executor, is_new_executor));
             runs.push(self.build_run_task(accept, task, task_executor, &container_id));
             records.push(self.build_task_record(accept, task, Some(&executor), container_id));
@@ -122,7 +123,7 @@ impl Machine {
             tasks: runs,
         };
         let command = self.next_command(&accept.agent_id, log::command::Kind::RunTaskGroup(group));
-        // The command rides on the first fact; the others make the rows.
+        // The first log operation carries the command; the others only create task records.
         let mut first = Some((executor_record, command.clone()));
         for record in records {
             let (executor, command) = match first.take() {
@@ -173,9 +174,9 @@ impl Machine {
         self.send_to_agent(&accept.agent_id, ToAgent::Command(command));
     }
 
-    // ------------------------------------------------------------ checks
+    // ------------------------------------------------------------ validation
 
-    /// Comes before everything else that may be wrong about a task.
+    /// Authorizes a task. Runs before any other validation.
     fn authorize_task(
         &mut self,
         accept: &AcceptContext,
@@ -190,7 +191,7 @@ impl Machine {
         })
     }
 
-    /// Section 4.3. Returns the executor that runs it, its framework's id filled in.
+    /// Validates a task. Returns its executor, if any, with the framework ID filled in.
     fn validate_task(
         &self,
         accept: &AcceptContext,
@@ -249,7 +250,8 @@ impl Machine {
             .unwrap_or_default()
     }
 
-    /// Item 2: unreachable tasks keep their ids, completed ones do not.
+    /// Checks that the task ID is unused. Unreachable tasks keep their IDs; those of completed
+    /// tasks may be reused.
     fn validate_unique_task_id(
         &self,
         accept: &AcceptContext,
@@ -268,8 +270,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Adds up the descriptions of tasks that have ended and are not acknowledged. There may be a hundred thousand, so
-    /// that is done once in a while.
+    /// Recomputes the total `TaskInfo` size of the framework's terminal, unacknowledged tasks.
+    /// Rate-limited, because there may be 100,000 tasks.
     fn recount_unacknowledged_bytes(&mut self, framework_id: &FrameworkId) {
         if !self
             .frameworks
@@ -284,8 +286,9 @@ impl Machine {
             .set_unacknowledged_bytes(framework_id, self.now, bytes);
     }
 
-    /// Tasks that have ended take no resources, and stay until their framework has acknowledged that: those with long
-    /// descriptions would fill the masters' memory.
+    /// Rejects a large task if the framework is over [`MAX_UNACKNOWLEDGED_BYTES`]. Terminal tasks
+    /// use no resources but are kept until acknowledged, so large ones could exhaust the masters'
+    /// memory.
     fn check_unacknowledged_limit(
         &self,
         accept: &AcceptContext,
@@ -326,7 +329,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Section 4.4.
+    /// Validates a task group and its executor.
     fn validate_task_group(
         &self,
         accept: &AcceptContext,
@@ -372,9 +375,9 @@ impl Machine {
             .is_none()
     }
 
-    // ------------------------------------------------------------ rows and commands
+    // ------------------------------------------------------------ records and commands
 
-    /// The container of an executor, which is that of all its tasks.
+    /// Returns the executor's container ID, which all its tasks share.
     fn executor_container_id(
         &self,
         accept: &AcceptContext,
@@ -391,7 +394,8 @@ impl Machine {
         id.cloned().unwrap_or_default()
     }
 
-    /// `executor` is the one that runs the task, and whether it is new; of a group its first task names it.
+    /// Builds the launch command for a task. `executor` is the task's executor and whether it is
+    /// new; in a group, only the first task has it.
     fn build_run_task(
         &self,
         accept: &AcceptContext,
@@ -403,7 +407,7 @@ impl Machine {
         let executor = executor.map(|(it, _)| it);
         log::RunTask {
             framework_id: accept.framework_id.as_str().to_owned(),
-            // Told when it is sent: the log would hold it once for each task.
+            // Filled in when the command is sent, so that the log does not hold a copy per task.
             framework_info_payload: Bytes::new(),
             task_info_payload: task.payload.clone(),
             resources: task.resources.to_wire(),
@@ -459,7 +463,7 @@ impl Machine {
         }
     }
 
-    /// Tasks and executors of the agent use one of the volumes.
+    /// Returns a framework whose task or executor on the agent uses one of the volumes.
     pub(crate) fn find_volume_user(
         &self,
         agent_id: &AgentId,
@@ -487,8 +491,8 @@ impl Machine {
     }
 }
 
-/// What is wanted is still in the pool; a shared volume stays there however often it is
-/// used.
+/// Checks that the required resources are still in the pool. A shared volume stays in the pool
+/// however often it is used.
 fn check_resources_available(accept: &AcceptContext, required: &Resources) -> Result<(), String> {
     let has_shared_volumes = required
         .shared()

@@ -1,4 +1,4 @@
-//! When leases of the state service run out, by this leader's clock.
+//! Expiry of state service leases, by this leader's clock.
 
 use core::time::Duration;
 
@@ -7,7 +7,8 @@ use tepui_state::Owner;
 
 use crate::timers::Timers;
 
-/// Deadlines of all leases. They are not replicated: the next leader begins them anew.
+/// Deadlines of all leases. They are not replicated: a new leader restarts each lease at its full
+/// TTL.
 #[derive(Debug)]
 pub(crate) struct LeaseTimers(Timers<(Owner, u64)>);
 
@@ -16,7 +17,7 @@ impl LeaseTimers {
         LeaseTimers(Timers::new())
     }
 
-    /// The lease lives for its whole time from now on.
+    /// Restarts the lease at its full TTL.
     pub(crate) fn renew(&mut self, lease: &log::Lease, now: Instant) {
         let key = (lease.principal.as_str().into(), lease.lease_id);
         self.0.set(key, now + Duration::from_nanos(lease.ttl_ns));
@@ -30,7 +31,7 @@ impl LeaseTimers {
         self.0.next_deadline()
     }
 
-    /// Takes one that has run out.
+    /// Removes and returns an expired lease.
     pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<(Owner, u64)> {
         self.0.pop_due(now)
     }

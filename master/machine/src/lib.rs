@@ -1,31 +1,37 @@
-//! The master's machine: pure, synchronous, deterministic.
+//! The master's state machine: pure, synchronous and deterministic.
 //!
-//! [`Machine::step`] takes one [`Input`](input::Input) and answers with facts for
-//! the log, messages that wait for them in the [`Outbox`](outbox::Outbox), and
-//! changes for readers. The shell (`tepui-master`) owns every socket, clock and disk.
+//! [`Machine::step`] takes one [`MasterInput`](input::MasterInput) and returns operations for the
+//! log, messages that wait in the [`Outbox`](outbox::Outbox) until those are committed, and changes
+//! to the read view. [`group_commit`] batches the operations of several steps into one log entry.
+//! The I/O shell (`tepui-master`) owns all sockets, clocks and disks.
 //!
-//! Tables, one file each, hold what dies with the term: `agents` (links, pings),
-//! `frameworks` (subscriptions, failover clocks; `lag` says who is behind), `offers`, `inverse_offers`, `leases`,
-//! `watches`.
-//! Coordinators are `impl Machine` blocks, one concern a file: `calls` is the door of scheduler
-//! calls, `frames` that of agents, `operator` that of operators, and `permissions` says what each
-//! request needs. Behind `frames` stand
-//! `registration`, `attach`, `compare` (the log's tasks against the agent's), `adoption` (of
-//! what the log does not know) and `reattach` (of agents that have not changed); behind the
-//! others `subscribe`, `accept`, `launch`, `offer_operations`, `kill`, `reconcile`, `updates`,
-//! `tasks`, `operations`, `unreachable`, `failover`, `drain`, `maintenance`, `roles`, `gc`,
-//! `allocation`, `hoarding` (offers that lie), `preemption`, `oversubscription`, `explain`,
-//! `variables` (the state service), `successor` (after a panic), `tick` for what time
-//! alone does, and `check` for what must always hold.
+//! # Modules
+//! Tables hold the volatile state of one leader term: `agent_table` (connections, pings),
+//! `framework_table` (subscriptions, failover timers; `ack_latency` detects lagging frameworks),
+//! `offer_table`, `inverse_offer_table`, `lease_timers` and `watches`.
+//!
+//! Handlers are `impl Machine` blocks, one concern per file:
+//!
+//! - Entry points: `scheduler_calls`, `agent_messages` and `operator_calls`. `authorization`
+//!   defines the permissions that each request needs.
+//! - Agents: `registration`, `admission`, `agent_reconcile` (logged against reported tasks),
+//!   `adoption` (tasks unknown to the log), `fast_reregistration` (unchanged agents),
+//!   `unreachable`, `drain`, `maintenance` and `agent_gc`.
+//! - Frameworks: `subscribe` and `framework_failover`.
+//! - Offers: `allocation`, `accept`, `offer_operations`, `operation_status`, `idle_offers`,
+//!   `preemption`, `oversubscription`, `roles` and `explain`.
+//! - Tasks: `launch`, `kill`, `reconcile`, `updates` and `tasks`.
+//! - Others: `variables` (the state service), `panic_recovery`, `tick` (timers) and `invariants`.
 //!
 //! # Invariants
-//! - A step is total: refusals are outputs, nothing a client sends can panic.
-//! - Replicated fields change only through `ClusterState::apply`; the tables here
-//!   hold what dies with the term, or a parsed copy of a row's payload.
-//! - Same birth, same inputs at the same times: same outputs, byte for byte.
+//! - A step never fails: rejections are outputs, and no client input can cause a panic.
+//! - Replicated fields change only through `ClusterState::apply`. The tables hold only per-term
+//!   state and parsed copies of record payloads.
+//! - The same initial state, and the same inputs at the same times, yield the same outputs, byte
+//!   for byte.
 //! - No resource is offered or used twice.
-//! - A task that was accepted ends in a launch command or in a status update.
-//! - No removal is decided from a clock that another leader started.
+//! - Every accepted task results in a launch command or a status update.
+//! - No removal is decided by a timer that another leader started.
 
 pub use tepui_auth as auth;
 pub use tepui_model as model;

@@ -1,5 +1,5 @@
-//! The life of a task in the log: every change of its state goes through here, so
-//! that its resources are held exactly while it may run.
+//! Task lifecycle in the log. Every task state change goes through this module, so that a task
+//! holds its resources exactly as long as it may be running.
 
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
@@ -14,31 +14,31 @@ use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
 use crate::statuses::{MasterStatus, is_terminal};
 
-/// What a master's verdict does to the task's row.
+/// What happens to a task's record when the master itself changes the task's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TaskDisposition {
-    /// It goes to the unreachable list and may come back.
+    /// The task moves to the unreachable list and may come back.
     Unreachable,
-    /// It is over; no acknowledgement is awaited, so it is completed at once.
+    /// The task is completed immediately, since no acknowledgement is expected.
     Completed,
 }
 
 impl Machine {
-    /// The framework understands the states of partition awareness.
+    /// Returns whether the framework has the PARTITION_AWARE capability.
     pub(crate) fn is_partition_aware(&self, framework_id: &FrameworkId) -> bool {
         self.framework_infos
             .get(framework_id)
             .is_some_and(|info| info.is_partition_aware())
     }
 
-    /// The state as this framework may see it: without PARTITION_AWARE everything about
-    /// partitions is TASK_LOST (section 5).
+    /// Returns the state as reported to this framework. Without PARTITION_AWARE, all
+    /// partition-related states become TASK_LOST.
     pub(crate) fn visible_state(&self, framework_id: &FrameworkId, state: TaskState) -> TaskState {
         task::visible(state, self.is_partition_aware(framework_id))
     }
 
-    /// Tells the framework the master's verdict about a task that has no row (refused
-    /// before it was launched).
+    /// Sends the framework a status update for a task that was rejected before launch and so has no
+    /// record.
     pub(crate) fn reject_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -63,9 +63,8 @@ impl Machine {
         self.send_event(framework_id, Event::Update(Box::new(status)));
     }
 
-    /// Logs a new state of a task, and lets go of its resources or takes them again.
-    /// `latest` is the newest state that its agent knows. A state that ends the task is
-    /// never replaced.
+    /// Logs a task's new state, and releases or re-acquires its resources. `latest` is the latest
+    /// state known to the agent. A terminal state is never replaced.
     pub(crate) fn update_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -79,15 +78,16 @@ impl Machine {
         };
         let held_resources = holds_resources(record);
         let newest = latest.unwrap_or(status.state);
-        // Except that an unreachable one may come back, whatever was said of it.
+        // Exception: an unreachable task may come back, whatever state was reported for it.
         let state = if is_terminal(record.state) && !record.unreachable {
             record.state
         } else {
             newest
         };
         let agent_id = record.agent_id.clone();
-        // The end counts when it is known, and its reason when it is told: what a short task's
-        // agent says first is that it was running.
+        // A terminal state is counted as soon as it is known, but its reason only when the terminal
+        // update is forwarded: the first update of a short task may say TASK_RUNNING although the
+        // task has already ended.
         let becomes_terminal = is_terminal(state)
             && (!is_terminal(record.state) || record.unreachable && record.state != state);
         let last_sent = record.last_status();
@@ -124,8 +124,8 @@ impl Machine {
         }
     }
 
-    /// The master decides what became of a task: logged, told to the framework without a
-    /// uuid. `state` is translated for frameworks without PARTITION_AWARE.
+    /// Changes a task's state on the master's own authority: logs it and sends the framework an
+    /// update without a UUID. `state` is translated for frameworks without PARTITION_AWARE.
     pub(crate) fn transition_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -138,7 +138,8 @@ impl Machine {
         let Some(record) = self.state.task(framework_id, task_id).cloned() else {
             return;
         };
-        // An end that only its agent knew of, and never told, is news.
+        // If the agent knew of a terminal state but never sent its update, the framework still
+        // needs one.
         let terminal_was_sent = record.last_status().is_some_and(|it| is_terminal(it.state));
         let already_reported =
             is_terminal(record.state) && terminal_was_sent && !record.unreachable;
@@ -169,7 +170,7 @@ impl Machine {
         }
     }
 
-    /// Moves a task to the completed ring of its framework.
+    /// Moves a task to its framework's ring buffer of completed tasks.
     pub(crate) fn complete_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
         let Some(record) = self.state.task(framework_id, task_id) else {
             return;
@@ -192,7 +193,7 @@ impl Machine {
         self.track_idle_framework(framework_id);
     }
 
-    /// Forgets an executor and lets go of its resources.
+    /// Removes an executor and releases its resources.
     pub(crate) fn remove_executor(
         &mut self,
         framework_id: &FrameworkId,
@@ -211,7 +212,7 @@ impl Machine {
         }));
     }
 
-    /// Forgets every executor of an agent, of one framework or of all.
+    /// Removes the executors on an agent, either those of one framework or all.
     pub(crate) fn remove_executors(
         &mut self,
         agent_id: &AgentId,
@@ -228,7 +229,7 @@ impl Machine {
         }
     }
 
-    /// Tasks of an agent that are not completed, unreachable ones included.
+    /// Returns the keys of an agent's tasks that are not completed, including unreachable ones.
     pub(crate) fn task_keys_of_agent(&self, agent_id: &AgentId) -> Vec<(FrameworkId, TaskId)> {
         self.state
             .tasks_of_agent(agent_id)
@@ -236,7 +237,7 @@ impl Machine {
             .collect()
     }
 
-    /// A task ended in this state.
+    /// Counts a task that ended in this state.
     fn count_terminal_task(&mut self, state: i32) {
         let counter = match TaskState::try_from(state) {
             Ok(TaskState::TaskFinished) => Counter::TasksFinished,
@@ -252,7 +253,7 @@ impl Machine {
         self.counters.increment(counter);
     }
 
-    /// Counts why a task ended or cannot be reached, when the status says it.
+    /// Counts the source and reason of a terminal or TASK_UNREACHABLE status.
     fn count_reason(&mut self, status: &wire::TaskStatus) {
         if is_terminal(status.state) || status.state() == TaskState::TaskUnreachable {
             let source = status.source.unwrap_or_default();

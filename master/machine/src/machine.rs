@@ -1,5 +1,5 @@
-//! The machine: birth from the committed state, one step per input, and the small
-//! tools that every coordinator uses.
+//! The state machine: recovery from the committed state, one step per input, and the helpers that
+//! all handlers use.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -41,16 +41,16 @@ use crate::statuses::is_terminal;
 use crate::update_buffer::UpdateBuffer;
 use crate::watches::Watches;
 
-/// The master's machine of one term; see the crate's documentation.
+/// The master's state machine for one leader term; see the crate documentation.
 #[derive(Debug)]
 pub struct Machine {
     pub(crate) config: MachineConfig,
-    /// What SUBSCRIBED says, shared by all of them.
+    /// Shared by all SUBSCRIBED events.
     pub(crate) master_info: Arc<wire::MasterInfo>,
     pub(crate) state: ClusterState,
     pub(crate) ids: IdGenerator,
     pub(crate) frameworks: FrameworkTable,
-    /// Read once from the rows: what every call of a framework needs.
+    /// Each framework's `FrameworkInfo`, decoded once from its record because every call needs it.
     pub(crate) framework_infos: BTreeMap<FrameworkId, Arc<FrameworkInfo>>,
     pub(crate) agents: AgentTable,
     pub(crate) offers: OfferTable,
@@ -62,12 +62,12 @@ pub struct Machine {
     pub(crate) allocation_schedule: AllocationSchedule,
     pub(crate) idle_offers: IdleOffers,
     pub(crate) preemption: PreemptionState,
-    /// When agents that are away are next looked through.
+    /// When unreachable and gone agents are next garbage-collected.
     pub(crate) next_gc_at: Instant,
-    /// When it is next looked whether time alone is to be logged.
+    /// When to next check whether a timestamp-only entry is due.
     pub(crate) next_timestamp_at: Instant,
     pub(crate) counters: MasterCounters,
-    /// Of the step that is running.
+    /// Time of the current step.
     pub(crate) now: Instant,
     pub(crate) wall: WallTime,
     pub(crate) output: MasterOutput,
@@ -76,12 +76,14 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Begins a term over the committed state: logs `FormCluster` (once in a cluster's
-    /// life) and `BeginTerm`. Nobody is connected; whoever was gets its whole time-out
-    /// again, at least `agent_reregister_timeout` (DESIGN section 5, Time).
+    /// Starts a leader term from the committed state, and logs `FormCluster` (once per cluster
+    /// incarnation) and `BeginTerm`.
     ///
-    /// `seed` comes from the shell's randomness and is never replicated; `master_id` is
-    /// a fresh UUID, the prefix of every id that this term makes.
+    /// No agent or framework is connected yet. Those that were connected to the previous leader get
+    /// their full timeout again, and at least `agent_reregister_timeout`.
+    ///
+    /// `seed` is random, supplied by the I/O shell and never replicated. `master_id` is a fresh
+    /// UUID that prefixes every ID generated in this term.
     pub fn recover(
         state: ClusterState,
         term: u64,
@@ -95,8 +97,8 @@ impl Machine {
         Machine::from_state(state, term, (now, wall), seed, ids, config)
     }
 
-    /// Goes on within a term, over its committed state, in place of a machine that panicked:
-    /// [`Machine::legacy`] is that one's. Otherwise as [`Machine::birth`].
+    /// Replaces a state machine that panicked, continuing its term from the committed state. Takes
+    /// that one's [`Machine::id_generator_state`]; otherwise like [`Machine::recover`].
     pub fn recover_after_panic(
         state: ClusterState,
         term: u64,
@@ -109,8 +111,8 @@ impl Machine {
         Machine::from_state(state, term, (now, wall), seed, ids, config)
     }
 
-    /// What the next machine of this term goes on from; also after a panic, when nothing else of
-    /// this one is to be trusted.
+    /// Returns the ID generator state from which a replacement in this term continues. Valid even
+    /// after a panic, when nothing else in this state machine can be trusted.
     pub fn id_generator_state(&self) -> IdGeneratorState {
         IdGeneratorState(self.ids.clone())
     }
@@ -163,12 +165,13 @@ impl Machine {
         (machine, output)
     }
 
-    /// Takes one input. Total: whatever a client sends, the answer is an output.
+    /// Handles one input. Never fails: invalid client input yields an output like any other.
     ///
-    /// `now` must not be smaller than before; an earlier one counts as the same time.
+    /// `now` must not decrease; an earlier value is treated as the previous one.
     ///
     /// # Panics
-    /// On [`Input::InjectPanic`] alone.
+    /// On [`MasterInput::InjectPanic`], or if the cluster state rejects an operation that the step
+    /// logs.
     pub fn step(&mut self, now: Instant, wall: WallTime, input: MasterInput) -> MasterOutput {
         self.now = self.now.max(now);
         self.wall = wall;
@@ -212,7 +215,7 @@ impl Machine {
         std::mem::take(&mut self.output)
     }
 
-    /// When to step with [`Input::Tick`] at the latest.
+    /// Returns the time by which [`MasterInput::Tick`] must be stepped.
     pub fn next_deadline(&self) -> Option<Instant> {
         [
             self.frameworks.next_deadline(),
@@ -233,55 +236,55 @@ impl Machine {
         .min()
     }
 
-    /// The stamp for the log entry that holds what was stepped until `now`: advances
-    /// with this leader's clock from where the cluster's stood at its birth.
+    /// Returns the cluster time for the log entry that holds the steps up to `now`. It advances
+    /// with this leader's clock from its value at recovery.
     pub fn cluster_time(&self, now: Instant) -> ClusterTime {
         self.cluster_time_at_recovery + now.saturating_since(self.recovered_at)
     }
 
-    /// The shell made an entry with this stamp: the machine's state moves its clock as
-    /// every replica will, after the entry's operations.
+    /// Advances cluster time to the timestamp of an entry that was just proposed. Every replica
+    /// does the same after applying the entry's operations.
     pub fn advance_cluster_time(&mut self, to: ClusterTime) {
         self.state.advance_time(to);
     }
 
-    /// Hash over the state, for the entries that carry one.
+    /// Returns the hash of the state, for entries that carry one.
     pub fn state_hash(&mut self) -> u64 {
         self.state.hash()
     }
 
-    /// The replicated state, moved by every step already; committed later.
+    /// Returns the replicated state, including changes that are not committed yet.
     pub fn state(&self) -> &ClusterState {
         &self.state
     }
 
-    /// The master id of this term.
+    /// Returns the master ID of this term.
     pub fn master_id(&self) -> &str {
         self.ids.master_id()
     }
 
-    /// What was counted in this term.
+    /// Returns the metric counters of this term.
     pub fn counters(&self) -> &MasterCounters {
         &self.counters
     }
 
-    /// How long after it was due the newest run of the allocator began.
+    /// Returns how late the most recent allocation run started.
     pub fn last_allocation_delay(&self) -> Duration {
         self.allocation_schedule.last_run_delay()
     }
 
-    /// How many declined offers are remembered for each role; takes time in proportion to the
+    /// Returns the number of active offer filters per role. Takes time linear in the number of
     /// frameworks.
     pub fn filter_counts_by_role(&self) -> BTreeMap<Role, u64> {
         self.allocator.filter_counts_by_role()
     }
 
-    /// The settings it was born with; `master_info.id` is this term's.
+    /// Returns the configuration. `master_info.id` is this term's master ID.
     pub fn config(&self) -> &MachineConfig {
         &self.config
     }
 
-    /// What the agent's tasks and executors use, allocated to nobody.
+    /// Returns the resources used by the agent's tasks and executors, without allocation info.
     pub(crate) fn used_resources(&self, agent_id: &AgentId) -> Resources {
         let mut used = Resources::default();
         for (_, _, task) in self.state.tasks_of_agent(agent_id) {
@@ -310,7 +313,7 @@ impl Machine {
             self.log_operation(kind);
         }
         if is_new {
-            // There is nobody yet who has to be waited for.
+            // A new cluster has no masters of older releases to wait for.
             let newest = tepui_state::VERSION.min(self.state.supported_version());
             let raised = self.raise_cluster_version(newest);
             debug_assert!(raised.is_ok(), "this release supports the version");
@@ -345,7 +348,7 @@ impl Machine {
                 continue;
             }
             let deadline = match record.disconnected_at_ns {
-                // The change of leader is not its disconnection.
+                // A leader change does not count as a disconnection.
                 None => {
                     self.now
                         + info
@@ -365,7 +368,7 @@ impl Machine {
     fn recover_agents(&mut self) {
         let timeout = self.config.agent_reregister_timeout;
         let mut recovered = Vec::with_capacity(self.state.agents().len());
-        // Machines of a cluster come in few kinds.
+        // A cluster has few distinct host types.
         let mut totals = ResourceParseCache::default();
         for (agent_id, record) in self.state.agents() {
             if record.state() != log::AgentState::Admitted {
@@ -392,35 +395,36 @@ impl Machine {
             };
             recovered.push((agent_id.clone(), agent, deadline));
         }
-        // The allocator learns of each when it is back, and of the others bit by bit: no framework
-        // waits for that, however many there are.
+        // The allocator gets each agent when it re-registers, and the others in batches, so that
+        // frameworks need not wait however many agents there are.
         let agent_ids = recovered.iter().map(|(id, _, _)| id.clone());
         self.allocation_schedule
             .queue_agents_to_load(agent_ids.collect(), self.now);
         self.agents.recover(recovered);
     }
 
-    /// A moment of cluster time on this leader's clock; never before the birth.
+    /// Converts a cluster time to this leader's clock. The result is never earlier than the
+    /// recovery.
     pub(crate) fn to_local_instant(&self, at: ClusterTime) -> Instant {
         self.recovered_at + at.saturating_since(self.cluster_time_at_recovery)
     }
 
-    // ------------------------------------------------------------ tools of the coordinators
+    // ------------------------------------------------------------ helpers for the handlers
 
-    /// Decides a fact: applies it and hands it to the log.
+    /// Applies an operation to the state and adds it to this step's log output.
     pub(crate) fn log_operation(&mut self, kind: Kind) {
         let mut operation = log::Operation { kind: Some(kind) };
         if let Err(error) = self
             .state
             .apply_and_append(&mut operation, &mut self.output.encoded_operations)
         {
-            // The panic discards the step, so no client is told of a change that is not in the log.
+            // The panic discards the step, so no client sees a change that is not in the log.
             panic!("cannot log an operation: {error}");
         }
         self.output.operations.push(operation);
     }
 
-    /// Names who has asked for everything that this step has logged so far.
+    /// Attributes all operations logged so far in this step to `principal`.
     pub(crate) fn set_author(&mut self, principal: Option<&Principal>) {
         let operation_count = self.output.operations.len();
         self.output.author = (operation_count > 0).then(|| OperationAuthor {
@@ -429,19 +433,20 @@ impl Machine {
         });
     }
 
-    /// The framework is known, and neither completed nor on its way there.
+    /// Returns whether the framework is known and neither completed nor being removed.
     pub(crate) fn is_framework_live(&self, framework_id: &FrameworkId) -> bool {
         let record = self.state.framework(framework_id);
         record.is_some_and(|record| !record.completed)
             && !self.frameworks.is_being_removed(framework_id)
     }
 
-    /// Whether the framework has other things to do than to wait for the next word.
+    /// Returns whether the framework has a backlog of status updates, and so is not waiting for the
+    /// next one.
     pub(crate) fn is_framework_lagging(&self, framework_id: &str) -> bool {
         self.frameworks.is_lagging(framework_id, self.now)
     }
 
-    /// The same of whoever reads there.
+    /// Returns whether the destination is the subscription of a lagging framework.
     pub(crate) fn is_destination_lagging(&self, destination: Destination) -> bool {
         let framework_id = match destination {
             Destination::Scheduler(connection) => self.frameworks.find_by_connection(connection),
@@ -455,7 +460,8 @@ impl Machine {
         self.send_event_when(framework_id, event, SendCondition::Committed);
     }
 
-    /// Sends an event that rests on the absence of something.
+    /// Sends an event once `condition` holds, for example confirmed leadership if the event reports
+    /// that something does not exist.
     pub(crate) fn send_event_when(
         &mut self,
         framework_id: &FrameworkId,
@@ -480,7 +486,7 @@ impl Machine {
         }
     }
 
-    /// Sends to an agent, if it is attached; says whether it was.
+    /// Sends a message to an agent if it is connected, and returns whether it was.
     pub(crate) fn send_to_agent(&mut self, agent_id: &AgentId, kind: ToAgent) -> bool {
         let Some(connection) = self.agents.connection(agent_id) else {
             return false;
@@ -509,7 +515,7 @@ impl Machine {
         command
     }
 
-    /// Sends on an agent's link, with the fence of this term.
+    /// Sends a message on an agent link, with this term's fencing token.
     pub(crate) fn send_on_agent_link(&mut self, connection: ConnectionId, kind: ToAgent) {
         let is_shutdown_rejection = matches!(&kind, ToAgent::Refused(refused) if refused.shutdown);
         let cluster = self.state.cluster();
@@ -524,8 +530,8 @@ impl Machine {
                 fence: Some(fence),
                 kind: Some(kind),
             })),
-            // A refusal rests on nothing in the log, and one for good ends the agent and its tasks:
-            // a leader that is none any more must not say it.
+            // A rejection is not backed by any log entry, and a permanent one shuts down the agent
+            // and its tasks. A deposed leader must not send it.
             condition: match is_shutdown_rejection {
                 true => SendCondition::LeadershipConfirmed,
                 false => SendCondition::Committed,
@@ -533,7 +539,7 @@ impl Machine {
         });
     }
 
-    /// Closes a connection after what was sent on it.
+    /// Closes a connection after the messages already queued for it.
     pub(crate) fn close_connection(
         &mut self,
         to: Destination,
@@ -550,7 +556,7 @@ impl Machine {
         });
     }
 
-    /// Answers a request.
+    /// Responds to a request once the step is committed.
     pub(crate) fn respond(
         &mut self,
         reply: RequestId,
@@ -560,7 +566,8 @@ impl Machine {
         self.respond_when(reply, status, message, SendCondition::Committed);
     }
 
-    /// Answers a request, with leadership confirmed when the answer rests on absence.
+    /// Responds to a request once `condition` holds. A response that relies on something not
+    /// existing needs confirmed leadership.
     pub(crate) fn respond_when(
         &mut self,
         reply: RequestId,
@@ -578,7 +585,7 @@ impl Machine {
         });
     }
 
-    /// Tells readers about an agent's link.
+    /// Publishes an agent's connection and activation status to the read view.
     pub(crate) fn publish_agent_status(&mut self, agent_id: &AgentId) {
         let connected = self.agents.is_connected(agent_id);
         let active = connected && !self.is_deactivated(agent_id);
@@ -589,7 +596,7 @@ impl Machine {
         });
     }
 
-    /// The agent's next command: numbers rise by one per agent.
+    /// Builds the agent's next command. Sequence numbers are consecutive per agent.
     pub(crate) fn next_command(
         &self,
         agent_id: &AgentId,
@@ -605,7 +612,7 @@ impl Machine {
         }
     }
 
-    /// Logs a command of its own and sends it, now or when the agent is back.
+    /// Logs a standalone command and sends it, now or when the agent reconnects.
     pub(crate) fn issue_command(&mut self, agent_id: &AgentId, kind: log::command::Kind) {
         let command = self.next_command(agent_id, kind);
         self.log_operation(Kind::AddCommand(Box::new(log::AddCommand {
@@ -616,7 +623,7 @@ impl Machine {
     }
 }
 
-/// The task's resources count as used on its agent.
+/// Returns whether the task's resources count as used on its agent.
 pub(crate) fn holds_resources(task: &TaskRecord) -> bool {
     !task.unreachable && !task.completed && !is_terminal(task.state)
 }

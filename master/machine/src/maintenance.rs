@@ -1,5 +1,5 @@
-//! Maintenance of machines: schedules, modes, inverse offers (behaviour section 14).
-//! Nothing is enforced but the mode DOWN.
+//! Host maintenance: schedules, machine modes and inverse offers. As in the Mesos API, "machine"
+//! here means a host. Only the DOWN mode is enforced.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,18 +19,19 @@ use crate::machine::Machine;
 use crate::output::ViewChange;
 use crate::unreachable::AgentRemovalReason;
 
-/// Bytes of the longest host name (RFC 1035).
+/// Maximum length of a host name (RFC 1035).
 const MAX_HOSTNAME_BYTES: usize = 255;
-/// Bytes of a schedule. With the modes of its machines it is one entry of the log, behind which heartbeats wait.
+/// Maximum encoded size of a schedule. It is one log entry together with its machines' modes, and
+/// heartbeats queue behind that entry.
 const MAX_SCHEDULE_BYTES: usize = 2 << 20;
 
-/// A machine by host name and IP address, as agents of it are recognised.
+/// The host name and IP address that identify a machine and its agents.
 type MachineKey = (String, String);
 
 impl Machine {
-    // ------------------------------------------------------------ what the schedule says
+    // ------------------------------------------------------------ schedule queries
 
-    /// When the machine is scheduled to be unavailable.
+    /// Returns the machine's scheduled unavailability, if any.
     pub(crate) fn scheduled_unavailability(
         &self,
         hostname: &str,
@@ -42,7 +43,8 @@ impl Machine {
         matches.min_by_key(|it| it.0).map(|it| it.1)
     }
 
-    /// Every offer asks for it, and a schedule may have all machines.
+    /// Rebuilds the index of maintenance windows. Every offer looks up its machine, and a schedule
+    /// may list all machines.
     pub(crate) fn index_maintenance_windows(&mut self) {
         let mut index = BTreeMap::new();
         let schedules = self.state.maintenance().map(|it| &it.schedules[..]);
@@ -60,7 +62,7 @@ impl Machine {
         self.inverse_offers.maintenance_windows = index;
     }
 
-    /// Agents of DOWN machines are refused.
+    /// Returns whether the machine is in DOWN mode, in which its agents are rejected.
     pub(crate) fn is_machine_down(&self, hostname: &str, ip: &str) -> bool {
         self.state.maintenance().is_some_and(|maintenance| {
             maintenance.machines.iter().any(|machine| {
@@ -106,10 +108,10 @@ impl Machine {
             .collect()
     }
 
-    // ------------------------------------------------------------ the operator's calls
+    // ------------------------------------------------------------ operator calls
 
-    /// POST of a schedule: replaces the whole. New machines drain, missing ones are up
-    /// again; a DOWN machine must stay in it.
+    /// Replaces the whole maintenance schedule. Added machines become DRAINING and omitted ones UP.
+    /// A DOWN machine must stay in the schedule.
     pub(crate) fn update_maintenance_schedule(
         &mut self,
         schedule: wire::maintenance::Schedule,
@@ -138,7 +140,7 @@ impl Machine {
         Ok(())
     }
 
-    /// `/machine/down`: DRAINING machines go DOWN, their agents are removed.
+    /// Handles `/machine/down`: moves DRAINING machines to DOWN and removes their agents.
     pub(crate) fn start_maintenance(&mut self, machines: &[wire::MachineId]) -> Result<(), String> {
         let keys = validate_machines(machines)?;
         let mut modes = self.machine_modes();
@@ -163,7 +165,7 @@ impl Machine {
         Ok(())
     }
 
-    /// `/machine/up`: DOWN machines leave the schedule.
+    /// Handles `/machine/up`: removes DOWN machines from the schedule.
     pub(crate) fn stop_maintenance(&mut self, machines: &[wire::MachineId]) -> Result<(), String> {
         let keys = validate_machines(machines)?;
         let mut modes = self.machine_modes();
@@ -219,7 +221,8 @@ impl Machine {
         self.index_maintenance_windows();
     }
 
-    /// Agents whose machine's schedule changed: offers and inverse offers are made anew.
+    /// Rescinds and reissues the offers and inverse offers of agents whose machine's schedule
+    /// changed.
     fn handle_schedule_change(&mut self, machines: &BTreeSet<MachineKey>) {
         for agent_id in self.agents_on_machines(machines) {
             self.rescind_agent_offers(&agent_id);
@@ -236,7 +239,7 @@ impl Machine {
 
     // ------------------------------------------------------------ inverse offers
 
-    /// At birth: agents that were withdrawn before.
+    /// Recovers the deactivated and draining agents at the start of a term.
     pub(crate) fn recover_deactivated_agents(&mut self) {
         for (agent_id, record) in self.state.agents() {
             if record.deactivated || record.drain.is_some() {
@@ -249,8 +252,9 @@ impl Machine {
         }
     }
 
-    /// Operators took the agent out of the offers, or drain it, or did so no longer: who uses
-    /// something of it is asked for it, as for maintenance that begins now and does not end.
+    /// Updates inverse offers after an operator deactivates, drains or reactivates an agent.
+    /// Frameworks that use a deactivated agent get an inverse offer, as for maintenance that starts
+    /// now and never ends.
     pub(crate) fn handle_activation_change(&mut self, agent_id: &AgentId) {
         match self.is_deactivated(agent_id) {
             true => {
@@ -272,8 +276,9 @@ impl Machine {
         self.make_inverse_offers();
     }
 
-    /// One inverse offer to each framework that uses or is offered something of an agent
-    /// which is to be maintained, or was withdrawn, unless one is out or was just answered.
+    /// Sends an inverse offer to each framework that uses, or holds an offer of, an agent that is
+    /// scheduled for maintenance or deactivated. Skips pairs with an outstanding inverse offer or
+    /// an active filter.
     pub(crate) fn make_inverse_offers(&mut self) {
         let is_scheduled = self
             .state
@@ -366,8 +371,8 @@ impl Machine {
         offer
     }
 
-    /// ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS: recorded, and offered again
-    /// after the filter.
+    /// Handles ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS. The response is recorded, and the
+    /// inverse offer is repeated when the filter expires.
     pub(crate) fn handle_inverse_offer_response(
         &mut self,
         framework_id: &FrameworkId,
@@ -390,7 +395,8 @@ impl Machine {
                 continue;
             };
             if let Some(refuse_for) = refuse_for {
-                // On a beat, as those of offers: what was answered together comes back together.
+                // Round up to an allocation tick, as for offer filters, so that inverse offers
+                // answered together are repeated together.
                 let until = self
                     .config
                     .allocator
@@ -408,7 +414,7 @@ impl Machine {
         }
     }
 
-    /// The agent's inverse offers are rescinded (RESCIND_INVERSE_OFFER).
+    /// Rescinds the agent's inverse offers (RESCIND_INVERSE_OFFER).
     pub(crate) fn rescind_inverse_offers(&mut self, agent_id: &AgentId) {
         for number in self
             .inverse_offers
@@ -423,7 +429,7 @@ impl Machine {
         }
     }
 
-    /// The framework's inverse offers and filters are forgotten silently.
+    /// Removes the framework's inverse offers and filters without sending events.
     pub(crate) fn discard_framework_inverse_offers(&mut self, framework_id: &FrameworkId) {
         for number in self.inverse_offers.numbers_for_framework(framework_id) {
             self.remove_inverse_offer(number);
@@ -441,14 +447,14 @@ impl Machine {
 }
 
 fn machine_key(id: &wire::MachineId) -> MachineKey {
-    // Host names are compared in lower case.
+    // Host names are case-insensitive.
     (
         id.hostname.as_deref().unwrap_or_default().to_lowercase(),
         id.ip.clone().unwrap_or_default(),
     )
 }
 
-/// What a machine may be called in a schedule: an empty part stands for any.
+/// Returns the keys under which a schedule may list this machine. An empty part is a wildcard.
 fn matching_machine_keys(hostname: &str, ip: &str) -> [MachineKey; 3] {
     let host = hostname.to_lowercase();
     [

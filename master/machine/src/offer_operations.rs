@@ -1,8 +1,9 @@
-//! RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME, SHRINK_VOLUME: by a framework on
-//! what it was offered, by an operator on what is free (behaviour section 4.2).
+//! RESERVE, UNRESERVE, CREATE, DESTROY, GROW_VOLUME and SHRINK_VOLUME, applied by a framework to
+//! offered resources or by an operator to available ones.
 //!
-//! They are speculative: pool, totals and allocator change at once, the agent is told by
-//! a command that carries its totals afterwards. The log owns reservations and volumes.
+//! These operations are speculative: the pool, the agent's total and the allocator change
+//! immediately, and the agent gets a command with its new total. The log is authoritative for
+//! reservations and volumes.
 
 use core::time::Duration;
 
@@ -23,13 +24,13 @@ use crate::machine::Machine;
 use crate::operator_calls::OperatorRejection;
 use crate::output::ResponseStatus;
 
-/// Offers that an operator's write took away are not made again for this long.
+/// How long resources are filtered after an operator's operation rescinded their offer.
 const OPERATOR_RESCIND_FILTER: Duration = Duration::from_secs(5);
-/// Bytes of all that an agent has: each operation writes it down twice.
+/// Maximum encoded size of an agent's total resources. Every operation logs the total twice.
 const MAX_TOTAL_BYTES: usize = 512 << 10;
 
 impl Machine {
-    /// One operation of an ACCEPT against its pool.
+    /// Applies one operation of an ACCEPT to its resource pool.
     pub(crate) fn apply_framework_operation(
         &mut self,
         accept: &mut AcceptContext,
@@ -76,21 +77,21 @@ impl Machine {
         self.count_operation(&framework_id, operation.kind.kind());
         self.log_and_send_operation(&accept.agent_id, Some((&framework_id, &role)), operation);
         if !stays_in_pool {
-            // It can be used from a later offer on.
+            // The result can be used only in a later offer.
             self.recover_resources(&framework_id, &accept.agent_id, &conversion.converted, None);
         }
         Ok(())
     }
 
-    /// Counts an operation of the framework that takes effect.
+    /// Counts an applied operation in the framework's metrics.
     pub(crate) fn count_operation(&self, framework_id: &FrameworkId, kind: Type) {
         if let Some(metrics) = self.frameworks.metrics(framework_id) {
             metrics.operations.add(kind, 1);
         }
     }
 
-    /// An operator's operation: just enough offers are taken back, then it is applied to
-    /// what is free; 409 when that is not enough.
+    /// Applies an operator's operation to available resources, rescinding just enough offers first.
+    /// Returns 409 if the resources are insufficient even then.
     pub(crate) fn apply_operator_operation(
         &mut self,
         agent_id: &AgentId,
@@ -110,7 +111,7 @@ impl Machine {
         let conversion = operation
             .conversion()
             .map_err(|error| bad_request(error.to_string()))?;
-        // Whether taking every offer back would be enough is known beforehand.
+        // Check up front whether rescinding all offers would be enough.
         let mut recoverable = self.available_resources(agent_id);
         for number in self.offers.numbers_for_agent(agent_id) {
             if let Some(offer) = self.offers.get(number) {
@@ -135,7 +136,8 @@ impl Machine {
         check_range_and_item_limit(&total).map_err(bad_request)?;
         self.check_total_size(agent_id, &total)
             .map_err(bad_request)?;
-        // Nothing refuses it any more: a refusal takes nothing from others.
+        // All checks have passed. Offers are rescinded only now, so that a rejected operation
+        // rescinds none.
         if let OperationKind::Destroy { volumes } = &operation.kind {
             self.rescind_offers_with_volumes(agent_id, volumes);
         }
@@ -155,7 +157,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Neither used nor offered.
+    /// Returns the agent's resources that are neither used nor offered.
     pub(crate) fn available_resources(&self, agent_id: &AgentId) -> Resources {
         let Some(agent) = self.agents.get(agent_id) else {
             return Resources::default();
@@ -188,8 +190,8 @@ impl Machine {
         Ok(total)
     }
 
-    /// Whether all that the agent has is still short enough to be written down for each operation, and can be read
-    /// back as one list. What makes it shorter is right in any case.
+    /// Checks that the agent's total stays small enough to log with every operation and to parse
+    /// back as one list. An operation that does not grow the total always passes.
     fn check_total_size(&self, agent_id: &AgentId, total: &Resources) -> Result<(), String> {
         let bytes = |it: &Resources| {
             it.to_wire()
@@ -212,7 +214,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Facts and command of an operation that was checked; the table has the new total already.
+    /// Logs a validated operation and sends its command. The agent table must already hold the new
+    /// total.
     fn log_and_send_operation(
         &mut self,
         agent_id: &AgentId,
@@ -239,7 +242,7 @@ impl Machine {
                 info_payload.clone(),
                 role.as_str(),
             ),
-            // Nobody asks what became of it: that it is decided is all there is to count.
+            // No feedback was requested, so the operation counts as finished once it is logged.
             _ => self
                 .counters
                 .count_terminal_operation(operation.kind.kind(), OperationState::OperationFinished),
@@ -260,7 +263,7 @@ impl Machine {
         );
     }
 
-    /// DESTROY: other offers that hold the volume are rescinded first.
+    /// Rescinds the other offers that hold one of the volumes, before a DESTROY.
     fn rescind_offers_with_volumes(&mut self, agent_id: &AgentId, volumes: &Resources) {
         let volumes = volumes.unallocate();
         for number in self.offers.numbers_for_agent(agent_id) {
@@ -276,10 +279,11 @@ impl Machine {
         }
     }
 
-    // ------------------------------------------------------------ checks
+    // ------------------------------------------------------------ validation
 
-    /// What needs no table is said by the model; here follow CSI, and volumes in use.
-    /// `principal` is whose wish it is; `framework` whose offer of which role it is, none for an operator.
+    /// Validates an operation. The model crate does the stateless checks; this adds those for CSI
+    /// and for volumes in use. `principal` is the requester. `framework` is the offer's framework
+    /// and role, or `None` for an operator.
     fn validate_operation(
         &self,
         agent_id: &AgentId,
@@ -328,10 +332,11 @@ impl Machine {
     }
 }
 
-/// Whether the log can be read back: it holds what an agent has as one list.
+/// Checks that the agent's total can be read back from the log, which stores it as one resource
+/// list.
 ///
 /// # Errors
-/// An agent cannot be divided into so many pieces.
+/// The total has more than [`MAX_RANGES_AND_ITEMS`] ranges and set items.
 pub(crate) fn check_range_and_item_limit(total: &Resources) -> Result<(), String> {
     match total.range_and_item_count() {
         0..=MAX_RANGES_AND_ITEMS => Ok(()),

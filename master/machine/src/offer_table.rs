@@ -1,5 +1,5 @@
-//! Outstanding offers: single use, indexed by framework, agent and age (behaviour
-//! section 3). They die with the term.
+//! The table of outstanding offers, indexed by framework, agent and age. An offer can be used once
+//! and does not outlive the leader term.
 
 use core::time::Duration;
 use std::{
@@ -12,7 +12,7 @@ use tepui_model::resources::Resources;
 use tepui_model::role::Role;
 use tepui_model::time::Instant;
 
-/// One offer.
+/// An offer that has not been accepted, declined or rescinded yet.
 #[derive(Clone, Debug)]
 pub(crate) struct OutstandingOffer {
     /// `<master id>-O<number>`.
@@ -20,11 +20,11 @@ pub(crate) struct OutstandingOffer {
     pub(crate) framework_id: FrameworkId,
     pub(crate) agent_id: AgentId,
     pub(crate) role: Role,
-    /// Without `role`, which they are allocated to.
+    /// The offered resources, stored without allocation info. They are allocated to `role`.
     pub(crate) resources: Arc<Resources>,
-    /// When it was made, or adopted from a machine before this one.
+    /// When the offer was made, or restored after a panic.
     pub(crate) made_at: Instant,
-    /// While it is accepted slice by slice: what there was at first.
+    /// The resources originally offered; set only while an ACCEPT is processed in batches.
     pub(crate) original_resources: Option<Arc<Resources>>,
 }
 
@@ -34,7 +34,8 @@ pub(crate) struct OfferTable {
     by_number: BTreeMap<u64, OutstandingOffer>,
     by_framework: BTreeMap<FrameworkId, BTreeSet<u64>>,
     by_agent: BTreeMap<AgentId, BTreeSet<u64>>,
-    // Oldest first; only with an offer time-out. Numbers rise with time.
+    // Expiry times, present only with an offer timeout. Offer numbers increase over time, so the
+    // oldest is first.
     expiries: BTreeMap<u64, Instant>,
 }
 
@@ -71,17 +72,17 @@ impl OfferTable {
         Some(offer)
     }
 
-    /// Numbers of a framework's offers, oldest first.
+    /// Returns the numbers of a framework's offers, oldest first.
     pub(crate) fn numbers_for_framework(&self, framework_id: &FrameworkId) -> Vec<u64> {
         to_vec(self.by_framework.get(framework_id))
     }
 
-    /// Numbers of an agent's offers, oldest first.
+    /// Returns the numbers of an agent's offers, oldest first.
     pub(crate) fn numbers_for_agent(&self, agent_id: &AgentId) -> Vec<u64> {
         to_vec(self.by_agent.get(agent_id))
     }
 
-    /// Frameworks that hold an offer of the agent, in order.
+    /// Returns the frameworks that hold an offer of the agent, in ID order.
     pub(crate) fn holders(&self, agent_id: &AgentId) -> BTreeSet<FrameworkId> {
         self.numbers_for_agent(agent_id)
             .into_iter()
@@ -89,7 +90,7 @@ impl OfferTable {
             .collect()
     }
 
-    /// The oldest offer whose time-out is over.
+    /// Returns the oldest offer whose timeout has expired.
     pub(crate) fn next_expired(&self, now: Instant) -> Option<u64> {
         let (number, expires) = self.expiries.first_key_value()?;
         (*expires <= now).then_some(*number)
@@ -107,12 +108,12 @@ impl OfferTable {
         self.by_number.len()
     }
 
-    /// Whether an offer to the framework is outstanding.
+    /// Returns whether the framework has an outstanding offer.
     pub(crate) fn has_offer_for(&self, framework_id: &FrameworkId) -> bool {
         self.by_framework.contains_key(framework_id)
     }
 
-    /// The first numbers behind this one, oldest first.
+    /// Returns up to `limit` offer numbers after `number`, oldest first. 0 starts at the beginning.
     pub(crate) fn numbers_after(&self, number: u64, limit: usize) -> Vec<u64> {
         let following = match number {
             0 => self.by_number.range(0..),
@@ -121,7 +122,7 @@ impl OfferTable {
         following.map(|(number, _)| *number).take(limit).collect()
     }
 
-    /// Every offer, oldest first.
+    /// Returns all offers, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &OutstandingOffer)> {
         self.by_number
             .iter()
@@ -176,7 +177,7 @@ fn to_vec(set: Option<&BTreeSet<u64>>) -> Vec<u64> {
         .unwrap_or_default()
 }
 
-/// When an offer made now is rescinded.
+/// Returns when an offer made now times out.
 pub(crate) fn expires_at(now: Instant, timeout: Option<Duration>) -> Option<Instant> {
     timeout.map(|timeout| now + timeout)
 }

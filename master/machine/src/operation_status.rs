@@ -1,5 +1,5 @@
-//! Offer operations in the log and their feedback (behaviour section 9). Only those
-//! with an id that their framework chose have a row: nobody asks for the others.
+//! Offer operation status updates (operation feedback). Only operations with a framework-assigned
+//! ID have a record; the others get no feedback.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -14,7 +14,7 @@ use tepui_model::{link, log};
 use crate::counters::Counter;
 use crate::machine::Machine;
 
-/// True for the states that end an operation.
+/// Returns whether the operation state is terminal.
 pub(crate) fn is_terminal(state: i32) -> bool {
     matches!(
         OperationState::try_from(state),
@@ -26,7 +26,7 @@ pub(crate) fn is_terminal(state: i32) -> bool {
     )
 }
 
-/// The newest status of an operation, as its framework is told.
+/// Returns the operation's latest status, as sent to its framework.
 pub(crate) fn latest_status(record: &log::OfferOperation) -> wire::OperationStatus {
     let stored = wire::OperationStatus::decode(record.status_payload.clone()).unwrap_or_default();
     wire::OperationStatus {
@@ -47,7 +47,7 @@ fn operation_type(record: &log::OfferOperation) -> Type {
 }
 
 impl Machine {
-    /// Logs an operation that wants feedback; it is PENDING until its agent answers.
+    /// Logs an operation that requests feedback. It is PENDING until the agent reports its status.
     pub(crate) fn log_pending_operation(
         &mut self,
         uuid: &str,
@@ -71,8 +71,8 @@ impl Machine {
         })));
     }
 
-    /// An operation that failed before it began: OPERATION_ERROR without a uuid, and
-    /// nothing at all when it has no id.
+    /// Rejects an operation before it is applied. Sends OPERATION_ERROR without a UUID, or nothing
+    /// if the operation has no ID.
     pub(crate) fn reject_operation(
         &mut self,
         framework_id: &FrameworkId,
@@ -96,8 +96,8 @@ impl Machine {
         self.send_event(framework_id, Event::UpdateOperationStatus(Box::new(status)));
     }
 
-    /// A status from an agent's stream: sent again until acknowledged. The master
-    /// acknowledges for whoever cannot.
+    /// Handles an operation status update, which the agent resends until it is acknowledged. The
+    /// master acknowledges it itself if the operation or its framework is gone.
     pub(crate) fn handle_operation_update(
         &mut self,
         agent_id: &AgentId,
@@ -151,7 +151,7 @@ impl Machine {
         );
     }
 
-    /// ACKNOWLEDGE_OPERATION_STATUS: a terminal one removes the operation.
+    /// Handles ACKNOWLEDGE_OPERATION_STATUS. Acknowledging a terminal status removes the operation.
     pub(crate) fn handle_operation_acknowledgement(
         &mut self,
         framework_id: &FrameworkId,
@@ -161,7 +161,7 @@ impl Machine {
     ) {
         self.counters
             .increment(Counter::MessagesOperationStatusUpdateAcknowledgement);
-        // A framework may have several of the same id.
+        // A framework may have several operations with the same ID.
         let acknowledged = self
             .state
             .operations_of_framework(framework_id)
@@ -207,7 +207,8 @@ impl Machine {
         );
     }
 
-    /// The agent is unreachable or gone: so are its operations.
+    /// Marks the non-terminal operations of an unreachable or gone agent accordingly, and notifies
+    /// their frameworks.
     pub(crate) fn mark_operations_unreachable_or_gone(
         &mut self,
         agent_id: &AgentId,
@@ -252,7 +253,7 @@ impl Machine {
         }
     }
 
-    /// The agent is back: what was unreachable is pending again until it tells more.
+    /// Resets a returning agent's unreachable operations to PENDING until it reports their status.
     pub(crate) fn mark_operations_pending(&mut self, agent_id: &AgentId) {
         let records: Vec<_> = self.state.operations_of_agent(agent_id).cloned().collect();
         for record in records {

@@ -1,5 +1,5 @@
-//! Operators' writes: answered when what they did is durable. Who may do it, and what depends on
-//! the state, is seen here; what is refused has the status that Mesos gives.
+//! Entry point for operator writes. Performs authorization and state-dependent validation, and
+//! responds once the change is durable. Rejections use the same status codes as Mesos.
 
 use tepui_model::id::AgentId;
 use tepui_model::log;
@@ -12,7 +12,7 @@ use crate::machine::Machine;
 use crate::output::{ResponseStatus, SendCondition};
 use crate::unreachable::AgentRemovalReason;
 
-/// A refusal: status and text; whether it rests on the absence of something.
+/// The status and error message of a rejected operator call.
 pub(crate) struct OperatorRejection {
     pub(crate) status: ResponseStatus,
     pub(crate) message: String,
@@ -99,7 +99,7 @@ impl Machine {
                 self.update_weights(&weights).map_err(bad_request)?
             }
             OperatorRequest::UpdateQuota { force, configs } => self.update_quota(force, configs)?,
-            // Answered before.
+            // Already handled by `handle_operator_call`.
             OperatorRequest::Explain { .. } => {}
             OperatorRequest::AgentOperation {
                 agent_id,
@@ -163,7 +163,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Gone for good: also when it is unreachable, or gone already.
+    /// Marks an agent as permanently gone. Also succeeds if it is unreachable or already gone.
     fn mark_agent_gone(&mut self, agent_id: &AgentId) -> Result<(), OperatorRejection> {
         match self.state.agent(agent_id).map(|record| record.state()) {
             None => Err(unknown_agent(agent_id)),

@@ -1,52 +1,51 @@
-//! Where messages wait until what they rely on is durable (output commit).
+//! The outbox: holds messages until the state that they depend on is durable (output commit).
 //!
-//! Pure and the same in production and in simulation. The shell pushes what each
-//! step wants to send with the index of the log entry that will hold the step's
-//! operations (or, when the step logged nothing, of the last entry that holds any
-//! earlier step's), and drains when the node tells that an index is committed or
-//! that a read index came back.
+//! It is pure, and the same in production and in simulation. The caller pushes each step's messages
+//! with the index of the log entry that will hold the step's operations or, if the step logged
+//! nothing, of the last entry that holds an earlier step's. Messages are released when the Raft
+//! node reports a commit or a completed read index.
 //!
 //! # Invariants
-//! - Nothing leaves before its index is committed, and nothing that needs
-//!   leadership before a confirmation that was asked for after it was pushed.
-//! - Messages of one destination leave in the order in which they were pushed, whatever
-//!   they need: one that waits holds back those behind it.
+//! - No message is released before its index is committed. A message that needs leadership also
+//!   waits for a read index started after it was pushed.
+//! - Messages to one destination are released in push order, whatever their conditions: a blocked
+//!   message blocks those behind it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::output::{Destination, OutboxMessage, SendCondition};
 
-/// Number of a round in which the other masters confirm that this one leads: it covers every
-/// message with its own or a smaller one.
+/// Numbers a Raft read index round, in which the other masters confirm that this one is the leader.
+/// A round covers every message with the same or a lower number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ReadIndexRound(pub u64);
 
 #[derive(Debug)]
 struct QueuedMessage {
     index: u64,
-    // `None` when only the commit counts.
+    // `None` if the message waits only for the commit.
     round: Option<ReadIndexRound>,
     outgoing: OutboxMessage,
 }
 
-/// Messages on their way out; see the module's documentation.
+/// Messages waiting to be sent; see the module documentation.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    // In the order pushed; indices never fall.
+    // In push order; indexes never decrease.
     awaiting_commit: VecDeque<QueuedMessage>,
-    // Committed, but the first of each destination waits for its round.
+    // Committed messages. The first one for each destination waits for its read index round.
     awaiting_read_index: BTreeMap<Destination, VecDeque<QueuedMessage>>,
     commit_index: u64,
     confirmed_round: ReadIndexRound,
-    // Round of the confirmation asked for last.
+    // The most recently started round.
     requested_round: ReadIndexRound,
-    // Highest round given to a message.
+    // The highest round assigned to a message.
     highest_round: ReadIndexRound,
     last_index: u64,
 }
 
 impl Outbox {
-    /// An empty outbox for a new term; everything up to `committed` counts as durable.
+    /// Creates an empty outbox for a new term. Entries up to `committed` count as durable.
     pub fn new(commit_index: u64) -> Outbox {
         Outbox {
             commit_index,
@@ -55,17 +54,18 @@ impl Outbox {
         }
     }
 
-    /// Takes the messages of one step. `index` is that of the entry which makes the
-    /// step durable; a smaller one than before is raised to it, since a step relies
-    /// on everything before it. What may leave at once is returned.
+    /// Queues the messages of one step and returns those that can be sent immediately. `index` is
+    /// the entry that makes the step durable. An index below the previous one is raised to it,
+    /// because a step depends on all earlier steps.
     pub fn push(&mut self, index: u64, messages: Vec<OutboxMessage>) -> Vec<OutboxMessage> {
         self.last_index = self.last_index.max(index);
         for outgoing in messages {
             let round = match outgoing.condition {
-                // Such answers do not come here: `Reign::answers`.
+                // Not expected here: `LeaderTerm` sends such responses without the outbox.
                 SendCondition::Immediate => None,
                 SendCondition::Committed => None,
-                // One that has been asked for may have begun before this step.
+                // A round that was already requested may have started before this step, so use the
+                // next one.
                 SendCondition::LeadershipConfirmed => {
                     self.highest_round = ReadIndexRound(self.requested_round.0 + 1);
                     Some(self.highest_round)
@@ -80,14 +80,15 @@ impl Outbox {
         self.release_committed()
     }
 
-    /// The node committed everything up to `index`: returns what may leave now.
+    /// Records that all entries up to `index` are committed, and returns the messages that this
+    /// releases.
     pub fn on_committed(&mut self, index: u64) -> Vec<OutboxMessage> {
         self.commit_index = self.commit_index.max(index);
         self.release_committed()
     }
 
-    /// The round of a confirmation to begin now, when messages wait for one that
-    /// has not been asked for. Asking marks it as begun.
+    /// Returns the read index round to start now, if messages wait for one that has not been
+    /// requested, and marks it as started.
     pub fn start_read_index(&mut self) -> Option<ReadIndexRound> {
         if self.highest_round <= self.requested_round {
             return None;
@@ -96,9 +97,9 @@ impl Outbox {
         Some(self.requested_round)
     }
 
-    /// A read index begun at [`ask_confirmation`](Outbox::ask_confirmation) came
-    /// back: returns what may leave now. Unknown (never asked) rounds count only
-    /// as far as was asked.
+    /// Records that a round from [`start_read_index`](Outbox::start_read_index) completed, and
+    /// returns the messages that this releases. A round that was never started counts as the last
+    /// started one.
     pub fn on_read_index(&mut self, round: ReadIndexRound) -> Vec<OutboxMessage> {
         self.confirmed_round = self.confirmed_round.max(round.min(self.requested_round));
         let mut released = Vec::new();
@@ -115,7 +116,7 @@ impl Outbox {
         released
     }
 
-    /// Messages that wait, for back-pressure and metrics.
+    /// Returns the number of queued messages, for backpressure and metrics.
     pub fn len(&self) -> usize {
         self.awaiting_commit.len()
             + self
@@ -125,7 +126,7 @@ impl Outbox {
                 .sum::<usize>()
     }
 
-    /// True when nothing waits.
+    /// Returns whether no message is queued.
     pub fn is_empty(&self) -> bool {
         self.awaiting_commit.is_empty() && self.awaiting_read_index.is_empty()
     }
@@ -207,7 +208,7 @@ mod tests {
     fn step_without_operations_waits_for_earlier_steps() {
         let mut outbox = Outbox::new(0);
         assert!(outbox.push(7, vec![]).is_empty());
-        // The shell gives the last index it knows of; a stale one changes nothing.
+        // The caller passes the last index that it knows; a stale one has no effect.
         assert!(
             outbox
                 .push(3, vec![message(A, SendCondition::Committed, "late")])

@@ -1,5 +1,5 @@
-//! What the machine answers: facts for the log, messages that wait for them, and
-//! the volatile half of what readers see.
+//! Outputs of the state machine: operations for the log, messages that wait for their commit, and
+//! changes to the volatile part of the read view.
 
 use std::sync::Arc;
 
@@ -13,29 +13,30 @@ use crate::framework_metrics::FrameworkMetrics;
 
 pub use crate::input::{ConnectionId, RequestId, SchedulerTransport};
 
-/// The result of one step. `log` is already applied to the machine's own state.
+/// The result of one step. `operations` are already applied to the state machine's own state.
 #[must_use]
 #[derive(Default, Debug)]
 pub struct MasterOutput {
-    /// Decided facts, in order; one step's operations must stay in one log entry.
+    /// Operations for the log, in order. Group commit may combine several steps in one entry, but
+    /// never splits a step.
     pub operations: Vec<log::Operation>,
-    /// The same as fields of a [`log::Entry`].
+    /// The operations, encoded as fields of a [`operations::Entry`].
     pub encoded_operations: Vec<u8>,
     /// Messages for the [`Outbox`](crate::outbox::Outbox), in order.
     pub messages: Vec<OutboxMessage>,
-    /// Changes that readers see and that are not in the log, in order. To be shown
-    /// no earlier than the entry that holds `log`.
+    /// Changes to the read view that are not in the log, in order. They must not become visible
+    /// before the entry that holds `operations`.
     pub view_changes: Vec<ViewChange>,
-    /// What was refused by a rule in the midst of a call that was answered otherwise.
+    /// Denials for the audit log that the call's response does not reflect.
     pub denials: Vec<AuditDenial>,
-    /// An entry is due even if nothing is in `log`, for the sake of its stamp.
+    /// Whether an entry is needed for its timestamp, even without operations.
     pub needs_timestamp: bool,
-    /// Who asked for what is in `log`, where somebody did.
+    /// The client that requested the operations, if any.
     pub author: Option<OperationAuthor>,
 }
 
 impl MasterOutput {
-    /// True when nothing is in it.
+    /// Returns whether the step had no effect.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
             && self.messages.is_empty()
@@ -45,186 +46,193 @@ impl MasterOutput {
     }
 }
 
-/// Somebody whom the log names, so that people can be told who did something.
+/// The requester of a step's operations, logged so that users can see which principal made a
+/// change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OperationAuthor {
-    /// Who authenticated, if anybody.
+    /// The authenticated principal, if any.
     pub principal: Option<Principal>,
-    /// How many operations are theirs: the first of the step. Those behind them were due anyway.
+    /// Number of leading operations of the step that the principal requested. Later ones were due
+    /// anyway.
     pub operation_count: usize,
 }
 
-/// Something that somebody may not do, for the audit log.
+/// A denied action, for the audit log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditDenial {
-    /// Who, if anybody in particular.
+    /// The authenticated principal, if any.
     pub principal: Option<Principal>,
-    /// What was to be done, and to what.
+    /// The attempted action and its object.
     pub action: String,
-    /// The rule.
+    /// Why the action was denied.
     pub reason: String,
 }
 
-/// A message that waits in the outbox.
+/// A message queued in the outbox.
 #[derive(Clone, Debug)]
 pub struct OutboxMessage {
-    /// Who gets it. First-in-first-out per destination.
+    /// The recipient. Delivery is FIFO per destination.
     pub to: Destination,
-    /// What.
+    /// The message to send.
     pub message: MessageBody,
-    /// What must be true before it may leave.
+    /// The condition that must hold before it is sent.
     pub condition: SendCondition,
 }
 
-/// Where a message goes. The ids are those that the shell handed in.
+/// The recipient of a message, identified by the ID that the I/O shell assigned.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Destination {
     /// A scheduler's event stream.
     Scheduler(ConnectionId),
-    /// An agent's link.
+    /// An agent link.
     Agent(ConnectionId),
-    /// The answer of one request.
+    /// The response to a request.
     Reply(RequestId),
-    /// A watch of the state service.
+    /// A state service watch.
     Watch(ConnectionId),
 }
 
-/// What a message waits for.
+/// The condition that must hold before a message is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SendCondition {
-    /// Nothing: it is true whatever becomes of this step. For answers of requests.
+    /// No condition: the message is valid even if this step is never committed. Only for responses
+    /// to requests.
     Immediate,
-    /// Everything applied up to and including this step is durable on a quorum.
+    /// All operations up to and including this step's are durable on a quorum.
     Committed,
-    /// That, and a read index begun after the step confirmed the leadership:
-    /// answers that rest on the absence of something.
+    /// Like `Committed`, and a read index started after the step has confirmed leadership. For
+    /// responses that rely on something not existing.
     LeadershipConfirmed,
 }
 
-/// What is sent.
+/// The content of an outgoing message.
 #[derive(Clone, Debug)]
 pub enum MessageBody {
-    /// To a scheduler: encode `event` with [`Event::to_wire`] and this format.
+    /// An event for a scheduler, to be encoded with [`Event::to_wire`] in `format`.
     Event {
-        /// The event; shared, never copied per subscriber.
+        /// The event, shared between subscribers rather than copied.
         event: Arc<Event>,
-        /// Which form of resources and offers the framework understands.
+        /// The resource and offer format that the framework understands.
         format: FrameworkFormat,
     },
-    /// To a scheduler's stream, not to its client: when the reader comes to it, say
-    /// [`SchedulerTurn`](crate::input::Input::SchedulerTurn). What is left to send follows then.
+    /// A flow control marker in a scheduler's stream, never sent to the client. When the subscriber
+    /// reaches it, the I/O shell steps
+    /// [`SchedulerCaughtUp`](crate::input::MasterInput::SchedulerCaughtUp), which releases further
+    /// messages.
     CatchUpMarker,
-    /// To a scheduler or an agent: close the connection after everything sent
-    /// before on it. The machine has forgotten the connection.
+    /// Closes a scheduler's or agent's connection after all earlier messages. The state machine has
+    /// already forgotten the connection.
     Close {
-        /// HTTP or gRPC status class, for streams that can still carry one.
+        /// The HTTP or gRPC status, for streams that can still carry one.
         status: ResponseStatus,
-        /// Why, for the log of the master and for gRPC.
+        /// The reason, for the master's log and the gRPC status message.
         reason: Arc<str>,
     },
-    /// To an agent, fence included.
+    /// A message for an agent, including the fencing token.
     ToAgent(Box<link::MasterMessage>),
-    /// The answer of a request: status class and text (empty for 202).
+    /// The response to a request: a status and a message (empty for 202).
     Response {
-        /// Class; the shell maps it to an HTTP or gRPC status.
+        /// The status, which the I/O shell maps to HTTP or gRPC.
         status: ResponseStatus,
-        /// What was wrong and what would be right; empty on success.
+        /// The error's cause and remedy; empty on success.
         message: String,
     },
-    /// The answer to EXPLAIN.
+    /// The response to EXPLAIN.
     Explanation(Box<operator::Explanation>),
-    /// The answer of a request to the state service.
+    /// The response to a state service request.
     State(Box<StateResponse>),
-    /// To a watch of the state service.
+    /// An event for a state service watch.
     StateEvent(StateEvent),
 }
 
-/// What the state service answers. `revision` is that of the principal's account at this
-/// moment where nothing else is said.
+/// A response of the state service. Unless noted otherwise, `revision` is the current revision of
+/// the principal's store.
 #[derive(Clone, Debug)]
 pub enum StateResponse {
-    /// To GET.
+    /// The response to GET.
     Variable {
-        /// `None`: there is none of that name.
+        /// The variable, or `None` if it does not exist.
         variable: Option<Arc<log::Variable>>,
-        /// Of the account.
+        /// The current revision.
         revision: u64,
     },
-    /// To LIST.
+    /// The response to LIST.
     Variables {
-        /// By name.
+        /// The variables, sorted by name.
         variables: Vec<Arc<log::Variable>>,
-        /// There are more behind the last one.
+        /// Whether more variables follow this page.
         has_more: bool,
-        /// Of the account.
+        /// The current revision.
         revision: u64,
     },
-    /// The write is done, now or when it was sent before.
+    /// The write was applied, by this request or an earlier attempt.
     Written {
-        /// The one that it took: the variable's version, the lease's id.
+        /// The revision of the write, which is also the variable's version or the lease's ID.
         revision: u64,
     },
-    /// Nothing is done: some conditions do not hold.
+    /// Nothing was written because a precondition failed.
     Conflict {
-        /// What is there instead, by name, in the order of the conditions; at least one.
+        /// The name and actual state of each conflicting variable, in the order of the conditions.
+        /// Never empty.
         actual: Vec<(Arc<str>, Option<Arc<log::Variable>>)>,
-        /// Of the account.
+        /// The current revision.
         revision: u64,
     },
-    /// The lease lives on for `ttl` from the moment at which the request was served; zero
-    /// for one that was to be revoked and is no more.
+    /// The lease is valid for `ttl` from the time the request was served. `ttl` is zero in response
+    /// to revoking a lease that does not exist.
     Renewed {
-        /// Its whole time.
+        /// The lease's full TTL.
         ttl: core::time::Duration,
-        /// Of the account.
+        /// The current revision.
         revision: u64,
     },
-    /// Nothing is done.
+    /// The request was rejected and had no effect.
     Rejected {
-        /// The class.
+        /// The kind of error.
         kind: StateRejection,
-        /// The field, what was wrong and what would be right.
+        /// The offending field, the cause and the remedy.
         message: String,
     },
 }
 
-/// Why the state service does not do something.
+/// The reason why the state service rejected a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StateRejection {
-    /// What it names is not there.
+    /// The request refers to something that does not exist.
     NotFound,
-    /// The quota does not allow it.
+    /// The request would exceed a quota.
     QuotaExceeded,
-    /// Whether a repeated write took effect cannot be told any more.
+    /// Whether an earlier attempt of a retried write took effect can no longer be determined.
     OutcomeUnknown,
 }
 
-/// What a watch sees.
+/// An event of a state service watch.
 #[derive(Clone, Debug)]
 pub enum StateEvent {
-    /// First: everything that is watched.
+    /// The first event, with all watched variables.
     Snapshot {
-        /// By name.
+        /// The variables, sorted by name.
         variables: Vec<Arc<log::Variable>>,
-        /// Of the account.
+        /// The current revision of the principal's store.
         revision: u64,
     },
-    /// Everything that one revision changed among what is watched.
+    /// All changes that one revision made to watched variables.
     Change {
-        /// What was set; the versions are the revision.
+        /// The variables that were set. Their version is `revision`.
         set: Vec<Arc<log::Variable>>,
-        /// Names of what is gone.
+        /// The names of the deleted variables.
         expunged: Vec<Arc<str>>,
-        /// The one that the change took.
+        /// The revision of the change.
         revision: u64,
     },
 }
 
 impl StateEvent {
-    /// What it holds back in a queue, bytes: values that the state may have dropped already.
+    /// Returns the bytes that this event keeps alive while queued: values that the state may
+    /// already have dropped.
     pub fn queued_bytes(&self) -> usize {
         match self {
-            // Rows of the state, which it holds anyway.
+            // These records are shared with the state, which holds them anyway.
             StateEvent::Snapshot { .. } => 0,
             StateEvent::Change { set, expunged, .. } => {
                 let values = set.iter().map(|it| it.name.len() + it.value.len());
@@ -234,12 +242,12 @@ impl StateEvent {
     }
 }
 
-/// Answer classes, named after the HTTP statuses that Mesos uses.
+/// The status of a response, named after the HTTP status that Mesos uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ResponseStatus {
     /// 200.
     Ok,
-    /// 202, accepted before any effect is known.
+    /// 202: accepted before any effect is known.
     Accepted,
     /// 400.
     BadRequest,
@@ -258,7 +266,7 @@ pub enum ResponseStatus {
 }
 
 impl ResponseStatus {
-    /// The HTTP status code.
+    /// Returns the HTTP status code.
     pub fn http_code(self) -> u16 {
         match self {
             ResponseStatus::Ok => 200,
@@ -274,61 +282,61 @@ impl ResponseStatus {
     }
 }
 
-/// A change of what dies with the term. Together with the committed rows these
-/// serve `/state`, GET_AGENTS, GET_FRAMEWORKS, offers and the operator events. A
-/// view starts empty at each birth: nobody connected, no offers.
+/// A change to volatile state, which lasts for one leader term. Together with the committed
+/// records, this state serves `/state`, GET_AGENTS, GET_FRAMEWORKS, offers and operator events. The
+/// view starts empty at each recovery, with no connections and no offers.
 #[derive(Clone, Debug)]
 pub enum ViewChange {
-    /// An offer is outstanding; its resources count as offered (not used).
+    /// An offer was made. Its resources count as offered, not used.
     OfferAdded(Arc<Offer>),
-    /// The offer is gone: used, declined, rescinded, timed out or taken back.
+    /// An offer was accepted, declined, rescinded, timed out or recovered.
     OfferRemoved(OfferId),
-    /// A framework's connection or activity changed. `active` implies `connected`.
+    /// A framework's connection or activation status changed. `active` implies `connected`.
     Framework {
         /// The framework.
         framework_id: FrameworkId,
-        /// A subscription is open.
+        /// Whether it has an open subscription.
         connected: bool,
-        /// Offers are made to it.
+        /// Whether it receives offers.
         active: bool,
-        /// How it is connected; `None` while it is not.
+        /// Its transport; `None` while it is disconnected.
         transport: Option<SchedulerTransport>,
-        /// What is counted of it, from now on too.
+        /// Its metrics, which the state machine keeps updating.
         metrics: Option<Arc<FrameworkMetrics>>,
     },
-    /// The framework is forgotten (completed).
+    /// A framework was removed (completed).
     FrameworkRemoved(FrameworkId),
-    /// An agent's link or activity changed.
+    /// An agent's connection or activation status changed.
     Agent {
         /// The agent.
         agent_id: AgentId,
-        /// Its link is open and attached in this term. An admitted agent that
-        /// never was in this term is listed under `recovered_agents`.
+        /// Whether it has registered in this term and its link is open. An admitted agent that has
+        /// not yet done so is listed under `recovered_agents`.
         connected: bool,
-        /// Its resources are offered.
+        /// Whether its resources are offered.
         active: bool,
     },
-    /// The agent is no longer among the admitted (unreachable, gone, removed).
+    /// An agent became unreachable, was marked gone or was removed.
     AgentRemoved(AgentId),
-    /// What an agent oversubscribes: beyond its row's total, in the place of what was said
-    /// before; nothing once its link is gone.
+    /// An agent's oversubscribed resources changed. They are in addition to the total in its
+    /// record, replace the previous estimate, and end with its link.
     Oversubscribed {
         /// The agent.
         agent_id: AgentId,
-        /// All of them revocable.
+        /// The resources, all of which are revocable.
         resources: Arc<Resources>,
     },
-    /// An inverse offer is outstanding.
+    /// An inverse offer was made.
     InverseOfferAdded(Arc<wire::InverseOffer>),
-    /// The inverse offer is gone.
+    /// An inverse offer was removed.
     InverseOfferRemoved(OfferId),
-    /// What a framework answered to an inverse offer: shown in `/maintenance/status`.
+    /// A framework responded to an inverse offer. Shown in `/maintenance/status`.
     InverseOfferAnswered {
-        /// The agent that is to be maintained.
+        /// The agent scheduled for maintenance.
         agent_id: AgentId,
-        /// Who answered.
+        /// The framework that responded.
         framework_id: FrameworkId,
-        /// ACCEPT or DECLINE.
+        /// True for ACCEPT, false for DECLINE.
         accepted: bool,
     },
 }

@@ -1,10 +1,10 @@
-//! Oversubscription (behaviour section 13): what agents say that may be given away once more,
-//! to frameworks that bear losing it.
+//! Oversubscription: agents report allocated but unused resources, which are offered as revocable
+//! to frameworks that tolerate losing them.
 //!
-//! The amount is the agent's alone and dies with the link: it is an estimate that changes
-//! every few seconds, is repeated at every attach, and nobody was promised anything by it. So it
-//! is never in the log; a table of the term and the readers' view hold it. What was launched
-//! on it is in the log as any task is, and goes on when the estimate falls below what is used.
+//! The amount is the agent's estimate and ends with its link. It changes every few seconds, is
+//! resent on every registration and guarantees nothing, so it is never logged; only the agent table
+//! and the read view hold it. Tasks launched on it are logged like any other, and keep running if
+//! the estimate drops below their usage.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::machine::Machine;
 use crate::output::{Destination, ResponseStatus, ViewChange};
 
 impl Machine {
-    /// An agent's word on what it oversubscribes, in the place of the one before.
+    /// Handles an agent's oversubscription estimate, which replaces the previous one.
     pub(crate) fn handle_oversubscribed(
         &mut self,
         agent_id: &AgentId,
@@ -40,8 +40,8 @@ impl Machine {
         }
     }
 
-    /// Offers of the agent with revocable resources rest on an amount that is no more: they
-    /// are rescinded, as in Mesos.
+    /// Updates the agent's estimate. Its offers with revocable resources are based on the old
+    /// estimate and are rescinded, as in Mesos.
     pub(crate) fn set_oversubscribed(&mut self, agent_id: &AgentId, resources: Resources) {
         let is_unchanged = |it: &Arc<Resources>| it.is_equivalent(&resources);
         let Some(agent) = self.agents.get(agent_id) else {
@@ -72,7 +72,7 @@ impl Machine {
         });
     }
 
-    /// Tells the allocator what may be offered of an agent.
+    /// Updates the agent's offerable total in the allocator.
     pub(crate) fn sync_total_to_allocator(&mut self, agent_id: &AgentId) {
         if let Some(agent) = self.agents.get(agent_id) {
             let total = agent.offerable_resources();

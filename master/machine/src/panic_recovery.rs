@@ -1,6 +1,5 @@
-//! A machine born in place of one that panicked: the connections and offers that the
-//! shell kept are taken over silently, so that only the connection which caused the
-//! panic notices anything.
+//! Panic recovery: restores the connections and offers of a state machine that panicked into its
+//! replacement. This is transparent to every client except the one whose input caused the panic.
 
 use std::sync::Arc;
 
@@ -24,42 +23,44 @@ use crate::output::{Destination, MasterOutput, ResponseStatus, ViewChange};
 const LINK_NOT_RESTORED: &str =
     "the master recovered from an internal error and could not restore this connection";
 
-/// What outlived a machine.
+/// The volatile state that is carried over from a state machine that panicked.
 #[derive(Clone, Debug, Default)]
 pub struct VolatileState {
     /// Open subscriptions.
     pub schedulers: Vec<SchedulerSubscription>,
-    /// Attached agents' links.
+    /// Links of the attached agents.
     pub agents: Vec<(ConnectionId, AgentId)>,
-    /// What agents oversubscribe.
+    /// The oversubscribed (revocable) resources of each agent.
     pub oversubscribed: Vec<(AgentId, Arc<Resources>)>,
     /// Outstanding offers, in any order.
     pub offers: Vec<Arc<Offer>>,
-    /// What was counted, when that is known.
+    /// The master's counters, if they were saved.
     pub counters: Option<MasterCounters>,
-    /// What was counted of each framework.
+    /// Per-framework metrics.
     pub framework_metrics: Vec<(FrameworkId, Arc<FrameworkMetrics>)>,
 }
 
-/// One open subscription.
+/// An open scheduler subscription.
 #[derive(Clone, Debug)]
 pub struct SchedulerSubscription {
-    /// Its event stream.
+    /// The connection that carries the event stream.
     pub connection: ConnectionId,
-    /// Its `Mesos-Stream-Id`.
+    /// The `Mesos-Stream-Id`.
     pub stream_id: Arc<str>,
-    /// How its events travel.
+    /// The transport and encoding of the event stream.
     pub transport: SchedulerTransport,
-    /// Who authenticated, if anybody.
+    /// The authenticated principal, if any.
     pub principal: Option<Principal>,
-    /// Whose it is.
+    /// The subscribed framework.
     pub framework_id: FrameworkId,
 }
 
 impl Machine {
-    /// Takes over what outlived the machine before, right after the birth. What does not
-    /// fit the committed state is left out: such an offer is rescinded, such a
-    /// connection closed (its client subscribes or registers again).
+    /// Restores the volatile state of the previous state machine. Must be called right after
+    /// recovery.
+    ///
+    /// Anything inconsistent with the committed state is dropped: such an offer is rescinded, and
+    /// such an agent link is closed, so that the agent registers again.
     pub fn restore_volatile_state(
         &mut self,
         now: Instant,
@@ -121,9 +122,9 @@ impl Machine {
         let interval = self.config.agent_ping_timeout;
         self.agents
             .insert_connected(agent_id, connection, link, self.now, interval);
-        // No ping is on its way.
+        // No ping is outstanding.
         self.agents.record_pong(agent_id);
-        // What the old machine sent may not have left; twice is harmless.
+        // Commands of the old state machine may not have been sent. Resending them is idempotent.
         self.send_pending_commands(agent_id);
         self.sync_agent_to_allocator(agent_id);
         self.publish_agent_status(agent_id);
@@ -165,7 +166,7 @@ impl Machine {
 
     fn restore_offer(&mut self, offer: Arc<Offer>) {
         let framework_id = &offer.framework_id;
-        // The machine before gave its ids in the same term.
+        // The old state machine ran in the same term, so its offer IDs have the same prefix.
         let Some(number) = self.ids.parse_offer_id(offer.id.as_str()) else {
             return;
         };

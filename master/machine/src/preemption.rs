@@ -1,14 +1,16 @@
-//! Preemption by priority: tasks of lower roles make room for what a higher role asked for.
+//! Priority preemption: kills tasks of lower-priority roles to free the resources that a
+//! higher-priority role has requested.
 //!
-//! Off unless an operator says, role by role, who may preempt and who may be preempted
-//! (`--preemption`, [`crate::config::Preemption`]). Demand is what a framework says with REQUEST:
-//! so much, on one agent. Victims are told first: KILL with a grace period, and the freed agent is
-//! kept for who asked until it was offered to it.
+//! Disabled unless the operator configures which roles may preempt and which may be preempted
+//! (`--preemption`, [`crate::config::PreemptionState`]). A framework states its demand with a
+//! REQUEST call, as an amount of resources on a single agent. Victims receive a KILL with a grace
+//! period, and the freed agent is held for the requesting framework until it has been offered to
+//! it.
 //!
-//! Of the agents that a look gets to, that one is chosen whose most important victim is the least
-//! important, and among those the one with the fewest victims; offers of preemptible roles are
-//! rescinded before a task is killed. A role is never brought below what it or a role around it
-//! is guaranteed. (`docs/decisions/0008-preemption.md`)
+//! Among the agents that a scan examines, the one whose highest-priority victim has the lowest
+//! priority is chosen; ties go to the one with the fewest victims. Offers to preemptible roles are
+//! rescinded before any task is killed. A role is never pushed below its own quota guarantee or
+//! that of an ancestor role. See `docs/decisions/0008-preemption.md`.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -24,49 +26,49 @@ use tepui_model::wire;
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
 
-/// Between two looks.
+/// Time between two preemption scans.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Agents considered in one look; the next one goes on behind them.
+/// Maximum number of agents examined per scan; the next scan resumes after them.
 const MAX_AGENTS_PER_SCAN: usize = 512;
 
-/// Tasks of one agent that are considered, the least important first.
+/// Maximum number of tasks considered per agent, lowest priority first.
 const MAX_CANDIDATES_PER_AGENT: usize = 128;
 
-/// Up to so many tasks, the smallest set of victims is found by trying all sets, smaller ones
-/// first; beyond, by taking what helps most and leaving out what was not needed.
+/// With up to this many candidates, the smallest victim set is found by trying all subsets,
+/// smallest first. With more, victims are picked greedily and unnecessary ones are then dropped.
 const EXHAUSTIVE_SEARCH_LIMIT: usize = 10;
 
-/// What one framework may ask for at once.
+/// Maximum number of outstanding resource requests per framework.
 const MAX_REQUESTS_PER_FRAMEWORK: usize = 64;
 
-/// How long a request stands.
+/// Time after which a resource request expires.
 const REQUEST_TTL: Duration = Duration::from_secs(300);
 
-/// How long an agent is kept beyond the victims' grace period.
+/// How long an agent stays claimed after the victims' grace period.
 const CLAIM_MARGIN: Duration = Duration::from_secs(15);
 
-/// The label of a task that says how important it is among those of its role: an integer, 0
-/// when absent; lower ones are preempted first.
+/// Task label that sets a task's priority within its role: an integer, 0 if absent. Tasks with
+/// lower values are preempted first.
 const PRIORITY_LABEL: &str = "priority";
 
-/// What a framework asked for and was not offered yet.
+/// Resources that a framework has requested and has not been offered yet.
 #[derive(Clone, Debug)]
 struct ResourceDemand {
     role: Role,
     agent_id: Option<AgentId>,
     amounts: Quantities,
     expires_at: Instant,
-    /// Tasks are being killed for it on this agent.
+    /// The agent on which tasks are being killed for this demand, and when that claim expires.
     claimed: Option<(AgentId, Instant)>,
 }
 
-/// Who asked for what.
+/// Outstanding resource requests and the position of the preemption scan.
 #[derive(Debug)]
 pub(crate) struct PreemptionState {
     demands: BTreeMap<FrameworkId, Vec<ResourceDemand>>,
     next_scan_at: Instant,
-    /// The agent behind which the next look goes on.
+    /// The next scan resumes after this agent.
     cursor: Option<AgentId>,
 }
 
@@ -84,31 +86,30 @@ impl PreemptionState {
     }
 }
 
-/// A task that may be killed.
+/// A task that may be preempted.
 #[derive(Clone, Debug)]
 struct VictimCandidate {
     framework_id: FrameworkId,
     task_id: TaskId,
     role: Role,
-    /// Of its role, then its own.
+    /// The role's priority, then the task's.
     priority: (i64, i64),
-    /// What of it would be of use.
+    /// The part of the task's resources that the requesting role could use.
     usable_amounts: Quantities,
-    /// What it uses of what guarantees are about.
+    /// The part that counts toward quota guarantees: unreserved and non-revocable.
     quota_amounts: Quantities,
 }
 
-/// Whom to kill on one agent.
+/// The offers to rescind and the tasks to kill on one agent.
 #[derive(Debug)]
 struct PreemptionPlan {
     agent_id: AgentId,
-    /// Offers to rescind.
     offers: Vec<u64>,
     victims: Vec<VictimCandidate>,
 }
 
 impl PreemptionPlan {
-    /// Smaller is better.
+    /// Returns the key by which plans are compared; smaller is better.
     fn cost(&self) -> (Option<(i64, i64)>, usize, usize, &AgentId) {
         let highest = self.victims.iter().map(|it| it.priority).max();
         (
@@ -121,8 +122,9 @@ impl PreemptionPlan {
 }
 
 impl Machine {
-    /// REQUEST: what the framework would like to be offered, each on one agent. Replaces what it
-    /// asked for before. Only roles that may preempt get anything by it.
+    /// Handles REQUEST: records the resources that the framework wants to be offered, each request
+    /// on a single agent. Replaces its earlier requests. Requests for roles that may not preempt
+    /// are ignored.
     pub(crate) fn request_resources(
         &mut self,
         framework_id: &FrameworkId,
@@ -171,7 +173,8 @@ impl Machine {
         }
     }
 
-    /// The named role of the framework, or its first, if it may preempt.
+    /// Returns the framework's requested role if that role may preempt. If no role was requested,
+    /// returns the framework's first role that may.
     fn preempting_role(
         &self,
         framework_id: &FrameworkId,
@@ -195,8 +198,9 @@ impl Machine {
         }
     }
 
-    /// After a cycle: frees what was asked for and cannot be had otherwise. One plan a look, so
-    /// that its work is bounded and each sees what the one before changed.
+    /// Runs after an allocation cycle and frees requested resources that are not otherwise
+    /// available. Executes at most one plan per scan, so that the work is bounded and each plan
+    /// sees the effects of the previous one.
     pub(crate) fn preempt(&mut self) {
         if self.preemption.demands.is_empty() || self.now < self.preemption.next_scan_at {
             return;
@@ -223,7 +227,7 @@ impl Machine {
         }
     }
 
-    /// Drops demands that were met, are too old, or whose framework is gone.
+    /// Drops demands that are met, have expired, or belong to a removed framework.
     fn prune_demands(&mut self) {
         let mut demands_by_framework = std::mem::take(&mut self.preemption.demands);
         for (framework_id, demands) in &mut demands_by_framework {
@@ -248,7 +252,7 @@ impl Machine {
         self.preemption.demands = demands_by_framework;
     }
 
-    /// Whether the framework is offered so much on one agent.
+    /// Returns whether the framework's outstanding offers on a single agent cover the demand.
     fn is_demand_met(&self, framework_id: &FrameworkId, demand: &ResourceDemand) -> bool {
         let mut by_agent: BTreeMap<&AgentId, Quantities> = BTreeMap::new();
         for number in self.offers.numbers_for_framework(framework_id) {
@@ -266,7 +270,8 @@ impl Machine {
         by_agent.values().any(|it| it.contains(&demand.amounts))
     }
 
-    /// The best plan among the agents of this look; none when none of them can help.
+    /// Returns the cheapest plan among the agents of this scan, or `None` if none of them can meet
+    /// the demand.
     fn find_best_plan(
         &mut self,
         framework_id: &FrameworkId,
@@ -330,7 +335,7 @@ impl Machine {
             };
             let freed_amounts = usable_amounts(&offer.resources);
             if offer.framework_id == *framework_id && offer.role == demand.role {
-                // It has that already.
+                // Already offered to the requesting framework.
                 shortfall.saturating_sub(&freed_amounts);
             } else if self.is_preemptible_by(&offer.role, priority)
                 && reduces_shortfall(&freed_amounts, &shortfall)
@@ -350,7 +355,7 @@ impl Machine {
             key(one).cmp(&key(other))
         });
         candidates.truncate(MAX_CANDIDATES_PER_AGENT);
-        // The lowest priority up to which there is enough.
+        // Find the lowest priority level at which enough resources can be freed.
         let mut levels: Vec<(i64, i64)> = candidates.iter().map(|it| it.priority).collect();
         levels.dedup();
         for level in levels {
@@ -366,7 +371,7 @@ impl Machine {
         None
     }
 
-    /// Whether who is in the role may be preempted by somebody of this priority.
+    /// Returns whether `role` may be preempted by a role with the given priority.
     fn is_preemptible_by(&self, role: &Role, priority: i64) -> bool {
         let setting = self.config.preemption.priority_for(role);
         setting.is_some_and(|it| it.preemptible && it.priority < priority)
@@ -410,7 +415,7 @@ impl Machine {
         candidates
     }
 
-    /// The fewest of the candidates that free what is lacking and bring no role below its
+    /// Returns the fewest candidates that cover the shortfall without pushing any role below its
     /// guarantee.
     fn select_victims(
         &self,
@@ -545,7 +550,8 @@ fn reduces_shortfall(freed_amounts: &Quantities, shortfall: &Quantities) -> bool
         .any(|(name, it)| !it.is_zero() && !freed_amounts.get(name).is_zero())
 }
 
-/// How much of what is lacking would be there, in millionths of each, summed up.
+/// Returns how much of the shortfall would be covered: the covered fraction of each resource in
+/// millionths, summed.
 fn shortfall_coverage(freed_amounts: &Quantities, shortfall: &Quantities) -> u128 {
     let coverage = |(name, needed): (&std::sync::Arc<str>, tepui_model::Scalar)| {
         let needed = u128::from(needed.as_millis().unsigned_abs()).max(1);

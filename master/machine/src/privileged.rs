@@ -1,7 +1,8 @@
-//! What makes the root of a Docker container, whom its image chooses, root of its machine.
+//! Detects privileged container settings: those that give the container's root user root access to
+//! the host. The image decides whether a container runs as root.
 //!
-//! Every field of a container is named here, so that a new one does not compile before somebody has
-//! decided about it. What is there counts, whatever another field says about which of them is meant.
+//! Every container field is destructured here, so a new field does not compile until it has been
+//! classified. A field counts whenever it is set, even if a type field selects a different one.
 
 use tepui_model::wire::container_info::{DockerInfo, Type};
 use tepui_model::wire::linux_info::IpcMode;
@@ -13,8 +14,9 @@ use tepui_model::wire::{
 };
 use tepui_model::{truncate, wire};
 
-/// Parameters of a container by which its root gets nothing of the machine, and no more of it than the task was given.
-/// Annotations are not among them: engines hand them on to systemd, which does what some of them say.
+/// Docker parameters that give the container's root user no access to the host and no more
+/// resources than the task was allocated. Annotations are excluded: container engines pass them to
+/// systemd, which acts on some of them.
 const SAFE_DOCKER_PARAMETERS: [&str; 39] = [
     "add-host",
     "cap-drop",
@@ -57,7 +59,7 @@ const SAFE_DOCKER_PARAMETERS: [&str; 39] = [
     "workdir",
 ];
 
-/// What Docker lets every container do.
+/// The capabilities that Docker grants to every container.
 const DEFAULT_CAPABILITIES: [&str; 14] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -75,8 +77,11 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
     "SYS_CHROOT",
 ];
 
-/// What makes whoever is root in the container root of its machine, or puts it before all others there, if anything does. A
-/// process has no root of its own: it is held to its user's rights.
+/// Returns a description of the first setting, if any, that gives the container's root user root
+/// access to the host, or gives the container scheduling priority over everything else on it.
+///
+/// A container without an image has no root user of its own and is confined to the rights of the
+/// task's user, so fewer settings matter for it.
 pub(crate) fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
     let ContainerInfo {
         r#type: _,
@@ -94,7 +99,8 @@ pub(crate) fn find_privileged_setting(container: &ContainerInfo) -> Option<Strin
     }
     let has_image = mesos.as_ref().is_some_and(|it| it.image.is_some());
     if container.r#type() != Type::Docker && docker.is_none() && !has_image {
-        // Beside other tasks of its user it reads what they keep from everybody.
+        // In a shared PID namespace, a task can read the private data of other tasks that run as
+        // the same user.
         let shares = linux_info
             .as_ref()
             .is_some_and(LinuxInfo::share_pid_namespace);
@@ -108,14 +114,15 @@ pub(crate) fn find_privileged_setting(container: &ContainerInfo) -> Option<Strin
         .or_else(|| volumes.iter().find_map(find_host_mount))
 }
 
-/// A limit that puts a container before everybody else on its machine.
+/// Finds an rlimit that lets the container raise its scheduling priority above other processes on
+/// the host.
 fn find_priority_rlimit(info: &RLimitInfo) -> Option<String> {
     let mut types = info.rlimits.iter().map(wire::r_limit_info::RLimit::r#type);
     let limit = types.find(|it| matches!(it, RlmtRtprio | RlmtNice))?;
     Some(format!("the limit {}", limit.as_str_name()))
 }
 
-#[allow(deprecated)] // `volume_driver`: only with options does a driver mount any folder.
+#[allow(deprecated)] // `volume_driver`: a driver mounts arbitrary directories only if it has options.
 fn find_privileged_docker_setting(docker: &DockerInfo) -> Option<String> {
     let DockerInfo {
         image: _,
@@ -139,7 +146,7 @@ fn find_privileged_docker_setting(docker: &DockerInfo) -> Option<String> {
     })
 }
 
-#[allow(deprecated)] // `capability_info`: agents take it for `effective_capabilities`.
+#[allow(deprecated)] // `capability_info`: agents treat it as `effective_capabilities`.
 fn find_privileged_linux_setting(info: &LinuxInfo) -> Option<String> {
     let LinuxInfo {
         capability_info,
@@ -180,7 +187,8 @@ fn find_privileged_linux_setting(info: &LinuxInfo) -> Option<String> {
     shares.then(|| "linux_info.ipc_mode SHARE_PARENT".to_owned())
 }
 
-/// Engines take `container:NAME` for the network of somebody else's container.
+/// Finds a network named `container:NAME`, which container engines interpret as joining the network
+/// of another container.
 fn find_container_network(info: &NetworkInfo) -> Option<String> {
     let NetworkInfo {
         ip_addresses: _,
@@ -193,7 +201,7 @@ fn find_container_network(info: &NetworkInfo) -> Option<String> {
     Some(format!("the network '{}'", truncate_name(name)))
 }
 
-/// A volume that is a folder of the machine, or can be one.
+/// Returns a description of the volume if it mounts, or could mount, a host directory.
 fn find_host_mount(volume: &Volume) -> Option<String> {
     let Volume {
         mode: _,
@@ -228,7 +236,8 @@ fn docker_volume_host_mount(volume: &DockerVolume) -> Option<&String> {
     let is_local = driver
         .as_ref()
         .is_none_or(|it| it.is_empty() || it == "local");
-    // Docker's own driver mounts whatever its options name, and others may do so with a path.
+    // Docker's `local` driver mounts whatever its options specify; other drivers may do so when
+    // given a path.
     let may_mount_host_path = driver_options.as_ref().is_some_and(|it| {
         let mut values = it.parameter.iter().map(|it| &it.value);
         is_local || values.any(|it| it.contains('/'))
@@ -245,7 +254,8 @@ mod tests {
     use super::*;
     use tepui_model::wire::{Image, Parameter, capability_info::Capability};
 
-    /// What is wrong about a container of type DOCKER after this change.
+    /// Returns the privileged setting of a Docker container after applying `change`, or an empty
+    /// string if there is none.
     fn privileged_setting_after(
         change: impl FnOnce(&mut ContainerInfo, &mut DockerInfo),
     ) -> String {
@@ -345,7 +355,7 @@ mod tests {
                     parameter: vec![it],
                 }),
             };
-            // What nobody means hides nothing.
+            // A harmless but unused `host_path` must not mask the Docker volume.
             let decoy = wire::volume::source::HostPath {
                 path: "data".to_owned(),
                 ..Default::default()
@@ -385,7 +395,7 @@ mod tests {
         assert_eq!(with_image(None), None);
         let setting = with_image(Some(Image::default()));
         assert_eq!(setting.as_deref(), Some("the volume '/'"));
-        // Before all others comes no process either.
+        // Priority rlimits are detected even without an image.
         let limit = wire::r_limit_info::RLimit {
             r#type: Some(RlmtRtprio as i32),
             ..Default::default()

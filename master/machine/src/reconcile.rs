@@ -1,9 +1,9 @@
-//! Reconciliation of tasks and operations (behaviour section 8). Answers rest on what
-//! is absent as well, so they wait for a confirmed leadership.
+//! Task and operation reconciliation. A reply can depend on the absence of a record, so replies
+//! wait until leadership is confirmed.
 //!
-//! A framework with a million tasks gets as many answers, and takes its time to read them: they are
-//! given a slice at a time, the next when its reader has come to the end of the one before. So no
-//! step is long, and little waits for anybody.
+//! A framework with a million tasks gets a million replies and may read them slowly. Replies are
+//! therefore sent in batches, with backpressure: the next batch follows once the client has read
+//! the previous one. This keeps steps short and send buffers small.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,30 +20,33 @@ use crate::machine::Machine;
 use crate::output::{Destination, MessageBody, OutboxMessage, SendCondition};
 use crate::statuses::{self, MasterStatus};
 
-/// Answers that may wait for a framework's reader at once.
+/// Maximum number of replies that a framework may have unread at a time.
 const RECONCILE_BATCH_SIZE: usize = 512;
-/// Questions of a framework that may wait in any case.
+/// Number of explicitly named tasks that a framework may have queued regardless of other
+/// frameworks.
 const GUARANTEED_PENDING_TASKS: usize = 10_000;
-/// Questions of all frameworks together that may wait when one of them asks for more.
+/// Limit on the tasks queued by all frameworks together; applies to a framework that exceeds
+/// [`GUARANTEED_PENDING_TASKS`].
 const MAX_TOTAL_PENDING_TASKS: usize = 2_000_000;
-/// Operations that are answered at once.
+/// Maximum number of operations reported per RECONCILE_OPERATIONS call.
 const MAX_OPERATIONS_PER_CALL: usize = 10_000;
 
-/// What one framework asked and was not told yet.
+/// The reconciliation replies still owed to one framework.
 #[derive(Debug)]
 pub(crate) struct PendingReconciliation {
-    // Tasks that it named, oldest question first.
+    // Explicitly named tasks, oldest request first.
     explicit: VecDeque<ReconcileTask>,
     implicit: Option<ImplicitScan>,
-    // Answers until its reader is waited for.
+    // Number of replies that may be sent before waiting for the client to read them.
     credit: usize,
 }
 
-/// On the way through all tasks of a framework, by id.
+/// Progress of an implicit reconciliation, which visits all tasks of a framework in ID order.
 #[derive(Debug, Default)]
 struct ImplicitScan {
     after: Option<TaskId>,
-    // It asked again since, and is to be told everything from then.
+    // Another implicit reconciliation was requested during this scan, so a full scan must follow
+    // it.
     restart: bool,
 }
 
@@ -57,7 +60,7 @@ impl Default for PendingReconciliation {
     }
 }
 
-/// The next answer to give.
+/// The next task to reply about.
 enum ReconcileItem {
     Explicit(ReconcileTask),
     ImplicitAfter(Option<TaskId>),
@@ -79,7 +82,7 @@ impl PendingReconciliation {
         Some(next)
     }
 
-    /// The sweep has come so far; to the end, when there is nothing behind.
+    /// Moves the implicit scan to `up_to`. `None` means that the scan has reached the end.
     fn advance_scan(&mut self, up_to: Option<TaskId>) {
         match (up_to, &mut self.implicit) {
             (Some(up_to), Some(scan)) => scan.after = Some(up_to),
@@ -91,7 +94,8 @@ impl PendingReconciliation {
 }
 
 impl Machine {
-    /// Explicit RECONCILE of the tasks named, or of all active ones when none is.
+    /// Handles RECONCILE: explicit for the named tasks, or implicit for all active tasks if none is
+    /// named.
     pub(crate) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[ReconcileTask]) {
         self.counters.increment(Counter::MessagesReconcileTasks);
         let Some(pending) = self.frameworks.reconciliation_mut(framework_id) else {
@@ -124,7 +128,7 @@ impl Machine {
         self.continue_reconciliation(framework_id);
     }
 
-    /// A reader has read what was sent before.
+    /// Sends the next batch of replies after the client has read the previous one.
     pub(crate) fn handle_scheduler_caught_up(&mut self, connection: ConnectionId) {
         let Some(framework_id) = self.frameworks.find_by_connection(connection).cloned() else {
             return;
@@ -179,7 +183,9 @@ impl Machine {
         }
     }
 
-    /// The table of section 8: the first row that fits answers.
+    /// Replies about one explicitly named task: with its latest state if it is known, otherwise
+    /// with a state derived from its agent's. Sends nothing while the agent (or any agent, if none
+    /// is named) may still re-register after a leader change.
     pub(crate) fn reconcile_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -245,7 +251,8 @@ impl Machine {
         else {
             return false;
         };
-        // What the framework was sent last; what happened since is on its way.
+        // Report the state last sent to the framework; newer states arrive as regular status
+        // updates.
         let state = record
             .last_status()
             .map_or(record.state, |status| status.state);
@@ -266,8 +273,8 @@ impl Machine {
         true
     }
 
-    /// RECONCILE_OPERATIONS: answers without a uuid, all of the framework's when none is
-    /// named.
+    /// Handles RECONCILE_OPERATIONS: reports the named operations, or all of the framework's if
+    /// none is named. Replies carry no UUID.
     pub(crate) fn reconcile_operations(
         &mut self,
         framework_id: &FrameworkId,

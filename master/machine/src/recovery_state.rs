@@ -1,8 +1,8 @@
-//! What must outlive a machine that panicked: who is connected, what is offered, what was counted
-//! and numbered.
+//! Volatile state that must survive a panic of the state machine: connections, outstanding offers,
+//! counters and ID sequences.
 //!
-//! The shell watches inputs and outputs and remembers just enough to hand a new machine
-//! the same connections and offers, so that clients do not notice the change.
+//! It is tracked outside the state machine by observing inputs and outputs, and is just enough to
+//! give a replacement the same connections and offers, so that clients do not notice the change.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,19 +25,19 @@ use crate::{
     panic_recovery::{SchedulerSubscription, VolatileState},
 };
 
-/// Where the ids of a machine stand, for another one that goes on with its term: the term has one
-/// master id, and no number under it is given twice.
+/// The state of the ID generator, handed to the state machine that continues the term. A term has
+/// one master ID, and no number may be issued twice under it.
 #[derive(Clone, Debug)]
 pub struct IdGeneratorState(pub(crate) IdGenerator);
 
-/// Connections and offers of the machine that runs.
+/// Tracks the connections and offers of the running state machine.
 #[derive(Debug, Default)]
 pub struct RecoveryState {
-    /// Subscriptions on their way: what they came with.
+    /// SUBSCRIBE calls that have not been answered with SUBSCRIBED yet.
     pending_subscriptions: BTreeMap<ConnectionId, SubscribeInput>,
     schedulers: BTreeMap<ConnectionId, SchedulerSubscription>,
     agents: BTreeMap<ConnectionId, AgentId>,
-    /// The same, the other way round.
+    /// Reverse index of `agents`.
     connection_by_agent: BTreeMap<AgentId, ConnectionId>,
     oversubscribed: BTreeMap<AgentId, Arc<Resources>>,
     offers: BTreeMap<OfferId, Arc<Offer>>,
@@ -46,7 +46,7 @@ pub struct RecoveryState {
 }
 
 impl RecoveryState {
-    /// Looks at an input before it is stepped.
+    /// Observes an input before the state machine processes it.
     pub fn observe_input(&mut self, input: &MasterInput) {
         match input {
             MasterInput::Subscribe(subscribe) => {
@@ -59,7 +59,7 @@ impl RecoveryState {
         }
     }
 
-    /// Looks at what a step answered.
+    /// Observes the output of a step.
     pub fn observe_output(&mut self, output: &MasterOutput) {
         for outgoing in &output.messages {
             match (outgoing.to, &outgoing.message) {
@@ -136,7 +136,7 @@ impl RecoveryState {
         }
     }
 
-    /// The connection is gone.
+    /// Forgets a closed connection.
     pub fn forget_connection(&mut self, connection: ConnectionId) {
         self.pending_subscriptions.remove(&connection);
         self.schedulers.remove(&connection);
@@ -146,17 +146,17 @@ impl RecoveryState {
         }
     }
 
-    /// Keeps what the machine that panicked had counted.
+    /// Saves the counters of the state machine that panicked.
     pub fn save_counters(&mut self, machine: &Machine) {
         self.counters = Some(machine.counters().clone());
     }
 
-    /// Forgets the offers, which the machine that takes them over names again.
+    /// Clears the offers. The new state machine reports again those that it has taken over.
     pub fn clear_offers(&mut self) {
         self.offers.clear();
     }
 
-    /// Forgets the connection that caused a panic; its principal, if it has one.
+    /// Forgets the connection that caused a panic and returns its principal, if any.
     pub fn evict_panic_source(
         &mut self,
         source: ConnectionId,
@@ -176,7 +176,7 @@ impl RecoveryState {
         principal.map(|it| it.as_str().to_owned())
     }
 
-    /// Gives a new machine what the old one had.
+    /// Restores the tracked state into a new state machine.
     pub fn restore(&self, machine: &mut Machine, now: Instant, wall: WallTime) -> MasterOutput {
         machine.restore_volatile_state(
             now,

@@ -1,5 +1,5 @@
-//! Registration of agents: what an agent says of itself is read and examined before anything is
-//! done with it, and a refusal names what is wrong.
+//! Agent registration: parses and validates an agent's message before acting on it. A rejection
+//! states the reason.
 
 use prost::Message as _;
 use tepui_model::agent::AgentInfo;
@@ -16,14 +16,15 @@ use crate::input::ConnectionId;
 use crate::machine::Machine;
 use crate::output::{Destination, ResponseStatus};
 
-/// Commands of an agent that a log which has forgotten it believes to be given: it counts on from there.
+/// Largest `commands_done` accepted from an agent. If the log has no record of the agent, command
+/// numbering continues from the reported value.
 const MAX_COMMANDS_DONE: u64 = 1 << 48;
 
-/// Why a registration is refused.
+/// The reason why a registration is rejected.
 #[derive(Debug)]
 pub(crate) struct RegistrationRejection {
     message: String,
-    /// For good: the agent ends.
+    /// The rejection is permanent, and the agent must shut down.
     shutdown: bool,
 }
 
@@ -43,16 +44,16 @@ impl RegistrationRejection {
     }
 }
 
-/// A registration that was read and found well-formed.
+/// A parsed and validated registration.
 pub(crate) struct ValidatedRegistration {
     pub(crate) connection: ConnectionId,
-    /// Who authenticated, where agents do.
+    /// The authenticated principal, if agents authenticate.
     pub(crate) principal: Option<Principal>,
     pub(crate) register: link::Register,
     pub(crate) info: AgentInfo,
     pub(crate) address: AgentAddr,
     pub(crate) capabilities: AgentFeatures,
-    /// What the agent has on disk.
+    /// The total resources that the agent has checkpointed.
     pub(crate) total: Resources,
 }
 
@@ -78,7 +79,7 @@ impl Machine {
         if let Some(bound) = self.agents.find_by_connection(connection).cloned()
             && (register.agent_id.is_empty() || register.agent_id == bound.as_str())
         {
-            // It got impatient, or lost track of its link: the answer comes again.
+            // The agent timed out or lost track of its link and retried: repeat the response.
             self.send_registered(&bound, true);
             return;
         }
@@ -102,7 +103,8 @@ impl Machine {
                 shutdown: rejection.shutdown,
             }),
         );
-        // A link that is bound already stays so: this was a second registration on it.
+        // If the link already belongs to an agent, this was a second registration on it, and the
+        // link stays open.
         if self.agents.find_by_connection(connection).is_none() {
             self.close_connection(
                 Destination::Agent(connection),
@@ -112,9 +114,10 @@ impl Machine {
         }
     }
 
-    /// Nobody knows how long a registration that answers no invitation was under way: one that
-    /// waited on a link to a follower would tell of a past without the tasks of today. Only of
-    /// an agent that the log does not know there is no other past.
+    /// Returns whether a registration that names no term may be stale.
+    ///
+    /// Its age is unknown: it may have waited on a link to a follower, and would then lack the
+    /// tasks launched since. Only a registration from an agent unknown to the log cannot be stale.
     fn may_be_stale(&self, register: &link::Register) -> bool {
         let address = AgentAddr::parse(&register.address);
         !register.agent_id.is_empty()
@@ -177,7 +180,8 @@ impl Machine {
         })
     }
 
-    /// The minimum is 1.0.0 in Mesos; ours number from 0.1 and only have to be numbers.
+    /// Checks that the version is numeric. Mesos requires at least 1.0.0, but Tepui versions start
+    /// at 0.1, so there is no minimum.
     fn validate_version(&self, version: &str) -> Result<(), RegistrationRejection> {
         let release = version.split(['-', '+']).next().unwrap_or_default();
         let numbers: Vec<&str> = release.split('.').collect();

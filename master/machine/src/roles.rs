@@ -1,4 +1,4 @@
-//! Weights and quotas of roles (behaviour section 13).
+//! Role weights and quotas.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,11 +15,12 @@ use crate::machine::{Machine, holds_resources};
 use crate::operator_calls::OperatorRejection;
 use crate::output::ResponseStatus;
 
-/// A weight of 1e9 keeps the comparison of shares within its integers.
+/// Maximum weight, in millionths. A limit of 1e9 keeps the integer comparison of shares from
+/// overflowing.
 const MAX_WEIGHT_MICRO: u64 = 1_000_000_000_000_000;
 
 impl Machine {
-    /// Weights, quotas of the state, at birth.
+    /// Loads the stored weights and quotas into the allocator during recovery.
     pub(crate) fn recover_weights_and_quotas(&mut self) {
         let weights: Vec<(Role, u64)> = self
             .state
@@ -29,13 +30,13 @@ impl Machine {
         for (role, micro) in weights {
             self.allocator.set_weight(role, micro);
         }
-        // What is in the log was read before.
+        // Stored quotas were validated before they were logged.
         let quotas = self.state.quotas();
         let quotas = quotas.map(|(role, config)| (Role::from(role), parse_quota(config).ok()));
         self.allocator.set_quotas(quotas.collect());
     }
 
-    /// UPDATE_WEIGHTS: roles not named keep theirs.
+    /// Handles UPDATE_WEIGHTS. Roles that are not listed keep their weights.
     pub(crate) fn update_weights(&mut self, weights: &[(String, u64)]) -> Result<(), String> {
         if weights.is_empty() {
             return Err("the list of weights is empty".to_owned());
@@ -68,8 +69,8 @@ impl Machine {
         Ok(())
     }
 
-    /// UPDATE_QUOTA: all configurations or none. Without `force`, limits must hold what is
-    /// consumed and guarantees fit into the cluster.
+    /// Handles UPDATE_QUOTA, applying all configurations or none. Without `force`, limits must
+    /// cover current consumption and guarantees must fit into the cluster's capacity.
     pub(crate) fn update_quota(
         &mut self,
         force: bool,
@@ -105,7 +106,8 @@ impl Machine {
             (Role::from(role), stored)
         });
         self.allocator.set_quotas(quotas.collect());
-        // Best effort: what was offered before the change is made anew under it.
+        // Best effort: rescind all outstanding offers, so that they are made again under the new
+        // quotas.
         let outstanding: Vec<u64> = self.offers.iter().map(|(number, _)| number).collect();
         for number in outstanding {
             self.rescind_offer(number);
@@ -113,9 +115,9 @@ impl Machine {
         Ok(())
     }
 
-    /// What is guaranteed to the children of a role together is within what the role is
-    /// guaranteed; a child's limit is within its parent's. A child's parent here is the nearest
-    /// role around it that has a quota.
+    /// Checks hierarchical quotas: the guarantees of a role's children must not add up to more than
+    /// the role's own, and a child's limit must not exceed its parent's. The parent here is the
+    /// nearest ancestor role that has a quota.
     fn validate_quota_hierarchy(&self, changes: &BTreeMap<String, Quota>) -> Result<(), String> {
         let mut quotas: BTreeMap<String, Quota> = BTreeMap::new();
         for (role, config) in self.state.quotas() {
@@ -171,7 +173,7 @@ impl Machine {
         }
         let mut guaranteed = Quantities::new();
         for (role, config) in self.state.quotas() {
-            // Those below another role's are a part of that one's.
+            // A nested role's guarantees are part of its ancestor's.
             if !quotas.contains_key(role)
                 && !has_ancestor_with_quota(quotas, &self.state, role)
                 && let Ok(quota) = parse_quota(config)
@@ -206,8 +208,8 @@ impl Machine {
         Ok(())
     }
 
-    /// What counts against the quota of each of these roles: its reservations, used or not, and
-    /// what its tasks and executors use of the unreserved.
+    /// Returns the quota consumption of each given role, including its descendants: reservations,
+    /// used or not, plus the unreserved resources that tasks and executors use.
     fn quota_consumption<'a>(
         &self,
         roles: impl Iterator<Item = &'a str>,
@@ -217,7 +219,7 @@ impl Machine {
         if consumed.is_empty() {
             return consumed;
         }
-        // First each amount counts for the nearest role alone.
+        // First charge each amount to the nearest of the given roles only.
         let mut add_consumption = |owner: &Role, resources: &Resources| {
             if let Some(role) = nearest_ancestor_or_self(&consumed, owner.as_str()).copied()
                 && let Some(sum) = consumed.get_mut(role)
@@ -242,7 +244,8 @@ impl Machine {
                 add_consumption(&owner, &resources.unreserved().non_revocable());
             }
         }
-        // A role stands before those below it: in the other direction their sums are complete.
+        // A role sorts before its descendants, so in reverse order each sum is complete before it
+        // is added to its ancestor's.
         let roles: Vec<&str> = consumed.keys().rev().copied().collect();
         for role in roles {
             if let Some(ancestor) = nearest_ancestor(&consumed, role).copied() {
@@ -254,7 +257,7 @@ impl Machine {
     }
 }
 
-/// The nearest role around `role` that is named in `all`.
+/// Returns the nearest ancestor of `role` that is a key of `by_role`.
 fn nearest_ancestor<'a, K: Borrow<str> + Ord, T>(
     by_role: &'a BTreeMap<K, T>,
     role: &str,
@@ -275,7 +278,7 @@ fn nearest_ancestor_or_self<'a, K: Borrow<str> + Ord, T>(
     }
 }
 
-/// Whether a role around this one has a quota, once `changes` are made.
+/// Returns whether an ancestor of `role` will have a quota once `changes` are applied.
 fn has_ancestor_with_quota(
     changes: &BTreeMap<String, Quota>,
     state: &ClusterState,
@@ -297,7 +300,7 @@ fn has_ancestor_with_quota(
 
 fn parse_quota(config: &wire::quota::QuotaConfig) -> Result<Quota, String> {
     let parse_amounts = |field: &str, amounts: &BTreeMap<String, wire::value::Scalar>| {
-        // Zero is a value of its own here: a limit of nothing.
+        // Zero is kept as a value here: a limit of zero allows nothing.
         let mut quantities = Quantities::new();
         for (name, amount) in amounts {
             let amount = tepui_model::Scalar::from_f64(name, amount.value)

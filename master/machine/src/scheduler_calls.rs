@@ -1,6 +1,6 @@
-//! The door of scheduler calls: section 2.1 item 9 in its order, then one coordinator
-//! per call. An accepted call is answered 202 before its effects are known, a refused
-//! one never has any.
+//! Entry point for scheduler calls: checks the framework, principal, stream and authorization, in
+//! that order, then dispatches to the call's handler. An accepted call gets 202 before its effects
+//! are known; a rejected call has no effects.
 
 use tepui_model::call::Call;
 use tepui_model::id::{FrameworkId, Principal};
@@ -26,7 +26,8 @@ impl Machine {
             session.metrics.calls.add(call.kind(), calls)
         });
         if let Err((status, message)) = counted {
-            // It rests on what this leader does not know.
+            // The rejection may be based on state that this leader lacks, so leadership must be
+            // confirmed first.
             match (reply, &stream) {
                 (Some(reply), _) => {
                     self.respond_when(reply, status, message, SendCondition::LeadershipConfirmed)
@@ -39,8 +40,9 @@ impl Machine {
             }
             return;
         }
-        // An update whose acknowledgement is lost comes again, as with Mesos, which answers before it
-        // does anything. Frameworks send one for each state of a task, and many wait for the answer.
+        // Respond to ACKNOWLEDGE without waiting for the commit, like Mesos, which responds before
+        // it acts. If the acknowledgement is lost, the update is resent. Frameworks acknowledge
+        // every task state, and many block on the response.
         let condition = match call {
             Call::Acknowledge { .. } => SendCondition::Immediate,
             _ => SendCondition::Committed,
@@ -107,7 +109,7 @@ impl Machine {
     ) -> (ResponseStatus, String) {
         let interval = self.config.allocator.allocation_interval;
         match call {
-            // Refused at the door.
+            // Already rejected by `admit_scheduler_call`.
             Call::Subscribe(_) => {
                 return (
                     ResponseStatus::BadRequest,
@@ -188,7 +190,7 @@ impl Machine {
             } => {
                 self.forward_scheduler_message(framework_id, &agent_id, &executor_id, data);
             }
-            // Of use to roles that may preempt; otherwise ignored, as in Mesos.
+            // Used by roles that may preempt; otherwise ignored, as in Mesos.
             Call::Request { requests } => self.request_resources(framework_id, &requests),
             Call::UpdateFramework(update) => {
                 return match self.update_framework(framework_id, principal, *update) {

@@ -1,6 +1,6 @@
-//! SUBSCRIBE and UPDATE_FRAMEWORK (behaviour section 2.2): a new framework, a
-//! reconnection, or a failover that takes the stream over. A refusal is one ERROR event
-//! on the stream (after the 200), then its end.
+//! Handles SUBSCRIBE and UPDATE_FRAMEWORK. A subscription is a new framework, a reconnection, or a
+//! failover that replaces the existing stream. A rejection is a single ERROR event on the stream
+//! (after the 200 response), followed by the end of the stream.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,19 +31,21 @@ use crate::output::{
     Destination, MessageBody, OutboxMessage, ResponseStatus, SendCondition, ViewChange,
 };
 
-/// Bytes of a framework's offer constraints.
+/// Maximum encoded size of a framework's offer constraints.
 const MAX_CONSTRAINTS_BYTES: usize = 1 << 20;
-/// From here on a framework is large, and what the large ones of an account are told by may have so many bytes together:
-/// whoever leads has all of it in memory, taken apart.
+/// A framework above this size counts as large. A principal's large frameworks may total
+/// [`MAX_LARGE_BYTES_PER_PRINCIPAL`], because the leader keeps all of them in memory in decoded
+/// form.
 const LARGE_FRAMEWORK_BYTES: usize = 32 << 10;
 const MAX_LARGE_BYTES_PER_PRINCIPAL: usize = 64 << 20;
 
-/// Bytes of constraints that are always few, and how much more others weigh: a hundred expressions take far more than
-/// their text.
+/// Constraints up to this size count with their encoded size. Larger ones are multiplied by
+/// [`CONSTRAINTS_SIZE_FACTOR`], because a hundred compiled regular expressions take far more memory
+/// than their source.
 const SMALL_CONSTRAINTS_BYTES: usize = 1 << 10;
 const CONSTRAINTS_SIZE_FACTOR: usize = 50;
 
-/// What a framework's description weighs.
+/// Estimates the memory that a framework's info and offer constraints take, in bytes.
 fn estimated_size(info: &FrameworkInfo, constraints: usize) -> usize {
     let constraints = match constraints {
         0..=SMALL_CONSTRAINTS_BYTES => constraints,
@@ -56,7 +58,7 @@ impl Machine {
     pub(crate) fn handle_subscribe(&mut self, input: SubscribeInput) {
         let connection = input.connection;
         if let Err(message) = self.try_subscribe(input) {
-            // The subscription that this connection may have had is not touched.
+            // An existing subscription on this connection is left as it is.
             self.output.messages.push(OutboxMessage {
                 to: Destination::Scheduler(connection),
                 message: MessageBody::Event {
@@ -120,7 +122,8 @@ impl Machine {
         Ok(())
     }
 
-    /// What is wrong about a framework's description, for SUBSCRIBE and UPDATE_FRAMEWORK.
+    /// Validates the framework info, suppressed roles and offer constraints of a SUBSCRIBE or
+    /// UPDATE_FRAMEWORK call.
     fn validate_framework(
         &self,
         info: &FrameworkInfo,
@@ -153,7 +156,7 @@ impl Machine {
         info.validate_suppressed(suppressed)
             .map_err(|error| error.to_string())?;
         if self.matches_stored_framework(info, constraints) {
-            // It was taken before, perhaps by an older release.
+            // Already accepted once, possibly by an older release.
             return Ok(());
         }
         if let Some(constraints) = constraints {
@@ -172,7 +175,7 @@ impl Machine {
         self.check_size_limit(info, estimated_size(info, constraints))
     }
 
-    /// Whether a framework is described as it was, constraints included.
+    /// Returns whether the info and offer constraints equal the stored ones.
     fn matches_stored_framework(
         &self,
         info: &FrameworkInfo,
@@ -187,7 +190,7 @@ impl Machine {
         })
     }
 
-    /// Whether there is room for one more large framework of its account.
+    /// Checks that the framework fits within its principal's size limit for large frameworks.
     fn check_size_limit(&self, info: &FrameworkInfo, size: usize) -> Result<(), String> {
         if size <= LARGE_FRAMEWORK_BYTES {
             return Ok(());
@@ -225,7 +228,7 @@ impl Machine {
         session: FrameworkSession,
     ) {
         self.counters.increment(Counter::MessagesRegisterFramework);
-        // An id that this cluster does not know is taken as it is (section 2.2).
+        // A framework ID that this cluster does not know is accepted as is.
         let framework_id = match info.id.clone() {
             Some(id) => id,
             None => self.unused_framework_id(),
@@ -254,7 +257,7 @@ impl Machine {
         self.open_session(&framework_id, session);
     }
 
-    /// Somebody may have come with an id that this term would make next.
+    /// Generates a framework ID, skipping any that a framework has already supplied itself.
     fn unused_framework_id(&mut self) -> FrameworkId {
         loop {
             let id = self.ids.next_framework_id();
@@ -275,7 +278,8 @@ impl Machine {
         let known = self.framework_infos.get(framework_id).cloned();
         let info = match &known {
             Some(known) => {
-                // Strictly only by UPDATE_FRAMEWORK: here user and checkpoint stay silently.
+                // Only UPDATE_FRAMEWORK is strict. Here, changes to `user` and `checkpoint` are
+                // silently ignored.
                 known
                     .validate_update(&info, false)
                     .map_err(|error| error.to_string())?;
@@ -285,7 +289,8 @@ impl Machine {
         };
         self.counters
             .increment(Counter::MessagesReregisterFramework);
-        // On failover the offers come back silently: the allocator makes new ones.
+        // On failover, outstanding offers are recovered without RESCIND events; the allocator makes
+        // new ones.
         self.recover_framework_offers(framework_id);
         self.discard_framework_inverse_offers(framework_id);
         if let Some(old_session) = self.frameworks.close_session(framework_id) {
@@ -306,12 +311,14 @@ impl Machine {
             wall_time: self.wall.as_secs(),
         }));
         self.open_session(framework_id, session);
-        // Agents send at once what was not acknowledged, instead of after their back-off.
+        // This makes agents resend unacknowledged updates immediately instead of after their
+        // backoff.
         self.send_framework_info_to_agents(framework_id);
         Ok(())
     }
 
-    /// Replaces the framework's description, in the log, the allocator and at the agents.
+    /// Replaces the framework's info, suppressed roles and offer constraints in the log and in the
+    /// allocator.
     fn store_framework_update(
         &mut self,
         framework_id: &FrameworkId,
@@ -329,7 +336,7 @@ impl Machine {
         let suppressed_roles = sorted_role_names(suppressed);
         let mut before = record.suppressed_roles.iter();
         if before.any(|it| !suppressed_roles.contains(it)) {
-            // As REVIVE does; the allocator drops the filters of offers itself.
+            // Same as REVIVE. The allocator clears the filters of regular offers itself.
             self.inverse_offers.clear_framework_filters(framework_id);
         }
         let changed = record.info_payload != info.payload
@@ -346,7 +353,7 @@ impl Machine {
         }
         self.framework_infos
             .insert(framework_id.clone(), Arc::new(info));
-        // Offers for roles that were left are rescinded; tasks run on.
+        // Rescind offers to roles that the framework has left. Its tasks keep running.
         for number in self.offers.numbers_for_framework(framework_id) {
             if self
                 .offers
@@ -365,7 +372,8 @@ impl Machine {
         let Some(info) = self.framework_infos.get(framework_id).cloned() else {
             return;
         };
-        // Those that run something of it: the others get it with their first task.
+        // Only agents that run its tasks or executors; the others receive the info with their first
+        // task.
         let agents: BTreeSet<String> = self
             .state
             .tasks_of_framework(framework_id)
@@ -401,7 +409,7 @@ impl Machine {
         self.send_event(framework_id, Event::Heartbeat);
     }
 
-    /// The framework is connected and wants offers.
+    /// Marks the framework as connected and activates it for offers.
     pub(crate) fn bind_session(&mut self, framework_id: &FrameworkId, session: FrameworkSession) {
         let transport = session.transport;
         let interval = self.config.heartbeat_interval;
@@ -419,13 +427,14 @@ impl Machine {
             transport: Some(transport),
             metrics: self.frameworks.metrics(framework_id).cloned(),
         });
-        // Nothing waits on a new connection.
+        // A new connection has no backlog.
         self.allocator.resume_framework(framework_id);
         self.allocator.activate_framework(framework_id);
         self.allocation_schedule.trigger(self.now);
     }
 
-    /// Offers to a framework that does not read would only add to what waits for it.
+    /// Backpressure: pauses offers to a framework that is not reading its events, since they would
+    /// only add to its backlog, and resumes them once it has caught up.
     pub(crate) fn set_scheduler_backpressure(&mut self, connection: ConnectionId, behind: bool) {
         let Some(framework_id) = self.frameworks.find_by_connection(connection).cloned() else {
             return;
@@ -438,8 +447,8 @@ impl Machine {
         }
     }
 
-    /// UPDATE_FRAMEWORK: synchronous, 200 when durable. Stricter than a subscription:
-    /// `user` and `checkpoint` may not change either.
+    /// Handles UPDATE_FRAMEWORK. The call is synchronous: it returns 200 once the change is
+    /// durable. Unlike SUBSCRIBE, it rejects changes to `user` and `checkpoint`.
     pub(crate) fn update_framework(
         &mut self,
         framework_id: &FrameworkId,
@@ -480,8 +489,8 @@ impl Machine {
 
     // ------------------------------------------------------------ SUPPRESS and REVIVE
 
-    /// SUPPRESS and REVIVE: `roles` empty = all. A role that is not the framework's makes
-    /// the whole call do nothing.
+    /// Handles SUPPRESS and REVIVE. Empty `roles` means all of the framework's roles. If any role
+    /// is not one of the framework's, the whole call is ignored.
     pub(crate) fn set_suppressed(
         &mut self,
         framework_id: &FrameworkId,
@@ -530,7 +539,7 @@ impl Machine {
     }
 }
 
-// Sorted and each once, so that equal sets are equal rows.
+// Sorted and deduplicated, so that equal sets produce equal records.
 fn sorted_role_names(roles: &[Role]) -> Vec<String> {
     let names: BTreeSet<&str> = roles.iter().map(Role::as_str).collect();
     names.into_iter().map(str::to_owned).collect()

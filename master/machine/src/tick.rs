@@ -1,13 +1,13 @@
-//! What time alone does: heartbeats, pings, time-outs, allocation. Run at the end of
-//! every step, so that an input which comes before the tick sees no overdue timer.
+//! Time-driven work: heartbeats, pings, timeouts and allocation. Runs at the end of every step, so
+//! that an input that arrives before the next tick sees no overdue timer.
 
 use tepui_model::event::Event;
 
 use crate::machine::Machine;
 
 impl Machine {
-    /// Everything that is due. HEARTBEATs wait in line with the other events, so that a
-    /// leader without a quorum looks as dead as it is.
+    /// Fires all due timers. HEARTBEAT events wait in the outbox like any other event, so a leader
+    /// that has lost its quorum stops sending them.
     pub(crate) fn tick(&mut self) {
         let interval = self.config.heartbeat_interval;
         while let Some(framework_id) = self.frameworks.pop_due_heartbeat(self.now, interval) {

@@ -1,10 +1,10 @@
-//! Deadlines by key: one per key, the next due first; or any other times.
+//! A timer queue with one deadline per key, ordered by time. It is generic over the time type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tepui_model::time::Instant;
 
-/// At most one deadline per key.
+/// A set of timers with at most one deadline per key.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers<K, T = Instant> {
     by_time: BTreeSet<(T, K)>,
@@ -19,7 +19,7 @@ impl<K: Ord + Clone, T: Ord + Copy> Timers<K, T> {
         }
     }
 
-    /// All at once; keys are distinct and rising.
+    /// Builds the timers in bulk. The keys must be distinct and ascending.
     pub(crate) fn from_sorted(deadlines: Vec<(K, T)>) -> Timers<K, T> {
         let mut by_time: Vec<_> = deadlines
             .iter()
@@ -40,24 +40,24 @@ impl<K: Ord + Clone, T: Ord + Copy> Timers<K, T> {
         self.by_time.insert((at, key));
     }
 
-    /// Drops the deadline of `key`, if any.
+    /// Removes the deadline of `key`, if any.
     pub(crate) fn clear(&mut self, key: &K) {
         if let Some(at) = self.by_key.remove(key) {
             self.by_time.remove(&(at, key.clone()));
         }
     }
 
-    /// The next deadline.
+    /// Returns the earliest deadline.
     pub(crate) fn next_deadline(&self) -> Option<T> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// The next deadline, and whose it is.
+    /// Returns the earliest deadline and its key.
     pub(crate) fn first(&self) -> Option<&(T, K)> {
         self.by_time.first()
     }
 
-    /// Takes one that is due, earliest first.
+    /// Removes the earliest timer and returns its key, if it is due.
     pub(crate) fn pop_due(&mut self, now: T) -> Option<K> {
         if self.next_deadline()? > now {
             return None;
@@ -65,29 +65,29 @@ impl<K: Ord + Clone, T: Ord + Copy> Timers<K, T> {
         self.pop()
     }
 
-    /// Takes the earliest, due or not.
+    /// Removes the earliest timer and returns its key, whether or not it is due.
     pub(crate) fn pop(&mut self) -> Option<K> {
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key);
         Some(key)
     }
 
-    /// When `key` is due.
+    /// Returns the deadline of `key`.
     pub(crate) fn get(&self, key: &K) -> Option<T> {
         self.by_key.get(key).copied()
     }
 
-    /// Every key that has one, in order.
+    /// Returns the keys that have a deadline, in key order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
         self.by_key.keys()
     }
 
-    /// Number of keys that have one.
+    /// Returns the number of timers.
     pub(crate) fn len(&self) -> usize {
         self.by_key.len()
     }
 
-    /// Both indexes tell the same.
+    /// Asserts that the two indexes agree.
     pub(crate) fn check_invariants(&self) {
         assert_eq!(
             self.by_time.len(),

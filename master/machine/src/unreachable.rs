@@ -1,5 +1,5 @@
-//! Agents that do not answer: pings, broken links, time-outs, and what becomes of the
-//! tasks (behaviour sections 2.3, 5 and 11.2).
+//! Unreachable agents: pings, broken links, timeouts, agent removal, and the effects on the agent's
+//! tasks.
 
 use tepui_model::event::Event;
 use tepui_model::id::AgentId;
@@ -16,24 +16,25 @@ use crate::lifecycle::TaskDisposition;
 use crate::machine::Machine;
 use crate::output::{Destination, ResponseStatus, ViewChange};
 
-/// Why an agent leaves the admitted ones for good.
+/// The reason why an agent is removed permanently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AgentRemovalReason {
-    /// It said so itself.
+    /// The agent unregistered.
     Unregistered,
-    /// Another one registered at its address.
+    /// Another agent registered at the same address.
     Replaced,
-    /// Its machine is DOWN.
+    /// The agent's host is DOWN for maintenance.
     MachineDown,
-    /// An operator marked it gone.
+    /// An operator marked the agent gone.
     Gone,
 }
 
 impl Machine {
-    /// The link broke: nothing is offered of it, pings count as unanswered.
+    /// Handles a broken agent link. The agent's resources are no longer offered, and its pings
+    /// count as unanswered.
     ///
-    /// Unlike Mesos' agents, ours checkpoint for every framework: a lost link ends no
-    /// task, whether `checkpoint` is set or not.
+    /// Unlike Mesos agents, Tepui agents checkpoint for every framework, so a lost link terminates
+    /// no task, whether or not `checkpoint` is set.
     pub(crate) fn agent_disconnected(&mut self, connection: ConnectionId) {
         if let Some(agent_id) = self.agents.find_by_connection(connection).cloned() {
             self.detach_agent(&agent_id);
@@ -58,8 +59,8 @@ impl Machine {
         self.publish_agent_status(agent_id);
     }
 
-    /// Pings that are due: the next one goes out, or the agent is unreachable after too
-    /// many without an answer. A broken link answers nothing.
+    /// Sends the pings that are due, and marks an agent unreachable after too many unanswered ones.
+    /// Pings to a disconnected agent count as unanswered.
     pub(crate) fn ping_agents(&mut self) {
         let interval = self.config.agent_ping_timeout;
         while let Some((agent_id, unanswered)) = self.agents.pop_due_ping(self.now, interval) {
@@ -72,7 +73,7 @@ impl Machine {
         }
     }
 
-    /// Agents that did not come back in `agent_reregister_timeout`.
+    /// Marks agents unreachable that did not re-register within `agent_reregister_timeout`.
     pub(crate) fn expire_agents(&mut self) {
         while let Some(agent_id) = self.agents.pop_reregistration_timeout(self.now) {
             self.counters.increment(Counter::SlaveUnreachableScheduled);
@@ -83,8 +84,8 @@ impl Machine {
         }
     }
 
-    /// Moves the agent to the unreachable: first the log, then the tasks' updates, then
-    /// FAILURE to every framework. Tasks may come back with it.
+    /// Marks an agent unreachable: logs the change, sends status updates for its tasks, then sends
+    /// FAILURE to every framework. The tasks may come back if the agent does.
     pub(crate) fn mark_unreachable(&mut self, agent_id: &AgentId, reason: &str) {
         self.rescind_agent_offers(agent_id);
         self.rescind_inverse_offers(agent_id);
@@ -124,8 +125,8 @@ impl Machine {
         }
     }
 
-    /// Removes an agent for good, admitted or unreachable: its tasks end, it is told to
-    /// shut down.
+    /// Removes an admitted or unreachable agent permanently. Its tasks become terminal, and it is
+    /// told to shut down.
     pub(crate) fn remove_agent(&mut self, agent_id: &AgentId, removal_reason: AgentRemovalReason) {
         if self.state.agent(agent_id).is_none() {
             return;
@@ -157,7 +158,7 @@ impl Machine {
             ),
         };
         for (framework_id, task_id) in self.task_keys_of_agent(agent_id) {
-            // Frameworks that do not know of partitions get the older reason as well.
+            // Frameworks without PARTITION_AWARE also get the older reason code.
             let reason = if self.is_partition_aware(&framework_id) {
                 reason
             } else {

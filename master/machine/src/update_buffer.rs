@@ -1,8 +1,9 @@
-//! Updates that agents have sent before their turn.
+//! Buffers status updates that an agent sends before the previous one is acknowledged.
 //!
-//! A framework hears of one state of a task at a time: the next one when it has acknowledged the one before. A
-//! task is STARTING and RUNNING within one moment, and its agent sends both; what is kept here leaves with the
-//! acknowledgement, and not after a way to the agent and back. To lose one costs that way and nothing else.
+//! A framework receives one update per task at a time, and the next only after it acknowledges. A
+//! task becomes STARTING and RUNNING almost simultaneously, and its agent sends both. A buffered
+//! update is forwarded as soon as the acknowledgement arrives, which saves a round trip to the
+//! agent. Losing one costs only that round trip.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,34 +13,36 @@ use tepui_model::id::{AgentId, FrameworkId, TaskId};
 
 use crate::updates::ParsedUpdate;
 
-/// Updates of one task that are kept. What a task does at once is to start, run and end.
+/// Maximum number of buffered updates per task. A quick task starts, runs and ends in one burst.
 const MAX_UPDATES_PER_TASK: usize = 4;
-/// Bytes that are kept of all agents, about.
+/// Approximate size limit of the buffer, across all agents.
 const MAX_BUFFERED_BYTES: usize = 64 << 20;
-/// What an update takes beside its texts.
+/// Estimated size of an update, excluding its strings.
 const UPDATE_OVERHEAD_BYTES: usize = 512;
 
 type TaskKey = (FrameworkId, TaskId);
 
 #[derive(Debug)]
 struct BufferedUpdate {
-    /// Uuid of the one before it.
+    /// UUID of the preceding update.
     predecessor: Bytes,
     update: ParsedUpdate,
     bytes: usize,
 }
 
-/// See the module's documentation.
+/// Status updates waiting for the acknowledgement of their predecessor; see the module
+/// documentation.
 #[derive(Debug, Default)]
 pub(crate) struct UpdateBuffer {
-    // No queue and no agent is kept empty.
+    // Empty queues and empty per-agent maps are removed.
     agents: BTreeMap<AgentId, BTreeMap<TaskKey, VecDeque<BufferedUpdate>>>,
     bytes: usize,
 }
 
 impl UpdateBuffer {
-    /// Keeps an update behind the one with the uuid `after`, which is the newest of its task that is kept, or
-    /// `in_flight`. Any other is of no use, and one for which there is no room is sent again.
+    /// Buffers an update if `predecessor` is the UUID of the task's last buffered update or, with
+    /// none buffered, equals `in_flight`. Other updates are dropped, as are those over a limit; the
+    /// agent resends them.
     pub(crate) fn push(
         &mut self,
         agent_id: &AgentId,
@@ -66,8 +69,9 @@ impl UpdateBuffer {
         });
     }
 
-    /// The update behind the one with this uuid, whose turn has come, with the newest state of the task that is
-    /// known here. What is kept behind another one is of no use any more.
+    /// Removes and returns the update that follows `predecessor`, carrying the task's latest
+    /// buffered state. If the next update follows a different UUID, the task's queue is stale and
+    /// is dropped.
     pub(crate) fn pop_next(
         &mut self,
         agent_id: &AgentId,
@@ -87,7 +91,7 @@ impl UpdateBuffer {
         Some(ParsedUpdate { latest, ..update })
     }
 
-    /// The task has no next update.
+    /// Drops the buffered updates of a task.
     pub(crate) fn remove_task(
         &mut self,
         agent_id: &AgentId,
@@ -104,7 +108,7 @@ impl UpdateBuffer {
         }
     }
 
-    /// Nobody listens to its tasks any more.
+    /// Drops the buffered updates of a removed framework.
     pub(crate) fn remove_framework(&mut self, framework_id: &FrameworkId) {
         let bytes = &mut self.bytes;
         self.agents.retain(|_, tasks| {
@@ -117,13 +121,14 @@ impl UpdateBuffer {
         });
     }
 
-    /// Its link has ended: it sends again what is not acknowledged.
+    /// Drops the buffered updates of a disconnected agent, which resends unacknowledged updates
+    /// when it reconnects.
     pub(crate) fn remove_agent(&mut self, agent_id: &AgentId) {
         let tasks = self.agents.remove(agent_id).unwrap_or_default();
         self.bytes -= total_bytes(tasks.values());
     }
 
-    /// Agents of which something is kept.
+    /// Returns the agents that have buffered updates.
     pub(crate) fn agents(&self) -> impl Iterator<Item = &AgentId> {
         self.agents.keys()
     }
@@ -166,7 +171,8 @@ mod tests {
         }
     }
 
-    /// Keeps updates, each given with the one before it, while the first is on its way.
+    /// Returns a buffer with the given (predecessor, update) pairs, pushed while update 1 is in
+    /// flight.
     fn buffer_with(updates: &[(u8, u8)]) -> UpdateBuffer {
         let mut buffer = UpdateBuffer::default();
         for (predecessor, number) in updates {

@@ -1,5 +1,5 @@
-//! Status updates: from an agent to the log and the framework, and the framework's
-//! acknowledgement back (behaviour section 6).
+//! Status updates: logs an agent's update and forwards it to the framework, then relays the
+//! framework's acknowledgement back to the agent.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -15,21 +15,24 @@ use crate::counters::Counter;
 use crate::machine::Machine;
 use crate::statuses::is_terminal;
 
-/// Bytes of what an update says of a container, and of its labels: more is left out.
+/// Maximum size of each of an update's container status, check status, limitation and labels. A
+/// larger field is dropped.
 const MAX_STATUS_FIELD_BYTES: usize = 64 << 10;
-/// Bytes of what all its probes say: 64 of them with 4 KB of an answer, a name and a message each.
+/// Maximum total size of an update's probe statuses: enough for 64 probes, each with a 4 KB
+/// response, a name and a message.
 const MAX_PROBE_STATUS_BYTES: usize = 512 << 10;
-/// Changes of a task's state that its agent may tell before the end: the row keeps each. Agents of ours tell fewer.
+/// Maximum number of state changes accepted for a task before its terminal state, since the task's
+/// record keeps each one. Tepui agents report fewer.
 const MAX_STATE_CHANGES: usize = 32;
 
-/// What an agent says of a task, read.
+/// A decoded status update from an agent.
 #[derive(Debug)]
 pub(crate) struct ParsedUpdate {
     pub(crate) framework_id: FrameworkId,
     pub(crate) task_id: TaskId,
     pub(crate) uuid: Bytes,
     pub(crate) status: Box<wire::TaskStatus>,
-    /// The newest state that the agent knows.
+    /// The latest task state known to the agent.
     pub(crate) latest: Option<TaskState>,
 }
 
@@ -50,13 +53,14 @@ impl ParsedUpdate {
         })
     }
 
-    /// What it takes, about.
+    /// Returns the approximate size in bytes.
     pub(crate) fn approximate_size(&self) -> usize {
         self.status.encoded_len()
     }
 }
 
-/// Agents of ours cut these texts themselves; here that is seen to, since the log and others keep them.
+/// Truncates or drops oversized fields. Tepui agents already do this, but the master enforces it
+/// because statuses are kept in the log and elsewhere.
 fn truncate_status(status: &mut wire::TaskStatus) {
     if let Some(message) = &mut status.message
         && message.len() > truncate::MAX_MESSAGE
@@ -89,14 +93,16 @@ fn truncate_status(status: &mut wire::TaskStatus) {
     }
 }
 
-/// Whether the framework has acknowledged the update with this uuid, and heard of a later one.
+/// Returns whether the framework has acknowledged the update with this UUID and has been sent a
+/// later one.
 fn is_superseded(record: &TaskRecord, uuid: &[u8]) -> bool {
     let statuses = record.agent_statuses();
     let newest = statuses.skip_while(|it| it.uuid != uuid).last();
     !record.unreachable && newest.is_some_and(|it| it.uuid != uuid)
 }
 
-/// Whether this state would be a change too many. That a task has ended is always heard, once.
+/// Returns whether this state would exceed [`MAX_STATE_CHANGES`]. The first terminal state is
+/// always accepted.
 fn exceeds_state_change_limit(record: &TaskRecord, state: i32) -> bool {
     let (mut changes, mut last) = (0, None);
     for status in record.agent_statuses() {
@@ -107,7 +113,7 @@ fn exceeds_state_change_limit(record: &TaskRecord, state: i32) -> bool {
 }
 
 impl Machine {
-    /// An update from an agent's stream. It is sent again until acknowledged.
+    /// Handles a status update from an agent. The agent retries it until it is acknowledged.
     pub(crate) fn handle_status_update(&mut self, agent_id: &AgentId, update: link::TaskUpdate) {
         self.counters.increment(Counter::MessagesStatusUpdate);
         match ParsedUpdate::parse(update) {
@@ -116,9 +122,10 @@ impl Machine {
         }
     }
 
-    /// An update whose turn has not come: the framework still has to acknowledge the one before.
+    /// Buffers an update that cannot be forwarded until the framework acknowledges the previous
+    /// one.
     pub(crate) fn buffer_early_update(&mut self, agent_id: &AgentId, next: link::NextUpdate) {
-        // What is not kept here comes again as an update of its own.
+        // Dropping it is safe: the agent sends it again as a regular update.
         let Some(parsed) = next.update.and_then(ParsedUpdate::parse) else {
             return;
         };
@@ -129,7 +136,8 @@ impl Machine {
         }
     }
 
-    /// A repetition is forwarded without another fact in the log.
+    /// Logs an update and forwards it to the framework. A duplicate is forwarded but not logged
+    /// again.
     fn process_update(&mut self, agent_id: &AgentId, update: ParsedUpdate) {
         let ParsedUpdate {
             framework_id,
@@ -139,7 +147,8 @@ impl Machine {
             latest,
         } = update;
         if !self.is_framework_live(&framework_id) {
-            // It can never acknowledge: the master does, so that the agent may forget.
+            // The framework can never acknowledge it, so the master does, which lets the agent
+            // discard it.
             self.counters.increment(Counter::InvalidStatusUpdates);
             self.send_ack_to_agent(agent_id, &framework_id, &task_id, uuid, Bytes::new());
             return;
@@ -152,16 +161,17 @@ impl Machine {
         if record.is_some_and(|it| {
             it.agent_id != *agent_id || exceeds_state_change_limit(it, status.state)
         }) {
-            // Of an older task with this id, or a lie.
+            // The update belongs to an older task with the same ID, or the agent is misbehaving.
             self.counters.increment(Counter::InvalidStatusUpdates);
             self.send_ack_to_agent(agent_id, &framework_id, &task_id, uuid, Bytes::new());
             return;
         }
         self.counters.increment(Counter::ValidStatusUpdates);
-        // Of a task that is no more its end alone is worth a word.
+        // For a task without a record, only a terminal update is forwarded.
         let is_non_terminal = !is_terminal(reported_state);
         if record.map_or(is_non_terminal, |record| is_superseded(record, &uuid)) {
-            // The framework has acknowledged it and heard of what came then; the agent has not heard that.
+            // The framework has acknowledged this update and received a later one, but the agent
+            // missed the acknowledgement.
             self.send_ack_to_agent(agent_id, &framework_id, &task_id, uuid, Bytes::new());
             return;
         }
@@ -183,9 +193,11 @@ impl Machine {
         self.acknowledge_if_detached(&framework_id, agent_id, &task_id, uuid);
     }
 
-    /// ACKNOWLEDGE. Dropped when the agent is not attached (it repeats the update then),
-    /// or when the task has no update with this uuid on its way; a task that the master
-    /// does not know does not stop it.
+    /// Handles ACKNOWLEDGE.
+    ///
+    /// The call is dropped if the agent is not attached (it will retry the update), or if the
+    /// task's outstanding update has a different UUID. An acknowledgement for an unknown task is
+    /// still relayed to the agent.
     pub(crate) fn handle_acknowledgement(
         &mut self,
         framework_id: &FrameworkId,
@@ -228,15 +240,19 @@ impl Machine {
         let next_uuid = next_uuid.unwrap_or_default();
         self.send_ack_to_agent(agent_id, framework_id, task_id, uuid, next_uuid);
         if let Some(next) = next {
-            // Not before: what is forgotten here comes again.
+            // Count a buffered update only now: one that is dropped from the buffer is sent, and
+            // counted, again.
             self.counters.increment(Counter::MessagesStatusUpdate);
             self.process_update(agent_id, next);
         }
     }
 
-    /// The update behind the one that was acknowledged, if it is here. The history of a task keeps one
-    /// status of a run of equal states, and with it what tells that the one before was told: the agent sends
-    /// those itself.
+    /// Takes the buffered update that follows the acknowledged one, if there is one and it changes
+    /// the task's state.
+    ///
+    /// Updates that repeat the state are left for the agent to send. The task's history keeps only
+    /// one status per run of equal states, so forwarding one here would erase the evidence that the
+    /// previous update was delivered.
     fn take_buffered_update(
         &mut self,
         framework_id: &FrameworkId,
@@ -272,7 +288,8 @@ impl Machine {
         );
     }
 
-    /// A custom or default executor ended: FAILURE with its status (section 2.4).
+    /// Handles the exit of a custom or default executor: sends the framework a FAILURE event with
+    /// the exit status.
     pub(crate) fn handle_executor_exited(
         &mut self,
         agent_id: &AgentId,
@@ -282,7 +299,7 @@ impl Machine {
         let framework_id = FrameworkId::from(exited.framework_id.as_str());
         let executor_id = ExecutorId::from(exited.executor_id.as_str());
         let known = self.state.executor(&framework_id, agent_id, &executor_id);
-        // Another one of that name may run by now.
+        // Another executor with the same ID may be running by now.
         let container_id = &exited.container_id;
         if !known.is_some_and(|it| container_id.is_empty() || it.container_id == *container_id) {
             return;
@@ -298,7 +315,7 @@ impl Machine {
         );
     }
 
-    /// Bytes from an executor: best effort, never logged.
+    /// Forwards an executor's message to its framework. Best effort; never logged.
     pub(crate) fn forward_executor_message(
         &mut self,
         agent_id: &AgentId,
@@ -324,7 +341,7 @@ impl Machine {
         );
     }
 
-    /// MESSAGE: bytes to an executor, through its agent; best effort.
+    /// Handles MESSAGE: forwards the data to an executor through its agent. Best effort.
     pub(crate) fn forward_scheduler_message(
         &mut self,
         framework_id: &FrameworkId,

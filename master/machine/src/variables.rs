@@ -1,8 +1,8 @@
-//! The state service: variables of principals with compare-and-swap, leases and watches.
+//! The state service: a per-principal key-value store with compare-and-swap, leases and watches.
 //!
-//! Syntax (names, sizes of values, times to live) was checked at the door. A write is answered
-//! when it is durable, everything else when the leadership was confirmed after it was looked
-//! at: reads are linearizable, and so are refusals.
+//! The API handler has already validated names, value sizes and TTLs. A write is acknowledged once
+//! it is durable. Every other response waits for a leadership confirmation that starts after the
+//! request was evaluated, so both reads and rejections are linearizable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +21,18 @@ use crate::output::{
 };
 use tepui_model::id::Principal;
 
-/// Variables of one page of a list.
+/// Maximum number of variables per page of a list.
 pub const MAX_PAGE_SIZE: usize = 1000;
-/// Names and values of one page of a list, about.
+/// Approximate maximum size of the names and values in one page of a list.
 const MAX_PAGE_BYTES: u64 = 1 << 20;
-/// Variables of one lease: they go in one step.
+/// Maximum number of variables attached to one lease, since they are all removed in a single step.
 const MAX_VARIABLES_PER_LEASE: usize = 10_000;
-/// Leases and variables that end in one step, where a lease counts ten; the next step follows at once.
+/// Limit on the expiry work per step: a variable costs 1 and a lease 10. Any remainder follows
+/// immediately in the next step.
 const EXPIRY_BUDGET_PER_STEP: usize = MAX_VARIABLES_PER_LEASE;
 
-/// What is done instead of the write that was asked for.
+/// The response to a request that ends without writing anything: a rejection, a conflict, a
+/// duplicate or an empty commit.
 struct EarlyResponse(StateResponse);
 
 impl From<StateResponse> for EarlyResponse {
@@ -43,7 +45,7 @@ fn rejection(kind: StateRejection, message: String) -> EarlyResponse {
     EarlyResponse(StateResponse::Rejected { kind, message })
 }
 
-/// The owner of what a principal sets.
+/// Returns the owner of a principal's variables; the empty string for unauthenticated clients.
 fn owner_of(principal: Option<&Principal>) -> Owner {
     principal.map_or("", Principal::as_str).into()
 }
@@ -55,7 +57,7 @@ impl Machine {
         let (response, condition) = match self.execute_state_request(&owner, input.request) {
             Ok(response) => {
                 let condition = match response {
-                    // Its entry cannot be committed by one that does not lead.
+                    // Committing the entry already proves leadership.
                     StateResponse::Written { .. } => SendCondition::Committed,
                     _ => SendCondition::LeadershipConfirmed,
                 };
@@ -94,7 +96,7 @@ impl Machine {
                 let write_revision = self.begin_write(owner, &idempotency_key)?;
                 self.check_conditions(owner, &conditions)?;
                 if writes.is_empty() {
-                    // As for a read: nothing of it will be in the log.
+                    // Nothing is logged, so this needs a leadership confirmation like a read.
                     return Err(StateResponse::Written { revision }.into());
                 }
                 self.validate_writes(owner, &writes)?;
@@ -137,7 +139,7 @@ impl Machine {
             } => {
                 let write_revision = self.begin_write(owner, &idempotency_key)?;
                 if self.state.lease(owner, lease_id).is_none() {
-                    // As it was wanted.
+                    // Idempotent: the lease is already gone.
                     return Ok(StateResponse::Renewed {
                         ttl: core::time::Duration::ZERO,
                         revision,
@@ -179,7 +181,8 @@ impl Machine {
         }
     }
 
-    /// The revision that a write takes; instead of it what became of one that came before.
+    /// Returns the revision that a write will get. For a retried write, fails with the outcome of
+    /// the first attempt, or with a rejection if that is no longer known.
     fn begin_write(&self, owner: &str, mark: &IdempotencyKey) -> Result<u64, EarlyResponse> {
         if !mark.id.is_empty() {
             if let Some(revision) = self.state.state_write_revision(owner, &mark.id) {
@@ -197,7 +200,8 @@ impl Machine {
         Ok(self.state.state_revision(owner) + 1)
     }
 
-    /// Shows what is there instead of what was expected.
+    /// Checks the compare-and-swap conditions. A conflict lists the current values of the variables
+    /// that do not match.
     fn check_conditions(
         &self,
         owner: &str,
@@ -224,7 +228,8 @@ impl Machine {
         Err(StateResponse::Conflict { actual, revision }.into())
     }
 
-    /// Whether the leases that the writes name are there, and the owner's quota has room.
+    /// Checks that the leases named by the writes exist and stay within their variable limit, and
+    /// that the writes fit the owner's quota.
     fn validate_writes(
         &self,
         owner: &Owner,
@@ -264,8 +269,8 @@ impl Machine {
         self.check_state_quota(owner, "value", added, removed_bytes)
     }
 
-    /// One revision is several operations, which never leave a log's entry in part: all of a
-    /// step are in one.
+    /// Logs the writes of one revision and notifies watches. The operations are atomic, because a
+    /// step is never split across log entries.
     fn apply_writes(
         &mut self,
         owner: &Owner,
@@ -275,7 +280,7 @@ impl Machine {
     ) {
         let (mut set, mut expunged) = (Vec::new(), Vec::new());
         for write in writes {
-            // The first one books the write under its name.
+            // Only the first operation carries the write ID, which is recorded for deduplication.
             let write_id = core::mem::take(&mut id);
             match write {
                 VariableWrite::Set {
@@ -335,7 +340,8 @@ impl Machine {
         let projected_bytes = used
             .saturating_sub(removed_bytes)
             .saturating_add(added_bytes);
-        // One that is over a quota which was lowered may become smaller.
+        // An owner that is over a lowered quota may still make writes that do not increase its
+        // usage.
         if projected_bytes <= quota || added_bytes <= removed_bytes {
             return Ok(());
         }
@@ -348,7 +354,7 @@ impl Machine {
 
     // ------------------------------------------------------------ leases
 
-    /// At birth: every lease has its whole time again.
+    /// Restarts the full TTL of every lease during recovery.
     pub(crate) fn recover_leases(&mut self) {
         let leases: Vec<_> = self.state.leases().cloned().collect();
         for lease in leases {
@@ -356,7 +362,7 @@ impl Machine {
         }
     }
 
-    /// Ends the leases that were not renewed in time.
+    /// Removes the leases that were not renewed in time.
     pub(crate) fn expire_leases(&mut self) {
         let mut cost = 0;
         while cost < EXPIRY_BUDGET_PER_STEP {
@@ -387,7 +393,7 @@ impl Machine {
 
     // ------------------------------------------------------------ watches
 
-    /// Begins a watch: everything under the prefix, then every change.
+    /// Opens a watch: sends a snapshot of all variables under the prefix, then every change.
     pub(crate) fn open_watch(
         &mut self,
         connection: ConnectionId,
@@ -420,7 +426,7 @@ impl Machine {
         self.watches.remove(connection);
     }
 
-    /// Each watch is told what it watches of a change, in one event.
+    /// Sends each of the owner's watches the changes under its prefix, as a single event.
     fn notify_watches(
         &mut self,
         owner: &Owner,
@@ -454,7 +460,7 @@ impl Machine {
         }
     }
 
-    /// Leases that are known and those that have a deadline are the same.
+    /// Asserts that exactly the stored leases have a deadline.
     pub(crate) fn check_lease_invariants(&self) {
         let known = self.state.leases();
         let known = known.map(|it| (Owner::from(it.principal.as_str()), it.lease_id));

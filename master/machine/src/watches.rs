@@ -1,4 +1,4 @@
-//! Who watches which variables of the state service.
+//! Open watches of the state service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use tepui_state::Owner;
 
 use crate::input::ConnectionId;
 
-/// Watches of one principal. Each may hold back a snapshot and some MiB of changes.
+/// Maximum number of watches per principal. Each can retain a snapshot and several MiB of changes.
 const MAX_WATCHES_PER_OWNER: usize = 256;
-/// Watches of all principals.
+/// Maximum number of watches across all principals.
 const MAX_WATCHES: usize = 10_000;
 
-/// Open watches by owner; no inner table is kept empty.
+/// Open watches, indexed by owner and by connection. Empty inner maps are removed.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
     by_owner: BTreeMap<Owner, BTreeMap<ConnectionId, Arc<str>>>,
@@ -20,7 +20,8 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Adds a watch of the names that begin with `prefix`; what to tell who has too many.
+    /// Adds a watch on the names that start with `prefix`. Returns an error message for the client
+    /// if a limit is reached.
     pub(crate) fn insert(
         &mut self,
         connection: ConnectionId,
@@ -34,7 +35,7 @@ impl Watches {
         if owner_count >= MAX_WATCHES_PER_OWNER {
             return Err("too many open watches for this principal: the limit is 256");
         }
-        // A connection is used for one watch; of two, the later one counts.
+        // A connection carries one watch; a later one replaces it.
         self.remove(connection);
         self.owners.insert(connection, owner.clone());
         let table = self.by_owner.entry(owner.clone()).or_default();
@@ -54,7 +55,7 @@ impl Watches {
         }
     }
 
-    /// The owner's watches with their prefixes.
+    /// Returns the owner's watches and their prefixes.
     pub(crate) fn for_owner(&self, owner: &str) -> impl Iterator<Item = (ConnectionId, &str)> {
         let table = self.by_owner.get(owner).into_iter().flatten();
         table.map(|(connection, prefix)| (*connection, &**prefix))

@@ -1,4 +1,4 @@
-//! An ACCEPT that comes in slices does what it does in one piece.
+//! Tests that an ACCEPT has the same effect whether or not it is split into batches.
 
 mod support;
 
@@ -8,8 +8,8 @@ use tepui_master_machine::fair_queue::{ConnectionClass, FairQueue};
 use tepui_master_machine::input::{ConnectionId, MasterInput};
 use tepui_master_machine::output::MasterOutput;
 
-/// Reserves some, launches more tasks than there is room for, and makes a shared volume that several
-/// of them use.
+/// Reserves disk, creates a shared volume that several tasks use, and launches more tasks than the
+/// offer can hold.
 const ACCEPT: &str = "accept c1 @m1-S0 refuse=30 \
     | reserve disk:200 role=a principal=p \
     | create volume=v1 role=a principal=p size=64 shared=1 \
@@ -21,7 +21,8 @@ fn parse_input(harness: &mut MasterHarness, line: &str) -> MasterInput {
     command::parse_input(harness, line).unwrap_or_else(|| panic!("invalid command: {line}"))
 }
 
-/// What was logged and then what was sent, the state a minute later, and the turns that it took.
+/// Returns the logged operations followed by the sent messages, the state hash a minute later, and
+/// the number of queue turns.
 fn run(budget: usize) -> (Vec<String>, u64, usize) {
     let mut harness = MasterHarness::new();
     drop(harness.start_term());

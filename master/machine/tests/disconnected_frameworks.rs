@@ -1,11 +1,11 @@
-//! Frameworks that leave for years: how many may.
+//! Tests the limit on disconnected frameworks whose failover timeout is years long.
 
 mod support;
 
 use support::{MasterHarness, command};
 use tepui_master_machine::output::MasterOutput;
 
-/// As many without tasks stay.
+/// Number of disconnected frameworks without tasks that the master keeps.
 const MAX_DISCONNECTED: usize = 1000;
 
 fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
@@ -45,7 +45,7 @@ fn oldest_disconnected_framework_without_tasks_is_evicted() {
         "the first framework has a task and does not count toward the limit"
     );
 
-    // The oldest comes back for a moment, so that the next one is.
+    // The oldest reconnects briefly, so the next oldest is evicted instead.
     let _ = step(
         &mut harness,
         "subscribe again id=m1-0001 failover=1000000000",
@@ -58,7 +58,8 @@ fn oldest_disconnected_framework_without_tasks_is_evicted() {
         ["m1-0000", "m1-0001", "m1-0003"]
     );
 
-    // The next leader goes on with the same order, and counts nobody who was connected.
+    // A new leader keeps the same eviction order, and does not count frameworks that were connected
+    // at the failover.
     let _ = step(&mut harness, "subscribe stays failover=1000000000");
     let _ = harness.start_term();
     subscribe_and_disconnect(&mut harness, "after");
@@ -68,7 +69,8 @@ fn oldest_disconnected_framework_without_tasks_is_evicted() {
     );
     assert_eq!(live_frameworks(&harness).len(), 2 + MAX_DISCONNECTED);
 
-    // Nor does it wait for years for those that never came to it.
+    // Frameworks that never resubscribe with the new leader count toward the limit long before
+    // their failover timeout.
     harness.advance(std::time::Duration::from_secs(30 * 60));
     assert_eq!(live_frameworks(&harness).len(), 1 + MAX_DISCONNECTED);
     assert_eq!(

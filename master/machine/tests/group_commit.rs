@@ -1,4 +1,4 @@
-//! Which steps make one entry of the log.
+//! Tests group commit: which steps share a log entry.
 
 mod support;
 
@@ -8,7 +8,7 @@ use tepui_master_machine::group_commit::{LeaderTerm, LeaderTermLimits, TermStart
 use tepui_master_machine::input::MasterInput;
 use tepui_state::{ClusterState, decode_entry};
 
-/// A leadership whose birth is committed.
+/// Starts a leader term and commits its first entry.
 fn begin_term(harness: &MasterHarness) -> LeaderTerm {
     let start = TermStart {
         term: 1,
@@ -22,7 +22,7 @@ fn begin_term(harness: &MasterHarness) -> LeaderTerm {
     leader
 }
 
-/// Ends a drain, and has its entry committed: how many operations it has.
+/// Flushes the pending steps, commits their entry, and returns its number of operations.
 fn commit(leader: &mut LeaderTerm, harness: &MasterHarness) -> usize {
     let proposal = leader
         .flush(harness.now)
@@ -48,7 +48,7 @@ fn subscribe(leader: &mut LeaderTerm, harness: &mut MasterHarness, connection: &
     );
 }
 
-/// A framework has a task.
+/// Subscribes a framework, registers an agent and launches one task.
 fn launch(leader: &mut LeaderTerm, harness: &mut MasterHarness) {
     subscribe(leader, harness, "c1");
     step(leader, harness, "agent a1 term=1");
@@ -106,7 +106,7 @@ fn acknowledgement_is_delayed_if_no_update_follows_soon() {
     let mut leader = begin_term(&harness);
     launch(&mut leader, &mut harness);
     for (uuid, state, can_delay) in [
-        // The agent says TASK_RUNNING when it has this.
+        // The agent sends TASK_RUNNING only after this acknowledgement.
         (1, "TASK_STARTING", false),
         (2, "TASK_RUNNING", true),
         (3, "TASK_KILLING", false),

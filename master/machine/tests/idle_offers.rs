@@ -1,5 +1,5 @@
-//! A thousand frameworks that neither accept nor decline, and one that works: it is offered
-//! something within two allocation intervals, whenever it comes.
+//! Tests that an active framework gets an offer within two allocation intervals, whenever it
+//! subscribes, even if a thousand other frameworks neither accept nor decline theirs.
 
 mod support;
 
@@ -14,7 +14,7 @@ const AGENTS: usize = 50;
 const IDLE_FRAMEWORKS: usize = 1000;
 const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Steps without the checks of [`World::step`], which look at everything each time.
+/// Steps without the checks of [`MasterHarness::step`], which scan the whole state every time.
 fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
     let input = command::parse_input(harness, line).expect("valid command");
     step_input(harness, input)
@@ -25,7 +25,7 @@ fn step_input(harness: &mut MasterHarness, input: MasterInput) -> MasterOutput {
     harness.machine().step(now, wall, input)
 }
 
-/// Whether some of that are offers to this connection.
+/// Returns whether the output sends offers to this connection.
 fn has_offers(output: &MasterOutput, connection: ConnectionId) -> bool {
     output.messages.iter().any(|it| {
         let is_offers = |message: &MessageBody| match message {
@@ -36,7 +36,8 @@ fn has_offers(output: &MasterOutput, connection: ConnectionId) -> bool {
     })
 }
 
-/// Lets time pass until the connection gets an offer: how long that took.
+/// Advances time until the connection gets an offer. Returns the elapsed time, or `None` on
+/// timeout.
 fn wait_for_offer(harness: &mut MasterHarness, name: &str, timeout: Duration) -> Option<Duration> {
     let (connection, start) = (harness.connection(name), harness.now);
     while let Some(next) = harness.machine().next_deadline() {
@@ -55,7 +56,7 @@ fn wait_for_offer(harness: &mut MasterHarness, name: &str, timeout: Duration) ->
 
 fn cluster(idle_frameworks: usize) -> MasterHarness {
     let mut harness = MasterHarness::new();
-    // Agents need not answer pings for as long as this takes.
+    // Keep the agents reachable for the whole test although they answer no pings.
     harness.config.max_agent_ping_timeouts = 1000;
     let _ = harness.start_term();
     for index in 0..AGENTS {
@@ -79,7 +80,7 @@ fn cluster(idle_frameworks: usize) -> MasterHarness {
 #[test]
 fn new_framework_waits_one_interval_even_during_a_long_cycle() {
     let mut harness = MasterHarness::new();
-    // An agent at a time.
+    // Allocate one agent per step.
     harness.config.allocation_budget = 1;
     let _ = harness.start_term();
     let _ = step(&mut harness, "subscribe c0 name=first failover=60");
@@ -142,6 +143,6 @@ fn simultaneous_subscriber_gets_an_offer_within_two_intervals() {
 fn sole_framework_keeps_its_offers() {
     let mut harness = cluster(1);
     assert!(wait_for_offer(&mut harness, "c0", ALLOCATION_INTERVAL).is_some());
-    // Every offer was made at once, and none is made again.
+    // All offers were made at once, and none is rescinded and made again.
     assert!(wait_for_offer(&mut harness, "c0", Duration::from_secs(120)).is_none());
 }

@@ -1,8 +1,8 @@
-//! What a change costs in the log does not depend on the size of the cluster, and what only shows
-//! that everybody is alive costs nothing.
+//! Tests that the log size of a change is independent of the cluster size, and that liveness
+//! traffic logs nothing.
 //!
-//! `AGENTS=100,1000000 cargo test --release -p tepui-master-machine --test log_bytes -- --nocapture`
-//! prints the bytes for other sizes.
+//! `AGENTS=100,1000000 cargo test --release -p tepui-master-machine --test log_bytes --
+//! --nocapture` prints the sizes for other agent counts.
 
 use prost::Message as _;
 use tepui_master_machine::input::{
@@ -24,7 +24,7 @@ const HOUR: u64 = 3600;
 struct TestMaster {
     machine: Machine,
     now: Instant,
-    /// The newest offer: its id and agent.
+    /// Offer ID and agent ID of the latest offer.
     last_offer: Option<(String, String)>,
 }
 
@@ -113,7 +113,8 @@ fn new_call(kind: wire::scheduler::call::Type) -> wire::scheduler::Call {
     }
 }
 
-/// Bytes of a registration, a launch, an update and its acknowledgement, and of an hour of pings.
+/// Returns the bytes logged for a registration, a launch, a status update, its acknowledgement, and
+/// an hour of pings.
 fn measure(agents: u64) -> [usize; 5] {
     use wire::scheduler::call;
     let now = Instant(1_000_000_000);
@@ -149,7 +150,7 @@ fn measure(agents: u64) -> [usize; 5] {
         subscribe: Some(subscribe),
         ..self::new_call(call::Type::Subscribe)
     }));
-    // Allocations go by slices.
+    // Allocation is spread over several steps.
     while master.last_offer.is_none() {
         master.now = master.machine.next_deadline().unwrap().max(master.now);
         drop(master.step(MasterInput::Tick));
@@ -217,7 +218,7 @@ fn measure(agents: u64) -> [usize; 5] {
         assert!(entry_size(output) > 0);
     }
 
-    // Everybody answers: agents their pings, the log nothing.
+    // Every agent answers its pings, and nothing should be logged.
     let until = Instant(master.now.0 + HOUR * 1_000_000_000);
     let mut liveness_bytes = 0;
     while agents <= 10_000 && master.now < until {
@@ -244,8 +245,8 @@ fn entry_size_is_independent_of_cluster_size() {
     let sizes = std::env::var_os("AGENTS").and_then(|it| it.into_string().ok());
     let sizes = sizes.unwrap_or_else(|| "100,900".to_owned());
     let sizes = sizes.split(',').map(|it| it.parse().expect("AGENTS=N,N"));
-    // Names in the log grow by the digits of their numbers, in three places at most: a launch names
-    // its agent in the task's info, as the task's key, and as where its command goes.
+    // IDs in the log grow with their number of digits, in at most three places: a launch names its
+    // agent in the `TaskInfo`, in the task's key, and as the destination of the command.
     let digits = |agents: u64| agents.to_string().len();
     let measured: Vec<_> = sizes.map(|it| (digits(it), measure(it))).collect();
     println!("registration, launch, update, acknowledgement, hour of pings: {measured:?}");

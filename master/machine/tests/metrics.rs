@@ -1,4 +1,4 @@
-//! What is counted of tasks and frameworks, whatever order agents tell it in.
+//! Tests that task and framework metrics are correct in whatever order agents send status updates.
 
 mod support;
 
@@ -15,7 +15,7 @@ fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
     harness.step(input)
 }
 
-/// Steps through a subscription: the framework's counts.
+/// Subscribes a framework and returns its metrics.
 fn subscribe(harness: &mut MasterHarness, line: &str) -> Arc<FrameworkMetrics> {
     let output = step(harness, line);
     let mut all_metrics = output.view_changes.iter().filter_map(|it| match it {
@@ -27,7 +27,7 @@ fn subscribe(harness: &mut MasterHarness, line: &str) -> Arc<FrameworkMetrics> {
         .expect("the view change has the framework's metrics")
 }
 
-/// A framework with one task for each name.
+/// Subscribes a framework and launches one task per name.
 fn launch_tasks(tasks: &[&str]) -> (MasterHarness, Arc<FrameworkMetrics>) {
     let mut harness = MasterHarness::new();
     let _ = harness.start_term();
@@ -71,7 +71,7 @@ fn terminal_task_is_counted_once_by_state() {
             );
         }
     };
-    // It was over before its agent had said that it runs.
+    // The task finished before its agent reported TASK_RUNNING.
     check(
         &[
             "update a1 m1-0000/t1 TASK_RUNNING latest=TASK_FINISHED uuid=1",
@@ -93,7 +93,7 @@ fn terminal_task_is_counted_once_by_state() {
     );
     check(&["update a1 m1-0000/t3 TASK_KILLED uuid=6"], [1, 1, 1]);
     check(&["update a1 m1-0000/t4 TASK_RUNNING uuid=7"], [1, 1, 1]);
-    // Told once each: by state and source, although none gave a reason.
+    // Each terminal update is counted once by state and source, although none has a reason.
     let terminal_count: u64 = harness
         .machine()
         .counters()
@@ -119,7 +119,7 @@ fn framework_metrics_survive_resubscription() {
     );
     assert!(Arc::ptr_eq(&first, &after_resubscribe));
     assert_eq!(after_resubscribe.calls.get(call::Type::Subscribe), 2);
-    // The older stream is refused.
+    // A call on the old stream is rejected.
     let _ = step(&mut harness, "kill c1 t1");
     assert_eq!(after_resubscribe.calls.get(call::Type::Kill), 0);
 }
@@ -140,7 +140,7 @@ fn buffered_updates_are_counted_when_forwarded() {
     }
 }
 
-/// Its row would grow with each.
+/// Without the limit, the task's record would grow with every state change.
 #[test]
 fn state_changes_are_limited_but_terminal_update_is_logged() {
     let (mut harness, _) = launch_tasks(&["t1"]);
@@ -151,13 +151,14 @@ fn state_changes_are_limited_but_terminal_update_is_logged() {
             &mut harness,
             &format!("update a1 m1-0000/t1 {state} uuid={uuid}"),
         );
-        // To the framework, or back to the agent, which would send it again.
+        // Either forwarded to the framework, or acknowledged to the agent, which would otherwise
+        // retry.
         assert_eq!(output.messages.len(), 1, "{state}, {uuid}");
         !output.operations.is_empty()
     };
     let states = ["TASK_STARTING", "TASK_RUNNING"].into_iter().cycle();
     for (number, state) in states.take(100).enumerate() {
-        // The same state again takes the place of the last one.
+        // A repeated state replaces the last status, so it is still logged.
         assert_eq!(is_logged(state), number < 32 || state == "TASK_RUNNING");
     }
     assert!(is_logged("TASK_FINISHED"));

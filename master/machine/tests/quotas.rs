@@ -1,4 +1,4 @@
-//! Quotas of many roles in one request.
+//! Tests UPDATE_QUOTA requests that cover many roles.
 
 mod support;
 
@@ -14,7 +14,7 @@ fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
     harness.step(input)
 }
 
-/// Limits of cpus, not forced: the answer.
+/// Sets CPU limits without `force` and returns the response.
 fn set_cpu_limits<'a>(
     harness: &mut MasterHarness,
     limits: impl IntoIterator<Item = (&'a str, f64)>,
@@ -45,7 +45,7 @@ fn set_cpu_limits<'a>(
     responses.next().expect("the request gets a response")
 }
 
-/// One task of a cpu each in `a` and in `a/b`.
+/// Returns a cluster with a one-CPU task in each of the roles `a` and `a/b`.
 fn cluster_with_tasks() -> MasterHarness {
     let mut harness = MasterHarness::new();
     let _ = harness.start_term();
@@ -89,7 +89,8 @@ fn consumption_counts_toward_ancestor_roles() {
 fn setting_thousands_of_quotas_is_not_quadratic() {
     let mut harness = cluster_with_tasks();
     let roles: Vec<String> = (0..20_000).map(|it| format!("r{it}")).collect();
-    // Work that grows with their square would take minutes, here and when a leader is born.
+    // Work that is quadratic in the number of roles would take minutes, both here and during a new
+    // leader's recovery.
     let limits = roles.iter().map(|it| (it.as_str(), 1.0));
     assert_eq!(set_cpu_limits(&mut harness, limits).0, ResponseStatus::Ok);
     let _ = harness.start_term();

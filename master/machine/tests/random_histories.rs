@@ -1,5 +1,6 @@
-//! Random histories, garbage included: no panic, every invariant after every step, every
-//! accepted task answered, and the same outputs when repeated.
+//! Randomized test of command histories, including invalid input. Checks that nothing panics, all
+//! invariants hold after every step, every accepted task is launched or gets a status update, and a
+//! replay produces the same outputs.
 
 mod support;
 
@@ -56,7 +57,7 @@ fn random_histories_preserve_invariants() {
                 history.execute(&command);
             }
         }
-        // What a framework frees that is behind with its updates waits for more.
+        // Resources freed by a lagging framework are offered again only after a batching delay.
         commands.push("tick 20ms".to_owned());
         history.execute("tick 20ms");
         let unoffered = history.unoffered_resources();
@@ -75,14 +76,14 @@ fn random_histories_preserve_invariants() {
         );
         launched += history.launched;
     }
-    // Or the test would test refusals alone.
+    // Otherwise the test would only exercise rejections.
     assert!(
         launched > HISTORIES as usize * 3,
         "only {launched} launches"
     );
 }
 
-/// So that something can happen at all.
+/// Commands that set up agents and frameworks, so that the random ones have an effect.
 const SETUP_COMMANDS: &[&str] = &[
     "pongs a0",
     "pongs a1",
@@ -94,7 +95,8 @@ const SETUP_COMMANDS: &[&str] = &[
     "tick 2ms",
 ];
 
-/// Somebody who takes whatever there is.
+/// Commands that clear the whitelist and the quota, and subscribe a framework that can be offered
+/// whatever is free.
 const FINAL_COMMANDS: &[&str] = &[
     "whitelist",
     "operator quota a",
@@ -102,7 +104,7 @@ const FINAL_COMMANDS: &[&str] = &[
     "tick 2ms",
 ];
 
-/// Nothing that keeps offers away from whoever came last.
+/// Returns whether the command cannot keep offers away from the last framework to subscribe.
 fn cannot_block_offers(command: &str) -> bool {
     match command.split(' ').next().unwrap_or_default() {
         "accept" => command.contains(" refuse=0 "),
@@ -117,9 +119,9 @@ struct RandomHistory {
     harness: MasterHarness,
     trace: String,
     launched: usize,
-    // Framework and stream of each scheduler's connection, as last subscribed.
+    // Framework ID by scheduler connection, as of its last subscription.
     schedulers: BTreeMap<String, String>,
-    // Agent of each link, as last registered.
+    // Agent ID by agent link, as of its last registration.
     agents: BTreeMap<String, String>,
     tasks: u64,
 }
@@ -127,7 +129,8 @@ struct RandomHistory {
 impl RandomHistory {
     fn new(seed: u64) -> RandomHistory {
         let mut harness = MasterHarness::new();
-        // Frameworks have few tasks here.
+        // Frameworks have few tasks here; a budget of 1 still spreads their removal over several
+        // steps.
         harness.config.task_removals_per_step = 1;
         harness.seed = seed;
         let output = harness.start_term();
@@ -178,7 +181,7 @@ impl RandomHistory {
         }
     }
 
-    /// Every task of an accepted call was launched or its framework was told otherwise.
+    /// Asserts that every task of an accepted call was launched or got a status update.
     fn assert_tasks_launched_or_rejected(&mut self, line: &str, output: &MasterOutput) {
         let accepted = output
             .messages
@@ -220,7 +223,7 @@ impl RandomHistory {
         }
     }
 
-    /// What attached agents have and nobody uses or is offered.
+    /// Returns the resources of attached agents that are neither used nor offered.
     fn unoffered_resources(&self) -> Vec<String> {
         let mut unoffered = Vec::new();
         for (_, agent_id) in &self.harness.volatile.agents {
@@ -296,7 +299,7 @@ impl RandomHistory {
         self.harness.connection_name(connection)
     }
 
-    // ------------------------------------------------------------ the next command
+    // ------------------------------------------------------------ command generation
 
     fn next_command(&mut self, random: &mut TestRng) -> String {
         match random.below(100) {
@@ -394,7 +397,7 @@ impl RandomHistory {
                 random.below(2),
                 random.below(9)
             );
-            // The machine it was on, mostly.
+            // Usually re-register from the same host.
             if random.below(8) > 0
                 && let Some(record) = self.harness.replica.agent(&id.as_str().into())
                 && let Some((_, port)) = record.address.rsplit_once(':')
@@ -445,7 +448,8 @@ impl RandomHistory {
         text
     }
 
-    /// A call of a scheduler that is subscribed, or of nobody.
+    /// Returns a call from a subscribed scheduler, or from an unsubscribed connection if there is
+    /// none.
     fn scheduler_command(&self, random: &mut TestRng, kind: &str, rest: &str) -> String {
         let all: Vec<_> = self.schedulers.iter().collect();
         if all.is_empty() {
@@ -468,7 +472,7 @@ impl RandomHistory {
 
     fn accept(&mut self, random: &mut TestRng) -> String {
         let outstanding: Vec<_> = self.harness.offers.values().collect();
-        // Mostly one's own offer; now and then whatever.
+        // Usually one of the framework's own offers, occasionally an arbitrary one.
         let (offers, agent, framework) = if outstanding.is_empty() || random.below(8) == 0 {
             let offers = self.offer_ids(random);
             let agent = offers.trim_start_matches('@').to_owned();

@@ -1,5 +1,5 @@
-//! Reconciliation of more tasks than a reader takes at once: every task is answered, in slices,
-//! and nothing is sent ahead of the reader.
+//! Tests reconciliation of more tasks than fit in one batch: every task gets a reply, and no batch
+//! is sent before the client has read the previous one.
 
 mod support;
 
@@ -8,10 +8,11 @@ use support::{MasterHarness, command};
 use tepui_master_machine::output::{Destination, MasterOutput, MessageBody};
 use tepui_model::event::Event;
 
-/// Answers that a step may send at once.
+/// Maximum number of replies per step.
 const BATCH_SIZE: usize = 512;
 
-/// A machine with an agent and a framework that subscribed as `c1` and runs `tasks` tasks.
+/// Returns a cluster with one agent and a framework that is subscribed as `c1` and runs `tasks`
+/// tasks.
 fn cluster_with_tasks(tasks: usize) -> MasterHarness {
     let mut harness = MasterHarness::new();
     drop(harness.start_term());
@@ -52,7 +53,8 @@ fn step_ignoring_output(harness: &mut MasterHarness, line: &str) {
     drop(step(harness, line));
 }
 
-/// Task ids that are answered for and whether a turn is waited for.
+/// Returns the IDs of the reported tasks, and whether the master now waits for the client to read
+/// them.
 fn replies(output: &MasterOutput) -> (Vec<String>, bool) {
     let mut task_ids = Vec::new();
     let mut awaits_reader = false;
@@ -82,7 +84,7 @@ fn replies(output: &MasterOutput) -> (Vec<String>, bool) {
     (task_ids, awaits_reader)
 }
 
-/// Reads on until nothing more comes; how often each task was answered.
+/// Reads all batches and returns the number of replies per task.
 fn read_all(harness: &mut MasterHarness, first: &MasterOutput) -> BTreeMap<String, usize> {
     let mut count = BTreeMap::new();
     let (mut task_ids, mut awaits_reader) = replies(first);
@@ -102,7 +104,7 @@ fn implicit_reconciliation_applies_backpressure() {
     let mut harness = cluster_with_tasks(2000);
     let first = step(&mut harness, "reconcile c1");
     assert_eq!(replies(&first).0.len(), BATCH_SIZE);
-    // Nobody reads: nothing more is sent, whatever is asked.
+    // The client has not read the first batch, so a new request sends nothing.
     let (more, awaits_reader) = replies(&step(&mut harness, "reconcile c1 t00001 t00002"));
     assert!(more.is_empty() && !awaits_reader);
     let count = read_all(&mut harness, &first);
@@ -137,7 +139,7 @@ fn resubscription_drops_pending_reconciliation() {
     step_ignoring_output(&mut harness, "reconcile c1");
     step_ignoring_output(&mut harness, "disconnect c1");
     step_ignoring_output(&mut harness, "subscribe c2 id=m1-0000 failover=60");
-    // The turn of the old stream comes late.
+    // The old stream reports late that it has read its batch.
     let (task_ids, awaits_reader) = replies(&step(&mut harness, "turn c1"));
     assert!(task_ids.is_empty() && !awaits_reader);
     let (task_ids, awaits_reader) = replies(&step(&mut harness, "turn c2"));

@@ -1,5 +1,6 @@
-//! Scenario files: commands in, the whole trace out. `UPDATE=1` writes what came out
-//! into the files; read the difference before committing it.
+//! Golden-file tests: runs the commands in each scenario file and compares the full trace with the
+//! file. `UPDATE=1` rewrites the files with the actual output; review the diff before committing
+//! it.
 
 mod support;
 
@@ -46,7 +47,7 @@ fn scenarios() {
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
-/// Repeats the commands of a file, and puts what came of each below it.
+/// Runs the commands of a scenario and returns its text with each command's trace below it.
 fn run_scenario(name: &str, text: &str) -> String {
     let mut harness = MasterHarness::new();
     let mut out = String::new();
@@ -76,7 +77,8 @@ fn execute(harness: &mut MasterHarness, text: &str) -> String {
             let output = harness.start_term();
             trace::format_output(harness, &output)
         }
-        // As after a panic: a new machine with the connections and offers of the old one.
+        // Simulates panic recovery: a new state machine takes over the old one's connections and
+        // offers.
         "rebirth" => {
             let outputs = harness.recover_from_panic();
             outputs
@@ -84,7 +86,7 @@ fn execute(harness: &mut MasterHarness, text: &str) -> String {
                 .map(|output| trace::format_output(harness, output))
                 .collect()
         }
-        // From now on these agents answer pings.
+        // Makes the named agents answer all further pings.
         "pongs" => {
             for index in 1.. {
                 let Some(name) = words.optional_arg(index) else {
@@ -95,7 +97,7 @@ fn execute(harness: &mut MasterHarness, text: &str) -> String {
             }
             String::new()
         }
-        // `quiet`: without heartbeats, pings and entries for the sake of their stamp.
+        // `quiet` hides heartbeats, pings, and empty entries that only advance cluster time.
         "tick" => {
             let quiet = words.optional_arg(2) == Some("quiet");
             let start = harness.now;

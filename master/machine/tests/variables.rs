@@ -1,5 +1,5 @@
-//! The state service against a simple model: random writes, repeated writes, leases, watches,
-//! and changes of leader.
+//! Tests the state service against a simple model, with random writes, retries, leases, watches and
+//! leader changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tepui_state::{ClusterState, MAX_RECENT_WRITES, variable_bytes};
 
 const QUOTA: u64 = 1600;
 
-/// A machine over a replica, as the shell runs it.
+/// A state machine and a replica, driven as the I/O shell would.
 struct TestMaster {
     machine: Machine,
     replica: ClusterState,
@@ -30,7 +30,7 @@ struct TestMaster {
     requests: u64,
 }
 
-/// One has more than the others.
+/// Returns the quotas; two owners get more than the default.
 fn quota() -> StateQuota {
     StateQuota {
         default_bytes: QUOTA,
@@ -78,7 +78,7 @@ impl TestMaster {
         self.replica.check_invariants();
     }
 
-    /// Another master leads. Its clock has nothing to do with that of the one before.
+    /// Fails over to a new leader whose clock is unrelated to the previous one's.
     fn change_leader(&mut self) {
         self.term += 1;
         self.now = Instant(self.now.0 / 2 + 5);
@@ -93,7 +93,7 @@ impl TestMaster {
         output
     }
 
-    /// The answer, and everything that was sent.
+    /// Sends a request and returns the response and the step's output.
     fn request(&mut self, owner: &str, request: StateRequest) -> (StateResponse, MasterOutput) {
         self.requests += 1;
         let reply = RequestId(self.requests);
@@ -104,7 +104,8 @@ impl TestMaster {
         }));
         let mut responses = output.messages.iter().filter_map(|it| match &it.message {
             MessageBody::State(response) if it.to == Destination::Reply(reply) => {
-                // What is not in the log can be out of date.
+                // A response that is not backed by a log entry could be stale, so it needs a
+                // leadership confirmation.
                 let durable = matches!(**response, StateResponse::Written { .. });
                 assert!(
                     it.condition == SendCondition::LeadershipConfirmed || durable,
@@ -140,12 +141,12 @@ struct ModelVariable {
     lease: u64,
 }
 
-/// What the service promises, in the simplest form.
+/// Reference model of one owner's data.
 #[derive(Clone, Debug, Default)]
 struct ModelAccount {
     revision: u64,
     variables: BTreeMap<String, ModelVariable>,
-    /// Time to live and deadline.
+    /// TTL and deadline, by lease ID.
     leases: BTreeMap<u64, (Duration, Instant)>,
     written: BTreeMap<Bytes, u64>,
 }
@@ -164,7 +165,7 @@ impl ModelAccount {
     }
 }
 
-/// A watch and what its reader knows.
+/// A watch and the state that its client has received.
 struct ModelWatch {
     owner: &'static str,
     prefix: &'static str,
@@ -239,14 +240,16 @@ fn to_model_entry(it: &Arc<tepui_model::log::Variable>) -> (String, ModelVariabl
     (it.name.clone(), variable)
 }
 
-/// One history: every answer is that of the model, every watch sees what there is.
+/// Runs one random history, asserting that every response and every watch matches the model.
+/// Returns the coverage counters.
 fn run_history(seed: u64) -> [usize; 6] {
     let mut random = TestRng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let mut master = TestMaster::new();
     let mut model: BTreeMap<&str, ModelAccount> = BTreeMap::new();
     let mut watches: BTreeMap<u64, ModelWatch> = BTreeMap::new();
     let mut sent: Vec<(&str, StateRequest)> = Vec::new();
-    // Writes done, conflicts, refusals, expired leases, repeated writes, changes of leader.
+    // Counts of successful writes, conflicts, rejections, expired leases, retried writes and leader
+    // changes.
     let mut coverage = [0; 6];
     for step in 0..300_u64 {
         let owner = OWNERS[random.below(2) as usize];
@@ -262,7 +265,7 @@ fn run_history(seed: u64) -> [usize; 6] {
         };
         let request = match random.below(20) {
             0..=9 => {
-                // Of one variable, or of several in a row.
+                // A commit of one variable, or of several consecutive ones.
                 let first = random.below(4) as usize;
                 let count = 1 + random.below(3) as usize;
                 let names = || NAMES.iter().cycle().skip(first).copied();
@@ -305,7 +308,7 @@ fn run_history(seed: u64) -> [usize; 6] {
                 idempotency_key,
             },
             13 | 14 if !sent.is_empty() => {
-                // An answer was lost.
+                // Retry a request as if its response had been lost.
                 let (retry_owner, mut retry) =
                     sent[random.below(sent.len() as u64) as usize].clone();
                 if let Some(idempotency_key) = mark_of(&mut retry) {
@@ -335,7 +338,7 @@ fn run_history(seed: u64) -> [usize; 6] {
                 continue;
             }
             15 | 16 => {
-                // Time goes on, and leases run out.
+                // Advance the clock, so that leases expire.
                 master.now = master.now + Duration::from_secs(random.below(6));
                 let output = master.step(MasterInput::Tick);
                 for account in model.values_mut() {
@@ -424,7 +427,7 @@ fn mark_of(request: &mut StateRequest) -> Option<&mut IdempotencyKey> {
     }
 }
 
-/// Asks the machine and the model, and compares the answers.
+/// Applies a request to the state machine and the model, and compares the results.
 fn execute_and_compare(
     master: &mut TestMaster,
     account: &mut ModelAccount,
@@ -598,11 +601,11 @@ fn responses_and_watches_match_the_model() {
             *sum += more;
         }
     }
-    // Or the test would not test what it is for.
+    // Every case must have been exercised.
     assert!(coverage.iter().all(|it| *it > 10), "{coverage:?}");
 }
 
-/// On the condition that the variable has this version.
+/// Builds a write that is conditional on the variable's version, if one is given.
 fn set_request(name: &str, version: Option<u64>, idempotency_key: IdempotencyKey) -> StateRequest {
     let condition = |version| VersionCondition {
         name: name.into(),
@@ -645,7 +648,7 @@ fn retried_write_is_idempotent_after_later_writes() {
         StateResponse::Written { revision: 1 }
     ));
     assert_eq!(master.get("p", "a").map(|it| it.0), Some(2));
-    // Another principal has neither the variable nor the write.
+    // Another principal does not see the variable.
     assert_eq!(master.get("", "a"), None);
 }
 
@@ -667,7 +670,8 @@ fn retry_of_a_forgotten_write_is_rejected() {
         "{response:?}"
     );
     assert!(output.operations.is_empty());
-    // One that was sent after everything which is forgotten cannot have been done.
+    // A write first sent after the last forgotten revision cannot have been applied, so it is
+    // applied now.
     let (response, _) = master.request("", set_request("a", None, repeated(1)));
     assert!(
         matches!(response, StateResponse::Written { .. }),

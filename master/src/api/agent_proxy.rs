@@ -1,7 +1,9 @@
-//! `/tepui/v1/agents/ID/PATH`: what an agent has at PATH, for those who cannot reach it.
+//! `/tepui/v1/agents/ID/PATH`: proxies a GET request for PATH to an agent, for clients that cannot
+//! reach the agent directly.
 //!
-//! The agent answers as it would at its own port, to whom the master names. Its rules may be
-//! other than those here, so both must permit it: a sandbox belongs to who its task runs as.
+//! The agent responds as it would on its own port to the principal that the master names. Its ACLs
+//! may differ from the master's, so both must permit the request. A sandbox is authorized by the
+//! user that its task runs as.
 
 use crate::{
     api::context::AppContext,
@@ -25,10 +27,10 @@ use tepui_server::{
     routing::{RoutedRequest, query_param},
 };
 
-/// What of a request the agent gets to see.
+/// The request headers that are forwarded to the agent.
 const FORWARDED_REQUEST_HEADERS: [HeaderName; 3] =
     [header::ACCEPT, header::ACCEPT_ENCODING, header::RANGE];
-/// What of its answer the reader does; all that begin with `tepui-` besides.
+/// The response headers that are returned to the client, in addition to all `tepui-*` headers.
 const FORWARDED_RESPONSE_HEADERS: [HeaderName; 6] = [
     header::CONTENT_TYPE,
     header::CONTENT_LENGTH,
@@ -38,14 +40,15 @@ const FORWARDED_RESPONSE_HEADERS: [HeaderName; 6] = [
     header::CACHE_CONTROL,
 ];
 
-/// Types of which a browser runs nothing.
+/// Content types that browsers never execute.
 const SAFE_CONTENT_TYPES: [&str; 3] =
     ["application/json", "application/octet-stream", "text/plain"];
 
-/// Names the agent whose answer this is, and not its master's: a 404 may be either's.
+/// Names the agent that produced the response, so that clients can tell an agent's 404 from the
+/// master's.
 const AGENT_HEADER: HeaderName = HeaderName::from_static("tepui-agent");
 
-/// What a path of an agent shows.
+/// The kind of data that an agent endpoint exposes, which determines how it is authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AgentEndpointKind {
     File,
@@ -53,11 +56,11 @@ enum AgentEndpointKind {
     Containers,
     Flags,
     Metrics,
-    /// Frameworks, tasks and executors of everybody.
+    /// The frameworks, tasks and executors of all users.
     State,
 }
 
-/// What can be read so: nothing else is passed on.
+/// The allowlist of agent endpoints that are proxied.
 const PROXIED_ENDPOINTS: [(&str, AgentEndpointKind); 12] = [
     ("containers", AgentEndpointKind::Containers),
     ("files/browse", AgentEndpointKind::File),
@@ -73,7 +76,7 @@ const PROXIED_ENDPOINTS: [(&str, AgentEndpointKind); 12] = [
     ("tepui/v1/runs", AgentEndpointKind::Output),
 ];
 
-/// Passes a read on to an agent.
+/// Proxies a GET request to an agent.
 pub(crate) async fn handle_proxy(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -94,7 +97,7 @@ pub(crate) async fn handle_proxy(
     };
     let query = parts.uri.query();
     authorize_read(&app, &client, path, *kind, query).await?;
-    // Reading may need no account here, and one there.
+    // The agent may require authentication for reads even if the master does not.
     let authenticator = app.settings.authenticator.current();
     let authenticate_for_write =
         || accounts::authenticate(&authenticator, Realm::ReadWrite, &parts.headers);
@@ -146,8 +149,8 @@ pub(crate) async fn handle_proxy(
     Ok(response)
 }
 
-/// Has a browser save what it might run otherwise: here it would do so in the master's name, and the content
-/// may be a task's.
+/// Makes the browser download content that it might otherwise execute. A task may control the
+/// content, and it would run with the master's origin (XSS).
 fn force_download_if_unsafe(headers: &mut HeaderMap) {
     let content_type = headers.get(header::CONTENT_TYPE);
     let content_type = content_type
@@ -164,7 +167,7 @@ fn force_download_if_unsafe(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether somebody may read that of an agent.
+/// Checks the master's ACLs for a read of an agent endpoint.
 async fn authorize_read(
     app: &AppContext,
     client: &ClientIdentity,
@@ -184,7 +187,7 @@ async fn authorize_read(
         |action, object: Option<&str>| authorize(app, client, action, object).map_err(reject);
     let authorize_every_object = |action| authorize_all(app, client, action).map_err(reject);
     let (action, object) = match kind {
-        // What the rules here hide an agent without rules would show.
+        // An agent without ACLs would return everything, including what the master's ACLs hide.
         AgentEndpointKind::State => {
             authorize_every_object(Action::ViewFrameworks)?;
             authorize_every_object(Action::ViewExecutors)?;
@@ -200,7 +203,8 @@ async fn authorize_read(
                 let user = sandbox_user(&view, &framework, &task);
                 let record = view.state().framework(&FrameworkId::from(&*framework));
                 if let (None, Some(record)) = (&user, record) {
-                    // Whose it was is not known any more. What is forbidden to see of the framework's user stays so.
+                    // The sandbox's user is unknown. A client that is denied the framework user's
+                    // sandboxes is denied this one, too.
                     let framework_user = user_of_framework(record);
                     authorize_object(
                         Action::AccessSandboxes,
@@ -217,8 +221,8 @@ async fn authorize_read(
     authorize_object(action, object.as_deref())
 }
 
-/// Whose a file is: framework and executor, where a task without one is its own; nothing for what is the
-/// agent's.
+/// Returns the framework and executor IDs of the sandbox that a request reads. A task without an
+/// executor uses its task ID. Returns `None` for the agent's own files.
 fn sandbox_owner(kind: AgentEndpointKind, query: Option<&str>) -> Option<(String, String)> {
     if kind == AgentEndpointKind::Output {
         return Some((
@@ -236,7 +240,7 @@ fn sandbox_owner(kind: AgentEndpointKind, query: Option<&str>) -> Option<(String
     })
 }
 
-/// As whom a task runs, or ran; nobody for one that is not known.
+/// Returns the user that a task or executor runs or ran as, or `None` if it is unknown.
 fn sandbox_user(view: &View, framework: &str, task: &str) -> Option<String> {
     let id = FrameworkId::from(framework);
     let state = view.state();
@@ -245,7 +249,7 @@ fn sandbox_user(view: &View, framework: &str, task: &str) -> Option<String> {
     let record = tasks.find(|it| it.task_id.as_str() == task || it.executor_id() == task)?;
     let info = record.info_payload();
     let explicit_user = match !record.executor_id().is_empty() && !has_executor_info(info) {
-        // Of a group the executor alone says it, whose sandbox it is.
+        // In a task group, the sandbox belongs to the executor, so only the executor's user counts.
         true => {
             let executor = state.executor(&id, &record.agent_id, &record.executor_id().into());
             let executor = executor.filter(|it| it.container_id == record.container_id())?;

@@ -1,5 +1,5 @@
-//! What somebody should look at beyond what the tables have: masters that are away or behind, and agents that
-//! lose their links again and again, which only history knows.
+//! Alerts that cannot be derived from the listing tables: disconnected or lagging masters, and
+//! flapping agents, which only the event history reveals.
 
 use super::context::AppContext;
 use crate::{
@@ -9,14 +9,15 @@ use crate::{
 use std::{collections::BTreeMap, sync::PoisonError};
 use tepui_server::system;
 
-/// How far back lost links are of interest, in seconds.
+/// Agent disconnections within this many seconds count toward an alert.
 const FLAPPING_WINDOW_SECS: f64 = 600.0;
-/// Links lost within that time that are no accident.
+/// Number of disconnections within the window that raises an alert.
 const FLAPPING_THRESHOLD: usize = 3;
-/// Entries of the log by which a master may be behind for a moment: some seconds of a busy cluster.
+/// Replication lag at which a follower raises an alert. A busy cluster appends this many log
+/// entries in a few seconds.
 const LAG_THRESHOLD_ENTRIES: u64 = 5000;
 
-/// All of it, as this master knows it.
+/// Returns the alerts about leadership, followers and flapping agents, as this master sees them.
 pub(super) fn collect_alerts(app: &AppContext) -> Vec<Alert> {
     let mut alerts = follower_alerts(&app.peers);
     if app.leadership.borrow().leader.is_none() {
@@ -38,7 +39,8 @@ fn master_alert(level: AlertLevel, message: String) -> Alert {
     }
 }
 
-/// Masters that would not be of help now. Known to the leader alone.
+/// Returns an alert for each disconnected or lagging follower. Empty unless this master is the
+/// leader.
 fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
     let Some(membership) = peers.local_member.get() else {
         return Vec::new();
@@ -70,10 +72,10 @@ fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
     alerts.collect()
 }
 
-/// Agents that lost their link several times a short while ago.
+/// Returns an alert for each agent that recently disconnected several times.
 fn flapping_agent_alerts(app: &AppContext) -> Vec<Alert> {
     let mut disconnects: BTreeMap<String, (String, usize, f64)> = BTreeMap::new();
-    // The newest first.
+    // Events come newest first, so each entry ends up with the time of the earliest one.
     for event in app
         .history
         .recent_since(system::now() - FLAPPING_WINDOW_SECS)

@@ -1,4 +1,5 @@
-//! What requests are called in the audit log: names and ids, never what could be secret.
+//! Descriptions of requests for the audit log. They contain only names and IDs, never values that
+//! could be secret.
 
 use tepui_master_machine::{
     input::{OperatorRequest, SchedulerCall},
@@ -15,7 +16,7 @@ fn join_machine_names(machines: &[MachineId]) -> String {
     join_names(names.map(|it| it.hostname.as_ref().or(it.ip.as_ref()).map_or("", |it| it)))
 }
 
-/// An operator's write.
+/// Describes a write request from an operator.
 pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
     match request {
         OperatorRequest::RaiseClusterVersion { version } => format!("UPGRADE to {version}"),
@@ -72,8 +73,9 @@ pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
     }
 }
 
-/// A framework's call, when it changes what the framework is: of what it does with its offers and
-/// tasks only refusals are noted. A subscription is noted with its outcome.
+/// Describes a scheduler call that changes the framework itself. Returns `None` for calls on offers
+/// and tasks, which are audited only when rejected, and for SUBSCRIBE, which is audited separately
+/// with its outcome.
 pub(crate) fn describe_scheduler_call(call: &SchedulerCall) -> Option<String> {
     let action = match &call.call {
         Call::Teardown => "TEARDOWN",

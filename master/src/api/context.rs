@@ -1,10 +1,10 @@
-//! What every handler shares, and the checks that come before any of them: who asks, and
-//! whether this master is the one to answer.
+//! The state shared by all handlers, and the checks that precede them: authentication and
+//! leadership.
 //!
-//! A master that does not lead sends clients to the one that does (307 with a Location as
-//! Mesos has it, UNAVAILABLE with `tepui-leader` over gRPC), or answers 503 when it knows of
-//! none. A client that would rather wait for the next leader than ask again and again says so
-//! with `tepui-wait`, and one that has found the leader dead with `tepui-not`.
+//! A follower redirects clients to the leader: with a 307 and a `Location` header as in Mesos, or
+//! with UNAVAILABLE and `tepui-leader` over gRPC. It returns 503 if it knows no leader. A client
+//! can send `tepui-wait` to wait for the next leader instead of polling, and `tepui-not` to name a
+//! leader that it found unreachable.
 
 use crate::{
     api::{
@@ -65,18 +65,19 @@ use tepui_server::{
 };
 use tokio::sync::watch;
 
-/// Seconds for which a client would wait for a leader.
+/// Request header: the number of seconds that the client will wait for a leader.
 pub(crate) const WAIT_HEADER: &str = "tepui-wait";
-/// `host:port` of a leader that the client could not reach.
+/// Request header: the `host:port` of a leader that the client could not reach.
 pub(crate) const DEAD_LEADER_HEADER: &str = "tepui-not";
-/// Every master, in the answer to a subscription: `host:port`, separated by commas.
+/// Header of the response to a subscription: the `host:port` of every master, separated by commas.
 pub(crate) const MASTERS_HEADER: &str = "tepui-masters";
-/// Nobody waits longer, so that a partitioned master does not collect clients.
+/// Upper limit for `tepui-wait`, so that waiting clients do not pile up on a partitioned master.
 const MAX_LEADER_WAIT: Duration = Duration::from_secs(30);
-/// Asks for what this master has when it does not lead; also in the answer.
+/// In a request, allows a follower to respond from its local state. In a response, marks such a
+/// stale read.
 pub(crate) const STALE_HEADER: &str = "tepui-stale";
 
-/// Parts of the master that its handlers share.
+/// The components of the master that all handlers share.
 #[derive(Debug)]
 pub(crate) struct AppContext {
     pub(crate) settings: MasterSettings,
@@ -84,44 +85,45 @@ pub(crate) struct AppContext {
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) view: ViewHandle,
     pub(crate) shared: Arc<MachineThreadShared>,
-    /// Who leads.
+    /// The current leader.
     pub(crate) leadership: watch::Receiver<LeadershipStatus>,
-    /// The log, and the state as far as it is committed here.
+    /// The Raft log and the locally committed state. Set once the store is open.
     pub(crate) replica: OnceLock<ReplicaHandle>,
     /// The other masters.
     pub(crate) peers: Arc<PeerContext>,
-    /// What stale reads are answered from.
+    /// The cached views that serve stale reads.
     pub(crate) stale_views: StaleReadCache<View>,
-    /// What lists are answered from.
+    /// The cached tables that serve list requests.
     pub(crate) tables_cache: Arc<TablesCache>,
-    /// What was measured for a day.
+    /// The cluster metrics of the last 24 hours.
     pub(crate) series: Arc<ClusterTimeSeries>,
-    /// The way to agents for their readers.
+    /// Relays proxied reads over the agent links.
     pub(crate) agent_relay: Arc<AgentRelay>,
-    /// What happened.
+    /// The event history.
     pub(crate) history: Arc<EventHistory>,
     pub(crate) sessions: Arc<SchedulerSessions>,
-    /// Of browsers that have logged in.
+    /// The session cookies of logged-in browsers.
     pub(crate) cookies: SessionCookies,
-    /// The way to the leader for requests that are passed on.
+    /// The connection on which requests are forwarded to the leader.
     pub(crate) forwarder: LeaderForwarder,
-    /// Of those who ask for variables.
+    /// The per-principal state of the state service's clients.
     pub(crate) state_service_accounts: PrincipalQueues,
-    /// Of frameworks with very many roles.
+    /// Rate limit for frameworks with very many roles.
     pub(crate) role_rate_limiter: RoleRateLimiter,
     pub(crate) files: AttachedFiles,
     pub(crate) stop: ShutdownSignal,
-    /// Seconds since the epoch.
+    /// When the master started, in seconds since the epoch.
     pub(crate) start_time: f64,
-    /// Subscriptions of operators that are open.
+    /// Number of open operator event streams.
     pub(crate) subscribers: AtomicUsize,
 }
 
-/// What [`lost`] says.
+/// The message of [`leadership_lost`].
 const LEADERSHIP_LOST_MESSAGE: &str =
     "this master lost leadership before the request completed; its outcome is unknown";
 
-/// The leadership ended while the request waited: whether it took effect is not known.
+/// Returns the error for a request that was pending when leadership was lost. The request may or
+/// may not have taken effect.
 pub(crate) fn leadership_lost() -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, LEADERSHIP_LOST_MESSAGE)
 }
@@ -159,7 +161,7 @@ fn realm_name(realm: Realm) -> &'static str {
 }
 
 impl AppContext {
-    /// Who asks, for the doors that are not HTTP; the error is a text.
+    /// Authenticates a gRPC request. The error is the reason, rather than an HTTP response.
     pub(crate) fn authenticate(
         &self,
         realm: Realm,
@@ -174,16 +176,16 @@ impl AppContext {
             .is_principal_blocked(principal.map(Principal::as_str))
     }
 
-    /// `host:port` of the master that leads, if any is known.
+    /// Returns the leader's `host:port`, if one is known.
     pub(crate) fn leader(&self) -> Option<String> {
         let leadership = self.leadership.borrow();
-        // Between its election and its machine's birth it serves nobody.
+        // A newly elected leader serves no requests until its state machine has recovered.
         let is_recovering = leadership.is_leader && !self.shared.is_leading();
         leadership.leader.clone().filter(|_| !is_recovering)
     }
 
-    /// Where to send a request that only a leader can answer; nothing when this is it. Waits
-    /// for a leader when the client asks for that.
+    /// Succeeds if this master is the leader. Otherwise returns a redirect to the leader, or 503 if
+    /// none is known. Honors `tepui-wait`.
     pub(crate) async fn redirect_if_follower(&self, parts: &Parts) -> Result<(), HttpRejection> {
         match self.locate_leader(&parts.headers).await {
             LeaderLocation::Local => Ok(()),
@@ -195,7 +197,7 @@ impl AppContext {
         }
     }
 
-    /// Who answers a request that only a leader can answer.
+    /// Returns where the leader is. If none is known, waits for one as long as `tepui-wait` allows.
     pub(crate) async fn locate_leader(&self, headers: &HeaderMap) -> LeaderLocation {
         let location = self.current_leader_location(headers);
         let wait = headers
@@ -241,15 +243,15 @@ impl AppContext {
         }
     }
 
-    /// Every master that is known, as a header tells clients.
+    /// Returns the value of the `tepui-masters` header, which lists all known masters.
     pub(crate) fn masters_header(&self) -> Option<HeaderValue> {
         let masters = self.leadership.borrow().masters.join(",");
         HeaderValue::from_str(&masters).ok()
     }
 
-    /// What a read at this master sees, whoever leads, when the client asks for that with
-    /// `stale=true` in the query or a header `tepui-stale: true`: committed a moment ago, and
-    /// without what is volatile (offers, connections).
+    /// Returns a view of the locally committed state if this master is not the leader and the
+    /// client asked for a stale read, with `stale=true` in the query or a `tepui-stale: true`
+    /// header. The view may lag and has no volatile state (offers, connections).
     pub(crate) async fn stale_view(
         &self,
         uri: &Uri,
@@ -268,7 +270,7 @@ impl AppContext {
         Some((cached, view))
     }
 
-    /// What a client may see of the cluster.
+    /// Returns the current view, filtered to what the client may see.
     pub(crate) async fn authorized_view(
         &self,
         client: &ClientIdentity,
@@ -277,12 +279,12 @@ impl AppContext {
         Ok(AuthorizedView::new(view, self.approver(client)))
     }
 
-    /// What a client may see.
+    /// Returns the ACL filter for a client.
     pub(crate) fn approver(&self, client: &ClientIdentity) -> Approver {
         Approver::new(self.rules(), client.principal.clone())
     }
 
-    /// A snapshot of everything, for what this master needs itself.
+    /// Returns the unfiltered current view, for the master's own use.
     pub(crate) async fn snapshot(&self) -> Result<Arc<View>, ApiError> {
         self.view.snapshot().await.ok_or_else(|| {
             ApiError::new(
@@ -292,7 +294,8 @@ impl AppContext {
         })
     }
 
-    /// Hands a scheduler's call to the machine and waits for its answer.
+    /// Submits a scheduler call to the state machine, after applying the role rate limit, and waits
+    /// for the reply.
     pub(crate) async fn submit_call(
         &self,
         client: &ClientIdentity,
@@ -309,7 +312,8 @@ impl AppContext {
         self.submit_call_in_session(client, &session, call).await
     }
 
-    /// The same on a subscription that is known, when its turn has come. What the framework does with itself is noted.
+    /// Submits a scheduler call that has passed the rate limit, on a known session. Calls that
+    /// change the framework itself are written to the audit log.
     pub(crate) async fn submit_call_in_session(
         &self,
         client: &ClientIdentity,
@@ -332,7 +336,8 @@ impl AppContext {
         call: SchedulerCall,
     ) -> Result<StatusCode, ApiError> {
         if matches!(call.call, Call::Acknowledge { .. }) && session.is_own_call(&call) {
-            // The answer is known, and nothing hangs on it: frameworks send one of these for each state of a task.
+            // Fast path: the reply is already known and nothing depends on it. Frameworks send one
+            // acknowledgement per task state.
             session
                 .input_sender
                 .send(MasterInput::SchedulerCall(call))
@@ -352,22 +357,22 @@ impl AppContext {
             })
         });
         match response.await {
-            // An update that is not acknowledged comes again from the agent, and a framework asks
-            // again when it subscribes: taking it is true, and clients of Mesos, which answers so
-            // before it does anything, take anything else for the end.
+            // Accepting the call is safe: the agent retries an unacknowledged update, and a
+            // framework reconciles again when it resubscribes. Mesos returns 202 before it
+            // processes these calls, so its clients treat any other status as fatal.
             Err(error) if is_retried && is_leadership_lost(&error) => Ok(StatusCode::ACCEPTED),
             response => response,
         }
     }
 
-    /// Hands a request to the machine and waits for its answer.
+    /// Sends an input to the state machine and waits for the reply.
     async fn send_and_wait(
         &self,
         producer: &InputSender<ReplicaEvent>,
         input: impl FnOnce(RequestId) -> MasterInput,
     ) -> Result<StatusCode, ApiError> {
         let (request, reply) = self.dispatcher.register_request();
-        // A client that goes away takes its interest in the answer along.
+        // Unregisters the request if the client disconnects and this future is dropped.
         let _guard = PendingRequestGuard(&self.dispatcher, request);
         producer.send(input(request)).await;
         match reply.await {
@@ -376,7 +381,7 @@ impl AppContext {
         }
     }
 
-    /// An operator's write.
+    /// Submits an operator's write request and records it in the audit log.
     pub(crate) async fn submit_operator_request(
         &self,
         client: &ClientIdentity,
@@ -391,7 +396,7 @@ impl AppContext {
         result
     }
 
-    /// A write that this master makes itself.
+    /// Submits a write request that originates from this master itself.
     pub(crate) async fn submit_internal_request(
         &self,
         request: OperatorRequest,
@@ -420,7 +425,7 @@ impl AppContext {
         .await
     }
 
-    /// Why a framework or a role is offered what it is.
+    /// Asks the state machine to explain the offers that a framework or role receives.
     pub(crate) async fn explain(
         &self,
         client: &ClientIdentity,
@@ -445,7 +450,7 @@ impl AppContext {
         }
     }
 
-    /// Who this master is.
+    /// Returns this master's identity, flags and version, as reported by `/state`.
     pub(crate) fn identity(&self) -> MasterIdentity {
         let log_dir = &self.settings.startup.common.log_dir;
         MasterIdentity {
@@ -462,7 +467,7 @@ impl AppContext {
         }
     }
 
-    /// As SUBSCRIBED has it.
+    /// Returns the `MasterInfo` that SUBSCRIBED events carry.
     pub(crate) fn master_info(&self) -> wire::MasterInfo {
         let term_info = self.shared.status().master_info;
         match term_info.id.is_empty() {
@@ -474,7 +479,8 @@ impl AppContext {
 
 impl Authenticator for AppContext {
     /// # Errors
-    /// 401 with a challenge; 503 for somebody who is held off.
+    /// 401 with a challenge if authentication fails; 503 if the principal is quarantined after
+    /// causing a panic.
     fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, HttpRejection> {
         let principal = self
             .authenticate(realm, headers)
@@ -503,7 +509,7 @@ impl CommonEndpoints for AppContext {
         &self.files
     }
 
-    /// A master shows nothing but its log.
+    /// The only file that a master serves is its log.
     async fn authorize_file(&self, client: &ClientIdentity, _: &str) -> Result<(), Forbidden> {
         authorize(self, client, Action::AccessMesosLogs, None)
     }
@@ -513,25 +519,25 @@ impl CommonEndpoints for AppContext {
     }
 }
 
-/// Who answers.
+/// Where the leader is, from this master's point of view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LeaderLocation {
-    /// This master.
+    /// This master is the leader.
     Local,
-    /// The master at `host:port`.
+    /// The master at this `host:port` is the leader.
     Remote(String),
-    /// Nobody at the moment.
+    /// No leader is currently known.
     Unknown,
 }
 
-/// Marks an answer that may be of the past.
+/// Marks a response as possibly stale.
 pub(crate) fn mark_stale(mut response: Response) -> Response {
     let value = HeaderValue::from_static("true");
     response.headers_mut().insert(STALE_HEADER, value);
     response
 }
 
-/// 503 while nobody leads.
+/// Returns the 503 response for when there is no leader.
 pub(crate) fn no_leader_response() -> Response {
     respond::text(
         StatusCode::SERVICE_UNAVAILABLE,
@@ -539,7 +545,7 @@ pub(crate) fn no_leader_response() -> Response {
     )
 }
 
-/// Forgets a request when its handler ends.
+/// Unregisters a pending request from the dispatcher when dropped.
 pub(crate) struct PendingRequestGuard<'a>(pub(crate) &'a Dispatcher, pub(crate) RequestId);
 
 impl Drop for PendingRequestGuard<'_> {

@@ -1,7 +1,7 @@
-//! EXPLAIN at its doors: GET `/allocator/explain`, and the call of `/api/v1` and of gRPC.
+//! Handlers of EXPLAIN: `GET /allocator/explain`, and the operator call over `/api/v1` and gRPC.
 //!
-//! The answer is one message ([`Explanation`]), whose JSON the first of them gives; errors
-//! name the field as the door's clients know it.
+//! All of them return an [`Explanation`], which the GET endpoint encodes as JSON. Error messages
+//! use the field names of the endpoint that was called.
 
 use crate::api::context::AppContext;
 use axum::response::Response;
@@ -20,7 +20,7 @@ use tepui_server::{
     routing::{self, RoutedRequest},
 };
 
-/// What a door's clients call the fields.
+/// The names of the request fields at one endpoint, for error messages.
 #[derive(Debug)]
 struct ExplainFieldNames {
     framework: &'static str,
@@ -37,7 +37,7 @@ const CALL_FIELD_NAMES: ExplainFieldNames = ExplainFieldNames {
     role: "explain.role",
 };
 
-/// What is asked, checked as far as that needs no state.
+/// An EXPLAIN request that has passed stateless validation.
 #[derive(Debug)]
 struct ExplainQuery {
     framework_id: Option<FrameworkId>,
@@ -85,10 +85,10 @@ impl ExplainQuery {
     }
 }
 
-/// The call.
+/// Handles the EXPLAIN operator call.
 ///
 /// # Errors
-/// 400 naming the field; 404 for a framework that is not active.
+/// 400 naming the invalid field; 404 if the framework is not active.
 pub(crate) async fn handle_call(
     app: &AppContext,
     client: &ClientIdentity,
@@ -99,7 +99,7 @@ pub(crate) async fn handle_call(
     explain_query.execute(app, client, &CALL_FIELD_NAMES).await
 }
 
-/// `/allocator/explain?framework=ID&role=NAME`: at least one of the two.
+/// Handles `GET /allocator/explain?framework=ID&role=NAME`. At least one parameter is required.
 pub(crate) async fn handle_http(
     app: Arc<AppContext>,
     request: RoutedRequest,

@@ -1,17 +1,19 @@
-//! Requests that a master passes on to the one that leads, because who sends them cannot go there: browsers follow no
-//! redirect to another host, and may not know its name.
+//! Forwards requests from a follower to the leader, for clients that cannot follow a redirect. The
+//! web UI cannot follow one to another origin, and the browser may be unable to resolve the
+//! leader's name.
 //!
 //! ```text
-//!  browser ──► follower: lets it in ──(masters' port)──► leader: lets it in, answers
+//!  browser ──► follower: authenticates ──(Raft port)──► leader: authorizes, responds
 //! ```
 //!
-//! They go over connections between masters, on which each end has proved that it belongs to the cluster. There
-//! a follower says whom it has let in, so passwords, cookies and certificates stay where they were shown. Where
-//! masters prove nothing (`--insecure_peers`, loopback) its word counts for nothing: passwords and cookies are passed on,
-//! and a certificate is of no use at the leader.
+//! Requests travel over the mutually authenticated connections between masters. The follower
+//! forwards only the principal that it authenticated, so passwords, cookies and certificates never
+//! leave it. If masters do not authenticate each other (`--insecure_peers`, loopback), the leader
+//! does not trust a forwarded principal. Passwords and cookies are then forwarded instead, and a
+//! client certificate has no effect at the leader.
 //!
-//! While nobody leads, or the leader does not answer, reads are answered from what this master has, marked as stale,
-//! and writes are refused.
+//! While there is no leader, or the leader does not respond, reads are served from local state and
+//! marked as stale, and writes are rejected.
 
 use crate::{
     api::context::{AppContext, LeaderLocation, STALE_HEADER, no_leader_response},
@@ -39,9 +41,9 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
-/// Where the client was, for the log of the leader: `address:port`.
+/// The original client's `address:port`, for the leader's log.
 const CLIENT_ADDRESS_HEADER: HeaderName = HeaderName::from_static("tepui-client");
-/// What a request says of its connection, and not of itself.
+/// Headers that describe the connection rather than the request, and are not forwarded.
 const HOP_BY_HOP_HEADERS: [HeaderName; 9] = [
     header::CONNECTION,
     header::EXPECT,
@@ -54,14 +56,15 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 9] = [
     HeaderName::from_static("keep-alive"),
 ];
 
-/// What programs ask for, which follow redirects, and go on with the leader themselves.
+/// Endpoints that are redirected instead of forwarded. Their clients are programs, which follow
+/// redirects and then talk to the leader directly.
 const REDIRECTED_PATHS: [&str; 4] = [
     "tepui/v1/backup",
     "tepui/v1/kill",
     "tepui/v1/masters",
     "tepui/v1/panic",
 ];
-/// What every master answers for itself, whoever asks.
+/// Endpoints that every master serves locally, for every client.
 const LOCAL_PATHS: [&str; 6] = [
     "",
     "health",
@@ -71,17 +74,20 @@ const LOCAL_PATHS: [&str; 6] = [
     "ui",
 ];
 
-/// Came from another master. Nothing that comes over the clients' port has it.
+/// A request extension that marks a request as forwarded by another master. Requests on the client
+/// port never have it.
 #[derive(Debug, Clone)]
 struct ForwardedMarker;
 
-/// The connection to the leader.
+/// Caches the connection to the leader, keyed by the leader's Raft address.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderForwarder(Mutex<Option<(String, Channel)>>);
 
 impl LeaderForwarder {
+    /// Returns the channel to the current leader, connecting if necessary.
+    ///
     /// # Errors
-    /// The leader is not known, or cannot be reached.
+    /// The leader is unknown or unreachable.
     async fn leader_channel(&self, app: &AppContext) -> anyhow::Result<Channel> {
         let cached = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let leader = app.peers.leader_raft_address();
@@ -101,7 +107,7 @@ impl LeaderForwarder {
     }
 }
 
-/// Whether a request is one for the leader, wherever it comes.
+/// Returns whether a follower should forward this request to the leader.
 fn should_forward(path: &str, parts: &Parts) -> bool {
     let is_forwarded_path =
         path.starts_with("tepui/v1/") && !REDIRECTED_PATHS.iter().any(|it| path.starts_with(it));
@@ -112,7 +118,7 @@ fn should_forward(path: &str, parts: &Parts) -> bool {
         && !wants_stale_read
 }
 
-/// Answers a request that has been let in, or has the leader do that.
+/// Handles an admitted request locally, or forwards it to the leader.
 pub(crate) async fn handle_or_forward(
     app: Arc<AppContext>,
     admitted: AdmittedRequest<'_, AppContext>,
@@ -128,7 +134,7 @@ pub(crate) async fn handle_or_forward(
     }
 }
 
-/// A read may be tried again.
+/// Forwards a read, and retries it if the leader changes meanwhile.
 async fn forward_read(
     app: Arc<AppContext>,
     admitted: AdmittedRequest<'_, AppContext>,
@@ -142,7 +148,7 @@ async fn forward_read(
         };
         let result = tokio::select! {
             result = send_to_leader(&app, admitted.clone_without_body().request) => result,
-            // It may hang: the next one knows.
+            // The old leader may hang, so retry with the new one.
             () = wait_for_leader_change(&app, &leader) => continue,
         };
         match result {
@@ -181,12 +187,12 @@ async fn forward_write(
     respond::text(StatusCode::SERVICE_UNAVAILABLE, reason)
 }
 
-/// Waits until `leader` does not lead any more.
+/// Waits until `leader` has lost leadership.
 async fn wait_for_leader_change(app: &AppContext, leader: &str) {
     let mut leadership = app.leadership.clone();
     let changed = leadership.wait_for(|it| it.leader.as_deref() != Some(leader));
     if changed.await.is_err() {
-        // This master ends, and its connections with it.
+        // This master is shutting down, which also closes the client's connection.
         std::future::pending().await
     }
 }
@@ -199,13 +205,13 @@ async fn respond_from_stale_state(
     headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
     let response = admitted.run_handler(app).await;
     match response.status() {
-        // It needs a leader, and the one that is known is no help.
+        // The handler requires the leader, and a redirect to the known one would not help.
         StatusCode::TEMPORARY_REDIRECT => no_leader_response(),
         _ => response,
     }
 }
 
-/// Has the leader answer.
+/// Sends a request to the leader and returns its response.
 async fn send_to_leader(app: &AppContext, request: RoutedRequest) -> anyhow::Result<Response> {
     let channel = app.forwarder.leader_channel(app).await?;
     let RoutedRequest {
@@ -215,7 +221,8 @@ async fn send_to_leader(app: &AppContext, request: RoutedRequest) -> anyhow::Res
         ..
     } = request;
     let mut headers = parts.headers;
-    // Also where it was not asked for: the answer may say what he could change.
+    // Identify the client even if the route needs no authentication, since the response may list
+    // the writes that it is permitted.
     let authenticator = app.settings.authenticator.current();
     let forwarded_principal = client.principal.clone();
     let forwarded_principal = forwarded_principal.or_else(|| identify(&authenticator, &headers));
@@ -246,7 +253,7 @@ async fn send_to_leader(app: &AppContext, request: RoutedRequest) -> anyhow::Res
     Ok(response.map(Body::new))
 }
 
-/// Answers what other masters pass on, until told to stop.
+/// Serves requests forwarded by other masters, until shutdown.
 pub(crate) async fn serve_forwarded(
     app: Arc<AppContext>,
     router: Router,
@@ -283,7 +290,8 @@ pub(crate) async fn serve_forwarded(
     }
 }
 
-/// A request as it came to the other master, whose word counts if it is `trusted`.
+/// Marks a request as forwarded. Its principal and client address headers are honored only if
+/// `is_trusted` is set.
 fn prepare_forwarded_request(
     mut request: http::Request<Body>,
     is_trusted: bool,

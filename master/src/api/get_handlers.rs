@@ -1,4 +1,4 @@
-//! The endpoints that are read with GET.
+//! Handlers of the read-only (GET) endpoints.
 
 use crate::{
     api::{
@@ -20,17 +20,20 @@ use tepui_server::{
     routing::{self, RoutedRequest},
 };
 
-/// What a read is answered from.
+/// The state from which a read is served.
 enum ReadSource {
-    /// This master leads.
+    /// The current view of this master, which is the leader.
     Leader,
-    /// It does not, and the client takes what it has all the same.
+    /// A follower's possibly stale state, which the client has opted in to.
     Stale(Arc<StaleSnapshot<View>>, AuthorizedView),
 }
 
 impl ReadSource {
+    /// Selects the state from which to serve the request.
+    ///
     /// # Errors
-    /// Who asks has to ask the leader.
+    /// This master is not the leader and the client does not accept stale reads: a redirect, or 503
+    /// if no leader is known.
     async fn select(
         app: &AppContext,
         parts: &Parts,
@@ -46,8 +49,8 @@ impl ReadSource {
         Ok(ReadSource::Leader)
     }
 
-    /// Answers with the JSON that `write` makes: that of a large cluster takes a while to write, and
-    /// to compress.
+    /// Responds with the JSON that `render` produces. This runs on a blocking thread, because
+    /// serializing and compressing the state of a large cluster is slow.
     async fn respond(
         self,
         app: &AppContext,
@@ -60,7 +63,8 @@ impl ReadSource {
         };
         let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
         let options = ResponseOptions::from_request(parts);
-        // Shared by those alone who see the same.
+        // The key includes the principal, so only clients with the same permissions share a
+        // response.
         let cache_key = format!(
             "{path}?{query} {options:?} {:?}",
             view.approver.restricted_principal()
@@ -70,7 +74,8 @@ impl ReadSource {
     }
 }
 
-/// Answers with the JSON that `write` makes of what the leader sees, as far as the client may.
+/// Responds with the JSON that `render` produces from the leader's view, filtered by the client's
+/// permissions.
 pub(crate) async fn respond_as_leader(
     app: &AppContext,
     parts: &Parts,
@@ -92,7 +97,7 @@ async fn serve_json(
     source.respond(app, parts, client, render).await
 }
 
-/// `/agents` and `/slaves`: both names are in use.
+/// Handles `/agents` and its alias `/slaves`.
 pub(crate) async fn agents(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -102,7 +107,7 @@ pub(crate) async fn agents(
     serve_json(&app, &request.parts, &request.client, render).await
 }
 
-/// `/frameworks`.
+/// Handles `/frameworks`.
 pub(crate) async fn frameworks(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -113,7 +118,7 @@ pub(crate) async fn frameworks(
     serve_json(&app, &request.parts, &request.client, render).await
 }
 
-/// `/maintenance/status`.
+/// Handles `/maintenance/status`.
 pub(crate) async fn maintenance_status(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -126,7 +131,7 @@ pub(crate) async fn maintenance_status(
         .await
 }
 
-/// `/redirect`: to the leader.
+/// Handles `/redirect`, which redirects to the leader.
 pub(crate) async fn redirect(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -138,7 +143,7 @@ pub(crate) async fn redirect(
     })
 }
 
-/// `/roles`.
+/// Handles `/roles`.
 pub(crate) async fn roles(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -146,7 +151,7 @@ pub(crate) async fn roles(
     serve_json(&app, &request.parts, &request.client, roles::render_roles).await
 }
 
-/// `/state`.
+/// Handles `/state`.
 pub(crate) async fn state(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -159,7 +164,7 @@ pub(crate) async fn state(
         .await
 }
 
-/// `/state-summary`.
+/// Handles `/state-summary`.
 pub(crate) async fn state_summary(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -172,13 +177,13 @@ pub(crate) async fn state_summary(
         .await
 }
 
-/// `/tasks`.
+/// Handles `/tasks`.
 pub(crate) async fn tasks(
     app: Arc<AppContext>,
     request: RoutedRequest,
 ) -> Result<Response, HttpRejection> {
     let parameter = |name| routing::query_param(request.parts.uri.query(), name);
-    // Mesos takes what it cannot read for what was not said.
+    // As in Mesos, a parameter that cannot be parsed is ignored.
     let number = |name| -> Option<usize> { parameter(name)?.parse().ok() };
     let query = tasks::TasksQuery {
         offset: number("offset").unwrap_or(0),

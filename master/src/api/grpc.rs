@@ -1,4 +1,4 @@
-//! The gRPC services: schedulers, operators, agents' links, health, reflection.
+//! The gRPC services: scheduler, operator, state, agent link, health and reflection.
 
 use crate::{
     api::{
@@ -31,19 +31,19 @@ use tonic::{
     service::{Interceptor, Routes, interceptor::InterceptedService},
 };
 
-/// The largest message taken, as for bodies.
+/// Maximum size of a request message. Equal to the limit for HTTP bodies.
 pub(crate) const MAX_MESSAGE_BYTES: usize = tepui_server::body::MAX_BODY;
-/// The same for services that ask nobody who he is.
+/// Maximum size of a request message for the unauthenticated services (health and reflection).
 const MAX_UNAUTHENTICATED_MESSAGE_BYTES: usize = 4 << 10;
-/// The leader's address in the metadata of a refusal.
+/// The metadata key under which a follower's rejection carries the leader's address.
 const LEADER_METADATA_KEY: &str = "tepui-leader";
 
 pub(crate) type EventStream<E> = Pin<Box<dyn Stream<Item = Result<E, Status>> + Send>>;
 
-/// A router with every service.
+/// Builds a router with all gRPC services.
 ///
 /// # Errors
-/// When the descriptors that were built in are damaged.
+/// The embedded file descriptor sets are invalid.
 pub(crate) fn router(app: &Arc<AppContext>) -> anyhow::Result<Router> {
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
@@ -66,14 +66,15 @@ pub(crate) fn router(app: &Arc<AppContext>) -> anyhow::Result<Router> {
         ))
         .add_service(with_authentication(app, Realm::ReadWrite, operator_service))
         .add_service(with_authentication(app, Realm::Frameworks, state_service))
-        // Its streams ask by themselves, before their first message.
+        // Agent link streams authenticate themselves, before they read their first message.
         .add_service(AgentLinkService::new(app.clone()))
         .add_service(health)
         .add_service(reflection);
     Ok(routes.routes().prepare().into_axum_router())
 }
 
-/// A service that asks who somebody is before it reads a message: strangers fill no memory.
+/// Wraps a service so that it authenticates a request before reading any message. Unauthenticated
+/// clients thus cannot make it buffer data.
 fn with_authentication<S>(
     app: &Arc<AppContext>,
     realm: Realm,
@@ -85,7 +86,7 @@ fn with_authentication<S>(
     })
 }
 
-/// Who asks.
+/// Authenticates a request and returns the client's identity. Rejects quarantined principals.
 pub(crate) fn authenticate<T>(
     app: &AppContext,
     realm: Realm,
@@ -104,7 +105,8 @@ pub(crate) fn authenticate<T>(
     }
 }
 
-/// UNAVAILABLE, with the leader's address if it is known, from one that does not lead.
+/// Fails with UNAVAILABLE unless this master is the leader. The status carries the leader's address
+/// if it is known.
 pub(crate) async fn require_leader<T>(
     app: &AppContext,
     request: &Request<T>,
@@ -140,7 +142,7 @@ fn grpc_code(status: StatusCode) -> Code {
     }
 }
 
-/// A refusal for those who do not come by gRPC.
+/// Converts a gRPC status into an error for HTTP clients.
 pub(crate) fn to_api_error(grpc_status: &Status) -> ApiError {
     let status = match grpc_status.code() {
         Code::InvalidArgument => StatusCode::BAD_REQUEST,
@@ -153,19 +155,19 @@ pub(crate) fn to_api_error(grpc_status: &Status) -> ApiError {
     ApiError::new(status, format!("{}\n", grpc_status.message()))
 }
 
-/// A refusal with the code of its status.
+/// Converts an API error into a gRPC status with the corresponding code.
 pub(crate) fn to_grpc_status(error: ApiError) -> Status {
     Status::new(grpc_code(error.status), error.message)
 }
 
-/// Why a stream was closed; nothing for an orderly end.
+/// Returns the error status with which to close a stream, or `None` for a normal end.
 pub(crate) fn stream_close_status(status: output::ResponseStatus, reason: &str) -> Option<Status> {
     let http_status =
         StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     (!http_status.is_success()).then(|| Status::new(grpc_code(http_status), reason))
 }
 
-/// The operators' service.
+/// The gRPC operator service.
 #[derive(Debug)]
 struct OperatorService(Arc<AppContext>);
 
@@ -208,7 +210,8 @@ impl Operator for OperatorService {
             ));
         }
         let events = operator_stream::subscribe(&self.0, client, None);
-        // The first is the whole state, which nobody else has.
+        // The first event holds the whole state and is not shared, so it is moved instead of
+        // cloned.
         let events = events
             .map(|it| Ok(Arc::try_unwrap(it).map_or_else(|it| it.event.clone(), |it| it.event)));
         Ok(Response::new(Box::pin(events)))

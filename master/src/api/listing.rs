@@ -1,7 +1,9 @@
-//! `/tepui/v1/list`, `overview`, `search` and `fit`: what people ask, in pages and live.
+//! Handlers of `/tepui/v1/list`, `history`, `overview`, `search`, `fit` and `map`. Lists, history
+//! and the overview are also available as server-sent events (SSE).
 //!
-//! A live answer is made like any other, again and again, and compared with what was sent before: who reads
-//! gets the rows that changed. Between two of them lies fifty times what one took, and a second at least.
+//! A list stream rebuilds its page periodically, compares it with the page sent last, and sends
+//! only the rows that changed. The poll interval is 50 times the CPU time of a rebuild, and at
+//! least one second.
 
 use crate::{
     api::{
@@ -39,11 +41,12 @@ use tepui_server::{
     system, version,
 };
 
-/// Between two looks at what has changed, at least.
+/// Minimum interval between two polls for changes.
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Events that an answer is made of, at most; who wants older ones says until when.
+/// Maximum number of history events loaded for a response. Clients reach older ones with `to`.
 const MAX_HISTORY_EVENTS: usize = 50_000;
-/// A stream is never silent for longer: who reads knows by that whether it is alive.
+/// A stream that is idle for this long sends a heartbeat, so that clients can detect a dead
+/// connection.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 impl From<InvalidQuery> for ApiError {
@@ -52,7 +55,8 @@ impl From<InvalidQuery> for ApiError {
     }
 }
 
-/// The tables that one who asks is answered from, and whether they may be of the past.
+/// Returns the tables to serve a request from, and whether they may be stale because this master is
+/// not the leader.
 pub(super) async fn current_tables(
     app: &AppContext,
 ) -> Result<(Arc<ListingTables>, bool), ApiError> {
@@ -77,17 +81,17 @@ pub(super) fn mark_if_stale(response: Response, is_stale: bool) -> Response {
     }
 }
 
-/// How long to wait after an answer that took so long.
+/// Returns the poll interval for a response that took `cpu_time` to build.
 fn poll_interval(cpu_time: Duration) -> Duration {
     throttle_delay(cpu_time).max(MIN_POLL_INTERVAL)
 }
 
-/// Who reads.
+/// The client of a list request.
 #[derive(Debug, Clone)]
 struct ListingClient {
     identity: ClientIdentity,
-    /// Who he is when he changes something, which may need an account where reading needs none; nothing when he
-    /// is not admitted then.
+    /// The client's principal in the read-write realm, which may require authentication even if
+    /// reads do not. `None` if authentication fails there.
     write_principal: Option<Option<Principal>>,
 }
 
@@ -102,7 +106,7 @@ impl ListingClient {
         }
     }
 
-    /// What he may see and do, by the rules of now.
+    /// Returns what the client may see and do under the current ACLs.
     fn approver(&self, app: &AppContext) -> Approver {
         let approver = app.approver(&self.identity);
         approver.with_write_principal(app.rules(), self.write_principal.clone())
@@ -114,7 +118,7 @@ fn wants_event_stream(parts: &Parts) -> bool {
     accept.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
 }
 
-/// What both parts of an answer about rows have.
+/// Writes the fields that full pages and deltas have in common.
 fn write_page_metadata(
     writer: &mut JsonWriter,
     tables: &ListingTables,
@@ -141,7 +145,7 @@ fn render_page(tables: &ListingTables, page: &ListPage, interval: Duration) -> S
     writer.finish()
 }
 
-/// What is new in `page`; `None` when nothing is.
+/// Returns the changes from `previous` to `page` as JSON, or `None` if there are none.
 fn render_page_delta(
     tables: &ListingTables,
     previous: &ListPage,
@@ -184,7 +188,7 @@ fn render_page_delta(
     Some(writer.finish())
 }
 
-/// `/tepui/v1/list/KIND`.
+/// Handles `GET /tepui/v1/list/KIND`.
 pub(crate) async fn handle_list(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -210,7 +214,7 @@ pub(crate) async fn handle_list(
     respond_with_page(app, &parts, client, RowSource::Cluster, build).await
 }
 
-/// `/tepui/v1/history?from=&to=`.
+/// Handles `GET /tepui/v1/history?from=&to=`.
 pub(crate) async fn handle_history(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -237,11 +241,11 @@ pub(crate) async fn handle_history(
     respond_with_page(app, &parts, client, source, build).await
 }
 
-/// Where the rows of an answer are from.
+/// The source of a response's rows.
 enum RowSource {
-    /// The cluster as it is.
+    /// The current cluster state.
     Cluster,
-    /// What happened between two times; as it was made last, which holds until something else happens.
+    /// The history events in a time range. The tables are cached until a new event is recorded.
     History {
         from: f64,
         to: f64,
@@ -250,7 +254,7 @@ enum RowSource {
 }
 
 impl RowSource {
-    /// The newest tables, and whether they may be of the past.
+    /// Returns the latest tables, and whether they may be stale.
     async fn load_tables(
         &mut self,
         app: &Arc<AppContext>,
@@ -278,7 +282,7 @@ impl RowSource {
     }
 }
 
-/// Answers with the page that `look` makes, or with a stream of its changes.
+/// Responds with the page that `build` produces, or with an SSE stream of its changes.
 async fn respond_with_page(
     app: Arc<AppContext>,
     parts: &Parts,
@@ -289,7 +293,8 @@ async fn respond_with_page(
     let (initial_tables, is_stale) = source.load_tables(&app).await?;
     let reader = ListingClient::new(&app, parts, client);
     let approver = reader.approver(&app);
-    // Also of a live answer: what is unclear is a status, and no event.
+    // Build the first page up front for streams too, so that an invalid query gets an HTTP error
+    // status instead of an event.
     let (build, page, cpu_time) = run_blocking({
         let initial_tables = initial_tables.clone();
         move || {
@@ -322,7 +327,7 @@ async fn respond_with_page(
     };
     let mut last_sent = page;
     let renderer = move |tables: &ListingTables, approver: &Approver, interval: Duration| {
-        // It was understood before; a field does not go away.
+        // Cannot fail: the same query succeeded for the first page.
         let page = build(tables, approver).unwrap_or_default();
         let delta = render_page_delta(tables, &last_sent, &page, interval);
         last_sent = page;
@@ -334,7 +339,7 @@ async fn respond_with_page(
     ))
 }
 
-/// `/tepui/v1/overview`.
+/// Handles `GET /tepui/v1/overview`.
 pub(crate) async fn handle_overview(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -378,7 +383,7 @@ fn cluster_summary(app: &AppContext) -> ClusterSummary {
     }
 }
 
-/// `/tepui/v1/search?q=TEXT`.
+/// Handles `GET /tepui/v1/search?q=TEXT`.
 pub(crate) async fn handle_search(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -392,7 +397,7 @@ pub(crate) async fn handle_search(
     Ok(mark_if_stale(run_blocking(render).await, is_stale))
 }
 
-/// `/tepui/v1/fit?cpus=&mem=`.
+/// Handles `GET /tepui/v1/fit?cpus=&mem=`.
 pub(crate) async fn handle_fit(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -406,7 +411,7 @@ pub(crate) async fn handle_fit(
     Ok(mark_if_stale(result, is_stale))
 }
 
-/// `/tepui/v1/map?of=cpus&where=`.
+/// Handles `GET /tepui/v1/map?of=cpus&where=`.
 pub(crate) async fn handle_heatmap(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -423,7 +428,8 @@ pub(crate) async fn handle_heatmap(
     Ok(mark_if_stale(response, is_stale))
 }
 
-/// Writes what is new in the tables, as an event with its data.
+/// Produces a stream's next event from the current tables: its name and data, or `None` if nothing
+/// changed.
 trait EventRenderer:
     FnMut(&ListingTables, &Approver, Duration) -> Option<(&'static str, String)> + Send + 'static
 {
@@ -435,18 +441,18 @@ impl<F> EventRenderer for F where
 {
 }
 
-/// An event of `text/event-stream`. JSON has no line breaks.
+/// Formats a server-sent event. `data` is JSON without line breaks, so one `data:` line suffices.
 fn format_sse_event(name: &str, data: &str) -> String {
     format!("event: {name}\ndata: {data}\n\n")
 }
 
-/// The first event of a stream, made already, and how long to wait behind it.
+/// The already rendered first event of a stream, and the delay before the first poll.
 struct InitialEvent {
     event: String,
     delay: Duration,
 }
 
-/// A stream of events until another master leads than at its beginning, or nobody reads.
+/// Returns an SSE response that lasts until the leader changes or the client disconnects.
 fn event_stream_response(
     app: Arc<AppContext>,
     reader: ListingClient,
@@ -460,7 +466,7 @@ fn event_stream_response(
     let content_type = HeaderValue::from_static("text/event-stream");
     headers.insert(header::CONTENT_TYPE, content_type);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    // Proxies would otherwise wait for more.
+    // Disable response buffering in reverse proxies.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }
@@ -469,12 +475,12 @@ struct EventStreamState<T> {
     app: Arc<AppContext>,
     reader: ListingClient,
     source: RowSource,
-    /// To be sent before anything else.
+    /// Sent before any other event.
     initial_event: Option<String>,
-    /// Nothing while a look takes place, which may end in a panic.
+    /// `None` while a poll runs on the blocking pool, where it may panic.
     renderer: Option<T>,
     next_poll: tokio::time::Instant,
-    /// Who led when it began.
+    /// The leader when the stream began.
     leader: Option<String>,
 }
 
@@ -505,7 +511,8 @@ fn event_stream<T: EventRenderer>(
                 () = tokio::time::sleep_until(it.next_poll.min(heartbeat_at)) => {}
                 () = it.app.stop.stopped() => return None,
             }
-            // Another master has newer ones: the reader comes again, and is led there.
+            // The leader has changed. End the stream, so that the client reconnects and is routed
+            // to the new one.
             if it.app.leader() != it.leader {
                 return None;
             }
@@ -514,7 +521,7 @@ fn event_stream<T: EventRenderer>(
                 return Some((Ok(format_sse_event("beat", &data)), it));
             }
             let (tables, _) = it.source.load_tables(&it.app).await.ok()?;
-            // Anew each time: the rules may have changed.
+            // Recreated for each poll, because the ACLs may have been reloaded.
             let approver = it.reader.approver(&it.app);
             let mut renderer = it.renderer.take()?;
             let poll = move || {

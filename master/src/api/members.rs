@@ -1,4 +1,5 @@
-//! What operators do with the masters: see them, add and remove, hand leadership over, back up.
+//! Operator endpoints for the masters: list, add and remove members, transfer leadership, raise the
+//! cluster version, and back up the state.
 
 use crate::{
     api::context::AppContext,
@@ -31,12 +32,12 @@ use tepui_server::{
     routing::RoutedRequest,
 };
 
-/// How a backup begins; rows follow as `RowsFrame` messages of `tepui.raft.v1`, each with its
-/// length before it.
+/// The magic bytes at the start of a backup. They are followed by the records, as length-delimited
+/// `tepui.raft.v1.RowsFrame` messages.
 pub(crate) const BACKUP_MAGIC: &[u8; 8] = b"TEPUIBK2";
-/// How long handing over may take: longer than consensus tries.
+/// Timeout for a leadership transfer. Longer than Raft itself keeps trying.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a voter may take to say who it is.
+/// Timeout for connecting to a voter, and for its response to the greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn conflict(message: impl Into<String>) -> ApiError {
@@ -47,7 +48,7 @@ fn unavailable(message: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-/// `/tepui/v1/masters`: who they are.
+/// Handles `GET /tepui/v1/masters`, which lists the members.
 pub(crate) async fn handle_list(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -57,7 +58,8 @@ pub(crate) async fn handle_list(
         return Ok(respond::not_found());
     }
     respond::check_method(&parts.method, "GET")?;
-    // Without a leader each says what it knows: that is when it is asked.
+    // Without a leader, each master responds from its own state, because that is when operators
+    // need the list.
     if app.leadership.borrow().leader.is_some() {
         app.redirect_if_follower(parts).await?;
     }
@@ -65,7 +67,7 @@ pub(crate) async fn handle_list(
     Ok(ResponseOptions::from_request(parts).json(masters.to_string()))
 }
 
-/// What an operator wants changed.
+/// An operator's POST request to one of the `/tepui/v1/masters/*` endpoints.
 struct MembershipRequest {
     client: ClientIdentity,
     body: Value,
@@ -103,7 +105,7 @@ impl MembershipRequest {
 }
 
 impl MembershipRequest {
-    /// Writes the order and what came of it into the audit log.
+    /// Records the request and its outcome in the audit log, and passes the result through.
     fn audit(&self, action: &str, result: Result<Value, ApiError>) -> Result<Value, ApiError> {
         let outcome = result.as_ref().map(drop);
         let outcome = outcome.map_err(|error| error.message.as_str());
@@ -116,7 +118,7 @@ impl MembershipRequest {
     }
 }
 
-/// `/tepui/v1/masters/add`.
+/// Handles `POST /tepui/v1/masters/add`.
 pub(crate) async fn handle_add(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -129,7 +131,7 @@ pub(crate) async fn handle_add(
     Ok(membership_request.options.json(added.to_string()))
 }
 
-/// `/tepui/v1/masters/remove`.
+/// Handles `POST /tepui/v1/masters/remove`.
 pub(crate) async fn handle_remove(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -142,7 +144,7 @@ pub(crate) async fn handle_remove(
     Ok(membership_request.options.json(removed.to_string()))
 }
 
-/// `/tepui/v1/masters/transfer`.
+/// Handles `POST /tepui/v1/masters/transfer`.
 pub(crate) async fn handle_transfer(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -153,7 +155,7 @@ pub(crate) async fn handle_transfer(
     Ok(membership_request.options.json(leader.to_string()))
 }
 
-/// `/tepui/v1/masters/upgrade`.
+/// Handles `POST /tepui/v1/masters/upgrade`.
 pub(crate) async fn handle_upgrade(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -173,7 +175,7 @@ async fn replica_status(peers: &PeerContext) -> Result<ReplicaStatus, ApiError> 
     status.ok_or_else(|| unavailable("the replicated log has stopped"))
 }
 
-/// Everything about the masters, as this one knows it.
+/// Returns the membership and Raft status as JSON, as this master sees them.
 async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
     let status = replica_status(peers).await?;
     let Some(membership) = peers.local_member.get() else {
@@ -204,7 +206,7 @@ async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
             "raft_address": member.raft_address,
             "store_id": member.store_id,
             "version": member.version,
-            // Known to the leader alone.
+            // Only the leader tracks replication progress.
             "entries_behind": peer.map(|it| status.last_index.saturating_sub(it.matched)),
             "fetches_rows": peer.map(|it| it.needs_snapshot),
         })
@@ -221,7 +223,8 @@ async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
     }))
 }
 
-/// The member that a request names: by id, or by either of its addresses.
+/// Resolves the member that `field` names by ID, Raft address or client address. Returns `None` if
+/// the field is absent.
 fn resolve_member(
     status: &ReplicaStatus,
     value: &Value,
@@ -259,7 +262,8 @@ fn resolve_member(
     }
 }
 
-/// Invites the master at an address, which has no store, or says what it is already.
+/// Invites the master at the given address, which must have no store yet. Idempotent: for an
+/// existing member, returns its ID and role.
 async fn add_member(app: &AppContext, body: &Value) -> Result<Value, ApiError> {
     let peers = &app.peers;
     let address = body["address"]
@@ -366,8 +370,8 @@ async fn remove_member(peers: &PeerContext, body: &Value) -> Result<Value, ApiEr
     Ok(json!({ "removed": id }))
 }
 
-/// Raises the cluster's version, once every voter answers and knows it: from then on the log may
-/// hold what a master of an older release would have to stop at.
+/// Raises the cluster version, provided that every voter responds and supports it. From then on,
+/// the log may contain entries that make a master of an older release exit.
 async fn raise_cluster_version(
     app: &AppContext,
     client: &ClientIdentity,
@@ -419,7 +423,7 @@ async fn raise_cluster_version(
     Ok(json!({ "cluster_version": version }))
 }
 
-/// Hands leadership to the voter named, or to the one that is the closest.
+/// Transfers leadership to the given voter or, by default, to the most up-to-date connected one.
 async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value, ApiError> {
     let status = replica_status(peers).await?;
     let Some(membership) = peers.local_member.get() else {
@@ -484,7 +488,7 @@ async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value,
     }
 }
 
-/// `/tepui/v1/backup`: all rows as of now, streamed while they are read.
+/// Handles `GET /tepui/v1/backup`: streams a snapshot of all records as they are read.
 pub(crate) async fn handle_backup(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -503,7 +507,7 @@ pub(crate) async fn handle_backup(
         false,
     )
     .map(|frame| {
-        // An error cuts the answer off, and what was read lacks its end.
+        // An error aborts the response, so the client gets a truncated backup without a checksum.
         let frame = frame.map_err(|status| std::io::Error::other(status.message().to_owned()))?;
         let mut bytes = BytesMut::with_capacity(frame.encoded_len() + 10);
         frame
@@ -512,7 +516,7 @@ pub(crate) async fn handle_backup(
         Ok::<Bytes, std::io::Error>(bytes.freeze())
     });
     let magic = stream::once(async { Ok(Bytes::from_static(BACKUP_MAGIC)) });
-    // The last part is the sum of all others.
+    // The backup ends with the SHA-256 of all preceding bytes.
     let parts = magic
         .chain(frames)
         .map(Some)

@@ -1,7 +1,8 @@
-//! Metrics by Mesos' names: gauges of the view, counters of the machine, timers of the shell.
+//! Mesos-compatible metrics: gauges from the read view, counters from the state machine and timers
+//! from the I/O shell.
 //!
-//! Gauges are counted from a [`View`], so that they and `/state` never disagree. What a
-//! name of Mesos counts and does not exist here is zero, so that dashboards find it.
+//! Gauges are computed from a [`View`], so they always agree with `/state`. Mesos metrics with no
+//! equivalent in Tepui are exported as zero, so that existing dashboards keep working.
 
 use crate::{
     api::context::AppContext,
@@ -35,31 +36,29 @@ use tepui_master_machine::{
 use tepui_server::{common_endpoints::run_blocking, metrics::escape, system};
 use tepui_state::TaskRecord;
 
-/// What the shell itself knows.
+/// Gauge values and settings that come from the I/O shell rather than the view.
 #[derive(Debug, Clone, Default)]
 struct ShellGauges {
-    /// Seconds since the process began to serve.
+    /// Seconds since the process started serving.
     uptime_secs: f64,
-    /// Whether this master leads.
     is_leader: bool,
-    /// Whether it has its state, and knows who leads.
+    /// Whether this master has loaded its state and knows the leader.
     is_recovered: bool,
-    /// How many there are.
     master_count: usize,
-    /// Open subscriptions of operators.
+    /// Open operator event streams.
     operator_subscribers: usize,
-    /// Inputs that wait for the machine.
+    /// Inputs queued for the state machine.
     queued_inputs: usize,
     /// `--publish_per_framework_metrics`.
     publish_per_framework: bool,
-    /// Names of resources that count in no share.
+    /// Resource names that are excluded from dominant share calculations.
     fair_sharing_excluded: BTreeSet<String>,
 }
 
-/// Resources of which totals are shown.
+/// Resources whose cluster totals are exported.
 const RESOURCE_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
-/// States that a task is in while it has not ended, with the names of their metrics.
+/// Non-terminal task states and their metric names.
 const ACTIVE_TASK_STATES: [(TaskState, &str); 5] = [
     (TaskState::TaskStaging, "staging"),
     (TaskState::TaskStarting, "starting"),
@@ -68,7 +67,7 @@ const ACTIVE_TASK_STATES: [(TaskState, &str); 5] = [
     (TaskState::TaskUnreachable, "unreachable"),
 ];
 
-/// What operations on offers do.
+/// Metric names of the offer operation types.
 const OPERATION_TYPES: [&str; 8] = [
     "reserve",
     "unreserve",
@@ -80,14 +79,14 @@ const OPERATION_TYPES: [&str; 8] = [
     "destroy_disk",
 ];
 
-/// States of operations that are not over, which are counted from their rows.
+/// Non-terminal operation states, counted from the operation records.
 const ACTIVE_OPERATION_STATES: [(OperationState, &str); 3] = [
     (OperationState::OperationPending, "pending"),
     (OperationState::OperationRecovering, "recovering"),
     (OperationState::OperationUnreachable, "unreachable"),
 ];
 
-/// States of operations that are over, which the machine counts.
+/// Terminal operation states, counted by the state machine.
 const TERMINAL_OPERATION_STATES: [(OperationState, &str); 5] = [
     (OperationState::OperationFinished, "finished"),
     (OperationState::OperationFailed, "failed"),
@@ -96,7 +95,6 @@ const TERMINAL_OPERATION_STATES: [(OperationState, &str); 5] = [
     (OperationState::OperationGoneByOperator, "gone_by_operator"),
 ];
 
-/// States in which tasks end.
 const TERMINAL_TASK_STATES: [TaskState; 8] = [
     TaskState::TaskDropped,
     TaskState::TaskError,
@@ -108,7 +106,7 @@ const TERMINAL_TASK_STATES: [TaskState; 8] = [
     TaskState::TaskLost,
 ];
 
-/// What became of the offers of a framework.
+/// Offer outcomes and their per-framework metric names.
 const OFFER_OUTCOMES: [(OfferOutcome, &str); 4] = [
     (OfferOutcome::Accepted, "accepted"),
     (OfferOutcome::Declined, "declined"),
@@ -116,8 +114,9 @@ const OFFER_OUTCOMES: [(OfferOutcome, &str); 4] = [
     (OfferOutcome::Sent, "sent"),
 ];
 
-/// Agents are never shut down for being away, nothing waits in actors or for a registrar, readers
-/// share a snapshot and not an answer, v0 is not spoken.
+/// Mesos metrics with no equivalent. Tepui never shuts down an agent for being disconnected, has no
+/// actor or registrar queues, shares snapshots between readers instead of caching responses, and
+/// does not support the v0 protocol.
 const ALWAYS_ZERO: [&str; 13] = [
     "allocator/event_queue_dispatches",
     "allocator/mesos/event_queue_dispatches",
@@ -134,11 +133,11 @@ const ALWAYS_ZERO: [&str; 13] = [
     "registrar/queued_operations",
 ];
 
-/// Every metric, by name.
+/// Returns all metrics, keyed by name.
 pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
-    // A master that does not lead has nothing to count: its gauges are zero.
+    // A follower has no view, so its cluster gauges are zero.
     let view = app.snapshot().await.ok();
-    // One look: a second one could wait for whoever waits for the first.
+    // Borrow only once: a second borrow could deadlock behind a writer that waits for the first.
     let (is_recovered, master_count) = {
         let it = app.leadership.borrow();
         (it.leader.is_some(), it.masters.len())
@@ -154,7 +153,7 @@ pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
         fair_sharing_excluded: app.settings.machine.allocator.fair_sharing_excluded.clone(),
     };
     let status = app.shared.status();
-    // A thousand frameworks have a hundred thousand of them.
+    // Runs on a blocking thread: 1,000 frameworks produce about 100,000 metrics.
     let mut metrics = run_blocking(move || build_snapshot(view.as_deref(), &status, &gauges)).await;
     let MachineTimers {
         commits,
@@ -194,7 +193,7 @@ fn build_snapshot(
     let mut metrics = MetricMap(BTreeMap::new());
     metrics.set("master/uptime_secs", gauges.uptime_secs);
     metrics.set_count("master/elected", usize::from(gauges.is_leader));
-    // Who upgrades one master after the other waits for this.
+    // Rolling upgrades wait for this metric before moving on to the next master.
     metrics.set_count("registrar/log/recovered", usize::from(gauges.is_recovered));
     metrics.set_count("registrar/log/ensemble_size", gauges.master_count);
     metrics.set_count(
@@ -245,7 +244,8 @@ impl MetricMap {
 
 fn add_counters(metrics: &mut MetricMap, counters: &MasterCounters) {
     for (name, value) in counters.iter() {
-        // Counted by the machine, but no part of `master/`.
+        // The state machine also holds the allocator's counters, which do not belong under
+        // `master/`.
         if !name.starts_with("allocator/") {
             metrics.set(format!("master/{name}"), value as f64);
         }
@@ -256,7 +256,7 @@ fn add_counters(metrics: &mut MetricMap, counters: &MasterCounters) {
         let state = TaskState::try_from(state);
         let source = task_status::Source::try_from(source);
         let reason = reason.and_then(|it| task_status::Reason::try_from(it).ok());
-        // Without a reason it is counted by its state alone, as in Mesos.
+        // As in Mesos, a task without a reason is counted only by its state.
         if let (Ok(state), Ok(source), Some(reason)) = (state, source, reason) {
             let (state, source, reason) = (
                 state.as_str_name(),
@@ -264,7 +264,7 @@ fn add_counters(metrics: &mut MetricMap, counters: &MasterCounters) {
                 reason.as_str_name(),
             );
             let name = format!("master/{state}/{source}/{reason}");
-            // Monitoring has them by the names of before Mesos 1.0.
+            // Monitoring systems expect the pre-1.0 Mesos names ("slave" instead of "agent").
             let name = name.to_ascii_lowercase();
             let name = name.replace("/source_agent/", "/source_slave/");
             let name = name.replace("/reason_agent_", "/reason_slave_");
@@ -273,10 +273,10 @@ fn add_counters(metrics: &mut MetricMap, counters: &MasterCounters) {
     }
 }
 
-/// Agents by connection, and the sums of their resources.
+/// Adds agent counts by connection state, and cluster-wide resource totals.
 fn add_agent_metrics(metrics: &mut MetricMap, view: &View) {
     let (mut connected, mut active, mut registered) = (0, 0, 0);
-    // Of all resources, and of the revocable ones.
+    // Index 0 holds the non-revocable resources, index 1 the revocable ones.
     let mut total = [Quantities::new(), Quantities::new()];
     let mut used = [Quantities::new(), Quantities::new()];
     let mut offered = Quantities::new();
@@ -323,7 +323,7 @@ fn add_agent_metrics(metrics: &mut MetricMap, view: &View) {
     }
 }
 
-/// Frameworks by connection, and what each of them has.
+/// Adds framework counts by connection state and, if enabled, the per-framework metrics.
 fn add_framework_metrics(metrics: &mut MetricMap, view: &View, publish_per_framework: bool) {
     let (mut connected, mut active, mut total) = (0, 0, 0);
     for (id, record) in view.state().frameworks() {
@@ -353,7 +353,7 @@ fn add_per_framework_metrics(
     metrics.set_count(format!("{prefix}/subscribed"), usize::from(link.connected));
     let counters = link.metrics.unwrap_or_default();
     add_framework_counters(metrics, &prefix, &counters);
-    // No task is in it, and Mesos shows it.
+    // No task is ever in this state, but Mesos exports the metric.
     metrics.set(format!("{prefix}/tasks/active/task_unknown"), 0.0);
     for (_, name) in ACTIVE_TASK_STATES {
         metrics.set(format!("{prefix}/tasks/active/task_{name}"), 0.0);
@@ -370,13 +370,13 @@ fn add_per_framework_metrics(
     }
 }
 
-/// What the machine counts of a framework.
+/// Adds the state machine's counters for one framework.
 fn add_framework_counters(metrics: &mut MetricMap, prefix: &str, counters: &FrameworkMetrics) {
     let mut set = |name: String, count: u64| metrics.set(format!("{prefix}/{name}"), count as f64);
     set("calls".to_owned(), counters.calls.sum());
     set("events".to_owned(), counters.events.sum());
     set("operations".to_owned(), counters.operations.sum());
-    // The numbers of these enums are small; 0 is UNKNOWN, which nothing is.
+    // All values of these enums are below 64. Value 0 is UNKNOWN and is never counted.
     for number in 1..64 {
         if let Ok(kind) = call::Type::try_from(number) {
             let name = kind.as_str_name().to_ascii_lowercase();
@@ -403,8 +403,8 @@ fn add_framework_counters(metrics: &mut MetricMap, prefix: &str, counters: &Fram
     }
 }
 
-/// The state in which a task counts, when it has not ended. One that cannot be reached has ended
-/// for frameworks that know of no such state.
+/// Returns the metric name of the task's state, or `None` if the task is terminal. For a framework
+/// that is not partition-aware, an unreachable task is terminal.
 fn active_state_name(task: &TaskRecord) -> Option<&'static str> {
     let entry = ACTIVE_TASK_STATES
         .iter()
@@ -444,7 +444,7 @@ fn add_operation_metrics(metrics: &mut MetricMap, view: &View, counters: &Master
         };
         for name in ["total", state] {
             metrics.add(format!("master/operations/{name}"), count as f64);
-            // One that says not what it does is refused, and has no place of its own.
+            // An operation without a type is rejected, and has no per-type metric.
             if kind != operation::Type::Unknown {
                 let kind = kind.as_str_name().to_ascii_lowercase();
                 metrics.add(format!("master/operations/{kind}/{name}"), count as f64);
@@ -478,7 +478,7 @@ fn add_quota_metrics(metrics: &mut MetricMap, view: &View, roles: &BTreeMap<Role
             metrics.set(name, amount.as_f64());
         }
     }
-    // The role around all roles has no name.
+    // The root of the role tree has an empty name.
     for (name, amount) in cluster_consumed.iter() {
         metrics.set(format!("{}/{name}/consumed", prefix("")), amount.as_f64());
     }
@@ -498,8 +498,9 @@ fn add_quota_metrics(metrics: &mut MetricMap, view: &View, roles: &BTreeMap<Role
     }
 }
 
-/// How much of the cluster the frameworks of a role have, by which the next offers are shared: the
-/// largest part of any resource, divided by the role's weight.
+/// Adds the dominant share of each subscribed role, which determines the allocation order. It is
+/// the largest fraction of any cluster resource that the role's frameworks hold, divided by the
+/// role's weight.
 fn add_dominant_shares(
     metrics: &mut MetricMap,
     view: &View,

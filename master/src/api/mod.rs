@@ -1,4 +1,5 @@
-//! The one port: gRPC to its services, everything else by its route, as Mesos has them.
+//! The master's client port. gRPC requests go to the gRPC services; all other requests are routed
+//! by path, as in Mesos.
 
 mod agent_proxy;
 mod alerts;
@@ -42,7 +43,7 @@ use tepui_server::{
 };
 use tower::ServiceExt;
 
-/// What frameworks do with offers.
+/// The actions that a framework performs by subscribing and accepting offers.
 const SCHEDULER_ACTIONS: RequiredPermission = PerObject(&[
     RegisterFrameworks,
     RunTasks,
@@ -52,7 +53,7 @@ const SCHEDULER_ACTIONS: RequiredPermission = PerObject(&[
     DestroyVolumes,
     ResizeVolumes,
 ]);
-/// What agents show through their masters.
+/// The actions that guard the agent endpoints proxied by the master.
 const AGENT_PROXY_ACTIONS: RequiredPermission = PerObject(&[
     AccessSandboxes,
     AccessMesosLogs,
@@ -64,7 +65,7 @@ const MAINTENANCE_SCHEDULE_ACTIONS: RequiredPermission =
     PerObject(&[GetMaintenanceSchedules, UpdateMaintenanceSchedules]);
 const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMasters));
 
-/// The port, as Mesos has it and with what is our own.
+/// Returns the route table: the Mesos endpoints and the Tepui-specific ones.
 fn routes() -> RouteTable<AppContext> {
     let mut routes = common_endpoints::routes();
     routes.extend(tepui_server::web_ui::routes());
@@ -79,7 +80,7 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             explain::handle_http,
         ),
-        // Its calls say what they need: `operator`.
+        // `operator` authorizes each call separately.
         Route::call(
             "api/v1",
             Restricted(ReadWrite, PerObject(&[])),
@@ -270,7 +271,7 @@ fn routes() -> RouteTable<AppContext> {
     RouteTable::new(&["master"], routes)
 }
 
-/// The router of the port.
+/// Builds the router for the client port.
 pub(crate) fn router(app: Arc<AppContext>, grpc: Router) -> Router {
     let routes = Arc::new(routes());
     Router::new().fallback(move |request: Request| {
@@ -281,7 +282,7 @@ pub(crate) fn router(app: Arc<AppContext>, grpc: Router) -> Router {
                 .get(header::CONTENT_TYPE)
                 .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
             if is_grpc {
-                // Its error type has no values.
+                // The router's error type is `Infallible`.
                 return grpc
                     .oneshot(request)
                     .await

@@ -1,4 +1,4 @@
-//! `/api/v1`: the operators' calls, by HTTP and by gRPC.
+//! The v1 operator API (`/api/v1`), served over HTTP and gRPC.
 
 use crate::{
     api::{context::AppContext, explain, operator_stream, web_ui},
@@ -30,16 +30,16 @@ use tepui_server::{
     version,
 };
 
-/// What a call gives.
+/// The result of a successful operator call.
 #[derive(Debug)]
 pub(crate) enum OperatorReply {
-    /// 200 with a message.
+    /// 200 with a response message.
     Message(Box<wire::master::Response>),
-    /// A status alone.
+    /// A status code with an empty body.
     Status(StatusCode),
 }
 
-/// Answers one call over HTTP. The order of the checks is that of Mesos.
+/// Handles one call over HTTP. The checks run in the same order as in Mesos.
 pub(crate) async fn handle_http(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -75,10 +75,10 @@ pub(crate) async fn handle_http(
     }
 }
 
-/// The call's type, when what belongs to it is there.
+/// Checks that the call has the field that its type requires, and returns the type.
 ///
 /// # Errors
-/// 400 naming the field; 501 for UNKNOWN.
+/// 400 naming the missing field; 501 for type UNKNOWN.
 pub(crate) fn validate_call(call: &Call) -> Result<Type, ApiError> {
     let missing = |field: &str| ApiError::bad_request(format!("Expecting '{field}' to be present"));
     let kind = match call.r#type {
@@ -125,7 +125,7 @@ pub(crate) fn validate_call(call: &Call) -> Result<Type, ApiError> {
     }
 }
 
-/// Whether a call of this type changes nothing.
+/// Returns whether calls of this type are read-only.
 pub(crate) fn is_read_only(kind: Type) -> bool {
     matches!(
         kind,
@@ -133,10 +133,10 @@ pub(crate) fn is_read_only(kind: Type) -> bool {
     ) || kind.as_str_name().starts_with("GET_")
 }
 
-/// Serves a call that [`check`] let pass, other than SUBSCRIBE.
+/// Handles a call that passed [`validate_call`], other than SUBSCRIBE.
 ///
 /// # Errors
-/// With the status of Mesos.
+/// The call is rejected, with the status code that Mesos uses.
 pub(crate) async fn handle_call(
     app: &Arc<AppContext>,
     client: &ClientIdentity,
@@ -149,7 +149,7 @@ pub(crate) async fn handle_call(
     }
     if let Some(request) = to_write_request(app, client, kind, &call).await? {
         let status = app.submit_operator_request(client, request).await;
-        // To Mesos an agent that is not there is a bad request, except when it is to be gone.
+        // Mesos returns 400 for an unknown agent, except in MARK_AGENT_GONE.
         let status = status.map_err(|error| match error.status {
             StatusCode::NOT_FOUND if kind != Type::MarkAgentGone => {
                 ApiError::bad_request(error.message)
@@ -167,23 +167,23 @@ pub(crate) async fn handle_call(
         .map(|result| OperatorReply::Message(Box::new(result)))
 }
 
-/// What a call needs as a whole. Of writes and of what shows objects one by one the machine and the
-/// view know more, and ask for it there.
+/// Returns the ACL action that the call as a whole requires. Writes and per-object reads return
+/// `None`: they are authorized in the state machine and the view, which know the objects involved.
 #[expect(deprecated, reason = "Mesos clients still use the deprecated calls")]
 fn required_action(kind: Type) -> Option<Action> {
     match kind {
         Type::GetFlags => Some(Action::ViewFlags),
         Type::SetLoggingLevel => Some(Action::SetLogLevel),
-        // The same for everybody.
+        // No authorization: every client gets the same response.
         Type::Unknown
         | Type::GetHealth
         | Type::GetVersion
         | Type::GetMetrics
         | Type::GetLoggingLevel
         | Type::GetMaster => None,
-        // Asked for each file: `Service::permit_file`.
+        // Authorized per file by `CommonEndpoints::authorize_file`.
         Type::ListFiles | Type::ReadFile => None,
-        // Left out where they may not be seen: `view::sight`.
+        // Filtered per object in `view::authorization`.
         Type::GetState
         | Type::GetAgents
         | Type::GetFrameworks
@@ -196,7 +196,7 @@ fn required_action(kind: Type) -> Option<Action> {
         | Type::GetMaintenanceStatus
         | Type::GetMaintenanceSchedule
         | Type::Subscribe => None,
-        // Asked by the machine: `permissions`.
+        // Authorized by the state machine.
         Type::UpdateWeights
         | Type::ReserveResources
         | Type::UnreserveResources
@@ -219,7 +219,7 @@ fn required_action(kind: Type) -> Option<Action> {
     }
 }
 
-/// The write that a call means; nothing for reads.
+/// Converts a write call to a state machine request. Returns `None` for reads.
 #[expect(deprecated, reason = "Mesos clients still use the deprecated calls")]
 async fn to_write_request(
     app: &AppContext,
@@ -310,7 +310,7 @@ fn grace_period_ns(duration: &prost_types::Duration) -> Result<u64, ApiError> {
         })
 }
 
-/// UPDATE_WEIGHTS with the weights in millionths.
+/// Builds an UPDATE_WEIGHTS request, with the weights converted to millionths.
 pub(crate) fn update_weights_request(
     infos: &[wire::WeightInfo],
 ) -> Result<OperatorRequest, ApiError> {
@@ -329,7 +329,8 @@ pub(crate) fn update_weights_request(
     })
 }
 
-/// The older way to set quota: guarantees, which are limits too; only for a role without.
+/// Builds the request for the deprecated SET_QUOTA call, whose guarantees also become the limits.
+/// Fails if the role already has a quota.
 pub(crate) async fn set_quota_request(
     app: &AppContext,
     client: &ClientIdentity,
@@ -367,12 +368,13 @@ pub(crate) async fn set_quota_request(
     })
 }
 
-/// Whoever may not is refused by the machine, and hears nothing of what there is.
+/// Returns whether the client may update the role's quota. If not, callers skip their existence
+/// check, so that the state machine rejects the request without revealing whether a quota exists.
 fn may_set_quota(app: &AppContext, client: &ClientIdentity, role: &str) -> bool {
     authorize(app, client, Action::UpdateQuotas, Some(role)).is_ok()
 }
 
-/// Quota back to nothing; only for a role that has some.
+/// Builds the request that resets a role's quota. Fails if the role has no quota.
 pub(crate) async fn remove_quota_request(
     app: &AppContext,
     client: &ClientIdentity,
@@ -390,7 +392,7 @@ pub(crate) async fn remove_quota_request(
     })
 }
 
-/// RESERVE_RESOURCES and its kin as an operation on an agent.
+/// Converts a reservation or volume call, such as RESERVE_RESOURCES, to an operation on an agent.
 fn agent_operation_request(kind: Type, call: &Call) -> Result<Option<OperatorRequest>, ApiError> {
     use wire::offer::{Operation, operation};
     let mut operation = Operation::default();
@@ -524,7 +526,7 @@ async fn handle_read(
     Ok(result)
 }
 
-/// Reads of the cluster's state.
+/// Handles the calls that read cluster state from the view.
 async fn read_from_view(
     app: &AppContext,
     client: &ClientIdentity,

@@ -1,4 +1,4 @@
-//! SUBSCRIBE of operators: the state, a heartbeat, and every change from then on.
+//! The operator event stream (SUBSCRIBE): the full state, a heartbeat, then every later change.
 
 use crate::{
     api::context::AppContext,
@@ -27,12 +27,11 @@ use tokio::{
     time::{Instant, Interval, MissedTickBehavior, interval_at},
 };
 
-/// Between two heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
-/// Events that may wait for a slow reader before it is dropped.
+/// Maximum number of events queued for a subscriber. A slower subscriber is disconnected.
 const MAX_QUEUED_EVENTS: usize = 4096;
 
-/// Counts an open subscription.
+/// Keeps a subscription in the count of open operator streams until dropped.
 struct SubscriberCountGuard(Arc<AppContext>);
 
 impl SubscriberCountGuard {
@@ -51,15 +50,16 @@ impl Drop for SubscriberCountGuard {
 struct OperatorStreamState {
     items: mpsc::Receiver<SubscriptionItem>,
     heartbeats: Interval,
-    /// The heartbeat right behind the state.
+    /// Whether the heartbeat that immediately follows SUBSCRIBED has yet to be sent.
     initial_heartbeat_due: bool,
     app: Arc<AppContext>,
     client: ClientIdentity,
     _count_guard: SubscriberCountGuard,
 }
 
-/// The events of one subscription, as far as the client may see them. The state, which may be large, is encoded
-/// aside for those who say as `accept` how they want it.
+/// Returns the event stream of a new subscription, filtered by the client's permissions. If
+/// `accept` is given, the initial state, which may be large, is encoded in that format on a
+/// blocking thread.
 pub(crate) fn subscribe(
     app: &Arc<AppContext>,
     client: ClientIdentity,
@@ -87,7 +87,7 @@ pub(crate) fn subscribe(
                 item = subscriber.items.recv() => item?,
                 _ = subscriber.heartbeats.tick() => return Some((heartbeat(), subscriber)),
             };
-            // Anew each time: the rules may have changed.
+            // Rebuilt for each event, because the ACLs may have been reloaded.
             let approver = subscriber.app.approver(&subscriber.client);
             match item {
                 SubscriptionItem::Event(event) => {
@@ -118,7 +118,7 @@ pub(crate) fn subscribe(
     })
 }
 
-/// The answer of a subscription over HTTP.
+/// Returns the streaming HTTP response for a new subscription.
 pub(crate) fn subscribe_http(
     app: &Arc<AppContext>,
     client: ClientIdentity,

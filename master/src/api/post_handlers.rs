@@ -1,4 +1,4 @@
-//! The endpoints that change something: forms and JSON, as the older interface has them.
+//! Handlers of the write endpoints, which take form-encoded or JSON bodies as in the Mesos v0 API.
 
 use crate::{
     api::{context::AppContext, get_handlers::respond_as_leader, operator},
@@ -28,7 +28,8 @@ use tepui_server::{
     routing::{self, RoutedRequest},
 };
 
-/// Answers a POST with what became of the change that `read` finds in its body.
+/// Handles a POST: builds a request from the body with `parse`, applies it, and responds with the
+/// resulting status.
 async fn handle_post(
     app: &AppContext,
     request: RoutedRequest,
@@ -52,7 +53,7 @@ fn is_get_or_head(parts: &Parts) -> bool {
     parts.method == Method::GET || parts.method == Method::HEAD
 }
 
-/// `/machine/down`: a JSON array of machines.
+/// Handles `/machine/down`. The body is a JSON array of machine IDs.
 pub(crate) async fn machine_down(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -64,7 +65,7 @@ pub(crate) async fn machine_down(
     handle_post(&app, request, parse).await
 }
 
-/// `/machine/up`: a JSON array of machines.
+/// Handles `/machine/up`. The body is a JSON array of machine IDs.
 pub(crate) async fn machine_up(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -76,7 +77,7 @@ pub(crate) async fn machine_up(
     handle_post(&app, request, parse).await
 }
 
-/// `/maintenance/schedule`.
+/// Handles `/maintenance/schedule`.
 pub(crate) async fn maintenance_schedule(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -100,7 +101,7 @@ pub(crate) async fn maintenance_schedule(
     ))
 }
 
-/// `/weights`.
+/// Handles `/weights`.
 pub(crate) async fn weights(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -124,7 +125,7 @@ pub(crate) async fn weights(
     ))
 }
 
-/// `/quota`, and `/quota/ROLE` to remove one.
+/// Handles `/quota`, and `DELETE /quota/ROLE`.
 pub(crate) async fn quota(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -142,7 +143,7 @@ pub(crate) async fn quota(
     respond::check_method(&parts.method, "GET, POST, DELETE")?;
     let body = body::read(&parts.headers, body).await?;
     if parts.method == Method::DELETE {
-        // The role is the rest of the path, which may have slashes of its own.
+        // The role is the rest of the path, because hierarchical roles contain slashes.
         let write_request =
             operator::remove_quota_request(&app, &client, &percent_decode(&subpath)).await;
         let write_request = write_request.map_err(|error| {
@@ -156,7 +157,7 @@ pub(crate) async fn quota(
     let write_request =
         operator::set_quota_request(&app, &client, &decode_json::<QuotaRequest>(&body)?).await?;
     let status = app.submit_operator_request(&client, write_request).await;
-    // Here Mesos calls a guarantee beyond the cluster's capacity a conflict.
+    // On this endpoint Mesos returns 409 if the guarantees exceed the cluster's capacity.
     let status = status.map_err(
         |error| match error.message.starts_with("guarantees of all") {
             true => ApiError::new(
@@ -180,7 +181,7 @@ fn decode_json<M: prost::Message + prost::Name + Default>(body: &[u8]) -> Result
     json::decode(body).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-/// A JSON array of messages.
+/// Decodes a JSON array of protobuf messages. Errors are prefixed with `name`.
 fn decode_json_array<M: prost::Message + prost::Name + Default>(
     name: &str,
     text: &[u8],
@@ -201,7 +202,7 @@ fn decode_json_array<M: prost::Message + prost::Name + Default>(
         .collect()
 }
 
-/// `/tepui/v1/kill`: `{"framework_id": "...", "task_id": "..."}`.
+/// Handles `/tepui/v1/kill`. The body is `{"framework_id": "...", "task_id": "..."}`.
 pub(crate) async fn kill_task(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -223,10 +224,10 @@ pub(crate) async fn kill_task(
     handle_post(&app, request, parse).await
 }
 
-/// Of any form.
+/// The fields that any form endpoint uses. Others are dropped during parsing.
 const FORM_FIELDS: &[&str] = &["frameworkId", "slaveId", "resources", "source", "volumes"];
 
-/// The fields of a form, which are ids and JSON arrays.
+/// The fields of a URL-encoded form. Each value is an ID or a JSON array.
 struct FormFields(BTreeMap<String, String>);
 
 impl FormFields {
@@ -254,7 +255,7 @@ impl FormFields {
     }
 }
 
-/// `/teardown`.
+/// Handles `/teardown`.
 pub(crate) async fn teardown(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -266,7 +267,8 @@ pub(crate) async fn teardown(
     handle_post(&app, request, parse).await
 }
 
-/// An operation on the resources of an agent, which `read` finds in the form beside `slaveId`.
+/// Applies a resource operation, which `parse` builds from the form, to the agent named by
+/// `slaveId`.
 async fn handle_agent_operation(
     app: &AppContext,
     request: RoutedRequest,
@@ -282,7 +284,7 @@ async fn handle_agent_operation(
     handle_post(app, request, parse).await
 }
 
-/// `/reserve`.
+/// Handles `/reserve`.
 pub(crate) async fn reserve(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -302,7 +304,7 @@ pub(crate) async fn reserve(
     handle_agent_operation(&app, request, parse).await
 }
 
-/// `/unreserve`.
+/// Handles `/unreserve`.
 pub(crate) async fn unreserve(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -318,7 +320,7 @@ pub(crate) async fn unreserve(
     handle_agent_operation(&app, request, parse).await
 }
 
-/// `/create-volumes`.
+/// Handles `/create-volumes`.
 pub(crate) async fn create_volumes(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -334,7 +336,7 @@ pub(crate) async fn create_volumes(
     handle_agent_operation(&app, request, parse).await
 }
 
-/// `/destroy-volumes`.
+/// Handles `/destroy-volumes`.
 pub(crate) async fn destroy_volumes(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -350,8 +352,9 @@ pub(crate) async fn destroy_volumes(
     handle_agent_operation(&app, request, parse).await
 }
 
-/// `/tepui/v1/panic`, for tests of the recovery: 202, and the machine panics over an input of the
-/// subscription that `Mesos-Stream-Id` names, or of a client of its own.
+/// Handles `/tepui/v1/panic`, which tests panic recovery. Responds with 202 and makes the state
+/// machine panic on an input from the subscription named by `Mesos-Stream-Id`, or from a new
+/// connection if the header is absent.
 pub(crate) async fn inject_panic(
     app: Arc<AppContext>,
     request: RoutedRequest,

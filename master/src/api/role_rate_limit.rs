@@ -1,8 +1,9 @@
-//! How often somebody may bring frameworks of very many roles.
+//! Rate limit for frameworks with very many roles.
 //!
-//! A role that comes or goes costs the leader some microseconds. It takes them in slices, but who brings thousands
-//! again and again would leave others what remains of a processor. So one such framework comes at once, and the next
-//! one from there when its predecessor's roles are paid for. Nearly all frameworks have a handful, and never wait.
+//! Adding or removing a role costs the leader a few microseconds. Roles are processed in batches,
+//! but a client that keeps subscribing with thousands could still starve the others of CPU. Its
+//! first such framework is admitted immediately; the next from the same source is delayed according
+//! to the previous one's role count. Typical frameworks have a few roles and are never delayed.
 
 use http::StatusCode;
 use std::{
@@ -15,24 +16,26 @@ use tepui_server::{
     api_error::ApiError,
 };
 
-/// Roles of a framework that cost nothing here.
+/// Number of roles per framework that are exempt from the rate limit.
 const FREE_ROLES: usize = 128;
-/// For each further one: 2,000 take a second.
+/// Delay for each role beyond [`FREE_ROLES`]: 2,000 roles per second.
 const DELAY_PER_ROLE: Duration = Duration::from_micros(500);
-/// Nobody waits longer: clients try again after some 15 s without an answer.
+/// Requests that would wait longer are rejected, because clients retry after about 15 s without a
+/// response.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 
-/// When somebody may come again with very many roles.
+/// Tracks when each account or address may next submit a framework with very many roles.
 #[derive(Debug, Default)]
 pub(crate) struct RoleRateLimiter {
     next_admission: Mutex<HashMap<AccountingKey, Instant>>,
 }
 
 impl RoleRateLimiter {
-    /// Waits until a client may have a framework written down that has so many roles, or is as long as if it had.
+    /// Waits until the client may store a framework with `roles` roles. Callers express the size of
+    /// a large framework record as an equivalent number of roles.
     ///
     /// # Errors
-    /// 503: too many others from there wait.
+    /// 503 if the wait would exceed [`MAX_DELAY`] because of earlier requests from the same source.
     pub(crate) async fn acquire(
         &self,
         client: &ClientIdentity,
@@ -63,7 +66,8 @@ impl RoleRateLimiter {
         Ok(())
     }
 
-    /// When it may go on; nothing when that is too far away.
+    /// Reserves an admission time for a request. Returns `None` if it is more than [`MAX_DELAY`]
+    /// away.
     fn reserve(&self, source: AccountingKey, excess_roles: usize, now: Instant) -> Option<Instant> {
         let mut by_source = self
             .next_admission
@@ -79,7 +83,7 @@ impl RoleRateLimiter {
         Some(admit_at)
     }
 
-    /// Who waited has gone, and others come earlier.
+    /// Refunds the reservation of a canceled request, so that later requests are admitted sooner.
     fn refund(&self, source: &AccountingKey, excess_roles: usize) {
         let mut by_source = self
             .next_admission
@@ -95,7 +99,7 @@ fn delay_for(excess_roles: usize) -> Duration {
     DELAY_PER_ROLE * u32::try_from(excess_roles).unwrap_or(u32::MAX)
 }
 
-/// Of one who waits.
+/// The reservation of a waiting request. It is refunded if the request is dropped before admission.
 struct RoleReservation<'a> {
     limiter: &'a RoleRateLimiter,
     source: AccountingKey,
@@ -158,7 +162,7 @@ mod tests {
                 .is_some()
         });
         assert_eq!(admitted.count(), 11);
-        // Those that go leave their place to others.
+        // A canceled request frees capacity for the next one.
         limiter.refund(&source_key("192.0.2.1:1"), 2000);
         assert!(
             limiter

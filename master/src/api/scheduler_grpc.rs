@@ -1,8 +1,8 @@
-//! `tepui.scheduler.v1.Scheduler`: the calls and events of `/api/v1/scheduler` over gRPC.
+//! `tepui.scheduler.v1.Scheduler`: the scheduler API (`/api/v1/scheduler`) over gRPC.
 //!
-//! The service is written out instead of generated, for the sake of its codec: a call is
-//! checked for required fields as every protobuf body is, and its bytes are kept, so that
-//! fields which this version does not know reach the agent.
+//! The service is implemented without generated code because it needs a custom codec. A call is
+//! checked for required fields like any protobuf body, and its raw bytes are kept, so that fields
+//! unknown to this version still reach the agent.
 
 use crate::{
     api::{
@@ -42,15 +42,15 @@ use tonic::{
     server::{Grpc, NamedService, StreamingService, UnaryService},
 };
 
-/// Name of a subscription in metadata.
+/// Metadata key that carries the subscription's stream ID.
 const STREAM_ID_METADATA: &str = "mesos-stream-id";
 
-/// The bytes of a call: what is in a long one is read elsewhere.
+/// An undecoded call. Decoding is deferred so that large calls can be decoded on a blocking thread.
 #[derive(Debug)]
 pub(crate) struct RawCall(Bytes);
 
 impl RawCall {
-    /// Reads it as the HTTP door does, as far as no state is needed.
+    /// Decodes the call and runs the same stateless validation as the HTTP handler.
     async fn parse(self) -> Result<(Option<FrameworkId>, Call), Status> {
         let decode = |raw: Bytes| {
             let message = proto::wire::decode(raw.clone())
@@ -64,7 +64,7 @@ impl RawCall {
     }
 }
 
-/// Takes calls as they are, and encodes messages of one type.
+/// A codec that passes incoming calls through undecoded and encodes responses of type `M`.
 #[derive(Debug)]
 struct CallCodec<M>(PhantomData<fn() -> M>);
 
@@ -102,7 +102,7 @@ impl<M: prost::Message + 'static> Decoder for CallCodec<M> {
     }
 }
 
-/// The schedulers' service.
+/// The gRPC scheduler service.
 #[derive(Debug, Clone)]
 pub(crate) struct SchedulerService(Arc<AppContext>);
 
@@ -135,15 +135,15 @@ impl SchedulerService {
                 .map_err(to_grpc_status)?;
         let stream_id = subscription.stream_id.clone();
         let session = subscription.session.clone();
-        // What a later call is refused for at the door goes to the stream, which it ends.
+        // If the handler rejects a later call, the error is sent on the event stream and ends it.
         let (rejection_sender, rejection) = oneshot::channel::<Status>();
         let reader_client = client.clone();
         let reader_app = app.clone();
         let reader = tokio::spawn(async move {
             match forward_calls(&reader_app, calls, &subscription, &reader_client).await {
-                // The receiver is gone when the stream has ended already.
+                // The send fails only if the event stream has already ended.
                 Some(status) => drop(rejection_sender.send(status)),
-                // The client will say no more, but still listens.
+                // The client has half-closed the stream, but still receives events.
                 None => std::future::pending().await,
             }
             drop(subscription);
@@ -176,8 +176,8 @@ impl SchedulerService {
                     Some(MessageBody::Close { status, reason }) => {
                         stream_close_status(status, &reason).map(|status| (Err(status), None))
                     }
-                    // Closed by the shell: a call was refused, the reader is too slow, or the
-                    // leadership ended.
+                    // The I/O shell closed the stream: a call was rejected, the client reads too
+                    // slowly, or this master lost leadership.
                     _ => {
                         let resubscribe = || {
                             Status::unavailable(
@@ -223,7 +223,7 @@ impl SchedulerService {
     }
 }
 
-/// Reads a call that is not the first of a stream, as far as no state is needed.
+/// Decodes a call other than the initial SUBSCRIBE and runs the stateless validation.
 async fn parse_call(
     call: RawCall,
     stream: StreamRef,
@@ -253,7 +253,8 @@ async fn parse_call(
     })
 }
 
-/// Hands the calls of a subscription to the machine; what the first bad one is refused for.
+/// Forwards a subscription's calls to the state machine. Returns the error for the first rejected
+/// call, or `None` when the client closes its side of the stream.
 async fn forward_calls(
     app: &AppContext,
     mut calls: Streaming<RawCall>,
@@ -273,7 +274,7 @@ async fn forward_calls(
             }
         }
         match call {
-            // What becomes of it is for the audit log.
+            // Wait for the outcome, which the audit log records.
             Ok(call) if matches!(call.call, Call::UpdateFramework(_)) => {
                 let result = app
                     .submit_call_in_session(client, &subscription.session, call)
@@ -283,7 +284,7 @@ async fn forward_calls(
                 }
             }
             Ok(call) => {
-                // A refusal ends the stream, and so does a TEARDOWN.
+                // Audited up front: both a rejection and a TEARDOWN end the stream.
                 if let Some(description) = audit_names::describe_scheduler_call(&call) {
                     let is_other_framework = subscription.session.is_for_other_framework(&call);
                     let outcome = match is_other_framework {
@@ -329,7 +330,7 @@ impl NamedService for SchedulerService {
     const NAME: &'static str = "tepui.scheduler.v1.Scheduler";
 }
 
-/// A handler of one method; a message as large as an HTTP body is taken.
+/// Returns the handler for one method, with the same size limit as for HTTP bodies.
 fn method_handler<M: prost::Message + 'static>() -> Grpc<CallCodec<M>> {
     Grpc::new(CallCodec(PhantomData)).apply_max_message_size_config(Some(MAX_MESSAGE_BYTES), None)
 }

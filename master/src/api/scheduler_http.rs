@@ -1,4 +1,4 @@
-//! `/api/v1/scheduler`: calls of frameworks over HTTP, and their streams of events.
+//! The scheduler API over HTTP (`/api/v1/scheduler`): framework calls and event streams.
 
 use crate::{
     api::context::{AppContext, MASTERS_HEADER, leadership_lost},
@@ -36,10 +36,10 @@ use tepui_server::{
     routing::RoutedRequest,
 };
 
-/// The header that names a subscription.
+/// Header that carries the subscription's stream ID.
 pub(crate) const STREAM_ID_HEADER: &str = "Mesos-Stream-Id";
 
-/// Answers one call. The order of the checks is that of Mesos.
+/// Handles one scheduler call. The checks run in the same order as in Mesos.
 pub(crate) async fn handle_call(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -101,7 +101,7 @@ pub(crate) async fn handle_call(
     }
 }
 
-/// Reads a call as far as no state is needed.
+/// Converts a wire call to the internal form and runs the stateless validation.
 pub(crate) fn validate_call(
     call: wire::scheduler::Call,
     raw: Option<Bytes>,
@@ -109,7 +109,7 @@ pub(crate) fn validate_call(
     Call::from_wire(call, raw).map_err(|invalid| ApiError::bad_request(invalid.message))
 }
 
-/// One open subscription; its end tells the machine.
+/// An open scheduler subscription. Dropping it reports the disconnect to the state machine.
 #[derive(Debug)]
 pub(crate) struct SchedulerSubscription {
     pub(crate) connection: ConnectionId,
@@ -130,10 +130,10 @@ impl Drop for SchedulerSubscription {
     }
 }
 
-/// Opens a stream and hands the subscription to the machine.
+/// Opens an event stream and sends the SUBSCRIBE call to the state machine.
 ///
 /// # Errors
-/// 503: its roles are too many just now.
+/// 503 if the client exceeds the role rate limit.
 pub(crate) async fn open_subscription(
     app: &AppContext,
     subscribe: Box<Subscribe>,
@@ -173,7 +173,8 @@ pub(crate) async fn open_subscription(
     Ok((subscription, messages))
 }
 
-/// Notes whose a subscription is, and writes into the audit log what became of it: its first message says both.
+/// Binds the session to its framework and writes the outcome of SUBSCRIBE to the audit log. Both
+/// follow from the first message on the stream.
 pub(crate) fn record_subscribe_outcome(
     client: &ClientIdentity,
     session: &SchedulerSession,
@@ -204,8 +205,8 @@ async fn handle_subscribe(
         _ => SchedulerTransport::V1Protobuf,
     };
     let (subscription, mut messages) = open_subscription(app, subscribe, client, transport).await?;
-    // The answer leaves with the first event: until then the subscription may be lost with
-    // the leadership, and a client has to be told so.
+    // Hold the response until the first event. Until then a loss of leadership can drop the
+    // subscription, and the client must get an error status.
     let first = messages.recv().await.ok_or_else(leadership_lost)?;
     record_subscribe_outcome(client, &subscription.session, &first);
     let stream_id = subscription.stream_id.clone();

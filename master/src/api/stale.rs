@@ -1,7 +1,7 @@
-//! Reads on a master that does not lead, for those who ask for them.
+//! Stale reads: requests that a follower serves from its own state when the client opts in.
 //!
-//! A copy of the committed state is made and an answer is written once for all who ask at the
-//! same time: a crowd of readers costs a follower what one does.
+//! Concurrent readers share one copy of the committed state, and identical requests share one
+//! response. Many readers therefore cost a follower no more than one.
 
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
@@ -14,14 +14,14 @@ use std::{
 use tepui_server::common_endpoints::run_blocking;
 use tokio::sync::OnceCell;
 
-/// Reads within this time share one view.
+/// How long a snapshot is reused after it was built.
 const SNAPSHOT_TTL: Duration = Duration::from_secs(1);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What stale reads are answered from; `V` is what they see.
+/// Caches the snapshot from which stale reads are served. `V` is the view type.
 #[derive(Debug)]
 pub(crate) struct StaleReadCache<V> {
     current: Mutex<Arc<StaleSnapshot<V>>>,
@@ -36,7 +36,8 @@ impl<V> Default for StaleReadCache<V> {
 }
 
 impl<V> StaleReadCache<V> {
-    /// The newest view, which may still be in the making; one to be made when it is too old.
+    /// Returns the current snapshot, which may still be under construction. An expired snapshot is
+    /// first replaced with an empty one.
     pub(crate) fn current_snapshot(&self) -> Arc<StaleSnapshot<V>> {
         let mut current = lock(&self.current);
         let created_at = current.view.get().map(|(created_at, _)| *created_at);
@@ -47,11 +48,12 @@ impl<V> StaleReadCache<V> {
     }
 }
 
-/// A view of the past and the answers that are written from it.
+/// A lazily built view of the committed state, and the responses rendered from it.
 #[derive(Debug)]
 pub(crate) struct StaleSnapshot<V> {
     view: OnceCell<(Instant, Arc<V>)>,
-    /// By request; as long as somebody waits for them, since they may be large.
+    /// Responses by cache key. They may be large, so each is kept only while a request waits for
+    /// it.
     responses: Mutex<BTreeMap<String, Weak<SharedResponse>>>,
 }
 
@@ -64,11 +66,11 @@ impl<V> Default for StaleSnapshot<V> {
     }
 }
 
-/// An answer with its body in one piece, which all who get it share.
+/// A fully buffered response, shared by all identical requests.
 type SharedResponse = OnceCell<(response::Parts, Bytes)>;
 
 impl<V: Send + Sync + 'static> StaleSnapshot<V> {
-    /// What is seen; made on a thread that may take its time, by the first who asks.
+    /// Returns the view. The first caller builds it on a blocking thread.
     pub(crate) async fn view(&self, build: impl FnOnce() -> V + Send + 'static) -> Arc<V> {
         let entry = self.view.get_or_init(|| async {
             let view = run_blocking(move || Arc::new(build())).await;
@@ -77,7 +79,8 @@ impl<V: Send + Sync + 'static> StaleSnapshot<V> {
         entry.await.1.clone()
     }
 
-    /// The answer to `request`, which names everything that shapes it; written in the same way.
+    /// Returns the response for `cache_key`, which must include everything that affects the
+    /// response. The first caller renders it on a blocking thread.
     pub(crate) async fn response(
         &self,
         cache_key: String,
@@ -97,7 +100,7 @@ impl<V: Send + Sync + 'static> StaleSnapshot<V> {
         };
         let rendered = shared.get_or_init(|| async {
             let (parts, body) = run_blocking(render).await.into_parts();
-            // In memory already: there is nothing to wait for, and nothing that could fail.
+            // The body is already in memory, so this neither waits nor fails.
             let body = axum::body::to_bytes(body, usize::MAX).await;
             (parts, body.unwrap_or_default())
         });
@@ -115,7 +118,7 @@ mod tests {
         mpsc::{Receiver, Sender, channel},
     };
 
-    /// Work that counts itself and takes until the gate is opened.
+    /// Work that counts its runs and blocks until the test releases it.
     #[derive(Clone)]
     struct BlockedWork {
         run_count: Arc<AtomicUsize>,
@@ -136,7 +139,7 @@ mod tests {
         }
     }
 
-    /// All of them have asked before the first gets an answer.
+    /// Starts 20 requests before any of them can complete, and returns their results.
     async fn run_concurrently<F: Future>(
         start_request: impl Fn() -> F,
         release: Sender<()>,
@@ -145,7 +148,7 @@ mod tests {
         for request in &mut requests {
             assert!(request.as_mut().now_or_never().is_none());
         }
-        // For one, and for those that should not be.
+        // Release all 20, so that duplicate work fails the assertion instead of hanging.
         (0..20).for_each(|_| release.send(()).unwrap());
         join_all(requests).await
     }
@@ -178,7 +181,7 @@ mod tests {
         let responses = run_concurrently(read, release).await;
         assert!(responses.into_iter().all(|it| it.unwrap() == "the state"));
         assert_eq!(work.run_count.load(Ordering::Relaxed), 1);
-        // Nobody waits: it takes no memory any more.
+        // The response is freed once no request waits for it.
         assert!(
             lock(&snapshot.responses)
                 .values()

@@ -1,5 +1,6 @@
-//! `POST /tepui/v1/state/CALL`: what `tepui.state.v1.State` answers at once, for programs without
-//! gRPC. Requests and answers are its messages, as JSON or protobuf.
+//! `POST /tepui/v1/state/CALL`: the unary get, list and write methods of `tepui.state.v1.State`
+//! over plain HTTP, for clients without gRPC. Requests and responses are the service's messages, as
+//! JSON or protobuf.
 
 use crate::api::{context::AppContext, grpc, state_service::StateService};
 use axum::response::Response;
@@ -13,7 +14,8 @@ use tepui_server::{
 };
 use tonic::Status;
 
-/// Reads the request of a call, asks, and writes the answer in the type that the client takes.
+/// Decodes the request, calls `handler`, and encodes the response in the content type that the
+/// client accepts.
 async fn serve_unary<Q, A, F>(
     request: RoutedRequest,
     handler: impl FnOnce(Q) -> F,
@@ -31,7 +33,7 @@ where
     Ok(ResponseOptions::from_request(&parts).message(accept, &response))
 }
 
-/// One of the calls.
+/// Dispatches a request to the method named in its path.
 pub(crate) async fn handle_call(
     app: Arc<AppContext>,
     request: RoutedRequest,

@@ -1,7 +1,7 @@
-//! `tepui.state.v1.State`: versioned variables, leases and watches of frameworks.
+//! `tepui.state.v1.State`: versioned variables, leases and watches for frameworks.
 //!
-//! Here names and sizes are checked and messages translated; what a request does is decided by
-//! the machine (`variables`). `state_http` asks here, too.
+//! This module validates names and sizes and converts messages. The state machine executes the
+//! requests (see its `variables` module). `state_http` calls the same handlers.
 
 use crate::{
     api::{
@@ -39,32 +39,30 @@ use tepui_state::{RECORD_OVERHEAD, variable_bytes};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Request, Response, Status};
 
-/// Longest name of a variable, bytes.
 const MAX_NAME_BYTES: usize = 512;
-/// Largest value of a variable, bytes.
 const MAX_VALUE_BYTES: usize = 1 << 20;
-/// Names, values and the overhead of a row for each condition and write of a commit, bytes: one
-/// entry of the log holds it, which goes to the other masters as a whole.
+/// Size limit of a commit: names, values and the record overhead of each condition and write. A
+/// commit is a single log entry, which is replicated in one piece.
 const MAX_COMMIT_BYTES: u64 = 4 << 20;
-/// Longest id of a write, bytes.
+/// Size limit of a write's idempotency key.
 const MAX_WRITE_ID_BYTES: usize = 64;
-/// Bounds of a lease's time to live, seconds: renewals are requests of their own, and a holder
-/// that is gone must not block others for ever.
+/// Allowed lease TTLs. The minimum limits the rate of renewal requests; the maximum keeps a dead
+/// holder from blocking other clients forever.
 const LEASE_TTL_SECONDS: std::ops::RangeInclusive<f64> = 1.0..=86_400.0;
 
-/// What each principal has of its own, so that a busy one delays itself alone. There are as many as
-/// credentials.
+/// One input queue per principal, so that a busy principal delays only itself. The number of
+/// entries is bounded by the number of credentials.
 #[derive(Debug, Default)]
 pub(crate) struct PrincipalQueues(Mutex<BTreeMap<Option<String>, Arc<PrincipalQueue>>>);
 
 #[derive(Debug)]
 struct PrincipalQueue {
     producer: InputSender<ReplicaEvent>,
-    /// For snapshots that are being read.
+    /// Limits the number of watch snapshots being streamed at once.
     snapshot_permits: Arc<Semaphore>,
 }
 
-/// The service.
+/// The gRPC state service.
 #[derive(Debug)]
 pub(crate) struct StateService {
     app: Arc<AppContext>,
@@ -75,7 +73,8 @@ impl StateService {
         StateService { app }
     }
 
-    /// An answer, with all masters for the next failover.
+    /// Wraps `message` in a response whose metadata lists all masters, for the client's next
+    /// failover.
     fn response_with_masters<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
         if let Some(masters) = self
@@ -98,7 +97,7 @@ impl StateService {
 
     fn queue_for(&self, principal: Option<&Principal>) -> Arc<PrincipalQueue> {
         let name = principal.map(|it| it.as_str().to_owned());
-        // Whole entries only are in the map.
+        // Entries are inserted whole, so a poisoned lock still guards a valid map.
         let queues = &self.app.state_service_accounts.0;
         let mut queues = queues.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = queues.entry(name).or_insert_with(|| {
@@ -116,14 +115,14 @@ impl StateService {
         queue.clone()
     }
 
-    /// Hands a request to the machine and waits for its answer.
+    /// Sends a request to the state machine and waits for the response.
     async fn submit(
         &self,
         principal: Option<Principal>,
         request: StateRequest,
     ) -> Result<StateResponse, Status> {
         let (reply, response) = self.app.dispatcher.register_state_request();
-        // A client that goes away takes its interest in the answer along.
+        // Unregisters the request if the client disconnects.
         let _forget = PendingRequestGuard(&self.app.dispatcher, reply);
         let queue = self.queue_for(principal.as_ref());
         let input = StateInput {
@@ -147,7 +146,7 @@ impl StateService {
         }
     }
 
-    /// `Get`, of somebody who has been let in, as are the next.
+    /// Handles `Get` for an authorized client.
     pub(crate) async fn handle_get(
         &self,
         principal: Option<Principal>,
@@ -163,7 +162,7 @@ impl StateService {
         }
     }
 
-    /// `List`.
+    /// Handles `List` for an authorized client.
     pub(crate) async fn handle_list(
         &self,
         principal: Option<Principal>,
@@ -196,7 +195,7 @@ impl StateService {
         }
     }
 
-    /// `Set`.
+    /// Handles `Set` for an authorized client.
     pub(crate) async fn handle_set(
         &self,
         principal: Option<Principal>,
@@ -215,7 +214,7 @@ impl StateService {
         to_write_response(self.submit(principal, set).await?)
     }
 
-    /// `Expunge`.
+    /// Handles `Expunge` for an authorized client.
     pub(crate) async fn handle_expunge(
         &self,
         principal: Option<Principal>,
@@ -236,7 +235,7 @@ impl StateService {
         to_write_response(self.submit(principal, expunge).await?)
     }
 
-    /// `Commit`.
+    /// Handles `Commit` for an authorized client.
     pub(crate) async fn handle_commit(
         &self,
         principal: Option<Principal>,
@@ -276,7 +275,7 @@ fn validate_name(field: &str, name: &str) -> Result<Arc<str>, Status> {
     )))
 }
 
-/// A prefix of names; empty for all.
+/// Validates a name prefix. The empty prefix matches all variables.
 fn validate_prefix(text: &str) -> Result<Arc<str>, Status> {
     match text {
         "" => Ok("".into()),
@@ -284,7 +283,8 @@ fn validate_prefix(text: &str) -> Result<Arc<str>, Status> {
     }
 }
 
-/// A value. Rows live long: a slice would keep the buffer of a whole frame.
+/// Checks the size of a value and copies it. Records are long-lived, and a slice would pin the
+/// buffer of the whole frame.
 fn validate_value(field: &str, value: &Bytes) -> Result<Bytes, Status> {
     match value.len() {
         0..=MAX_VALUE_BYTES => Ok(Bytes::copy_from_slice(value)),
@@ -294,7 +294,7 @@ fn validate_value(field: &str, value: &Bytes) -> Result<Bytes, Status> {
     }
 }
 
-/// What a write of one variable expects of it.
+/// Returns the precondition of a single-variable write, if it expects a version.
 fn version_conditions(name: &Arc<str>, version: Option<u64>) -> Vec<VersionCondition> {
     let name = name.clone();
     version
@@ -363,7 +363,7 @@ fn parse_idempotency_key(mark: Option<wire::WriteMark>) -> Result<IdempotencyKey
         ));
     }
     Ok(IdempotencyKey {
-        // As for values.
+        // Copied so that the key does not pin the frame's buffer.
         id: Bytes::copy_from_slice(&mark.id),
         is_retry: mark.repeated,
         seen_revision: mark.seen_revision,
@@ -388,7 +388,7 @@ pub(super) fn to_wire_variable(record: &log::Variable) -> wire::Variable {
     }
 }
 
-/// The machine answered something else than what this request can get.
+/// Returns the error for a state machine response that does not match the request type.
 fn unexpected_response(response: &StateResponse) -> Status {
     Status::internal(format!("unexpected state machine response: {response:?}"))
 }
@@ -563,18 +563,18 @@ impl State for StateService {
     }
 }
 
-/// An open watch; its end tells the machine.
+/// An open watch. Dropping it notifies the state machine.
 struct WatchSession {
     app: Arc<AppContext>,
     connection: ConnectionId,
     producer: InputSender<ReplicaEvent>,
     events: WatchReceiver,
-    /// Until its last part was sent.
+    /// Remaining parts of the initial snapshot; `None` once the last part has been sent.
     snapshot: Option<mpsc::Receiver<wire::SnapshotPart>>,
 }
 
 impl WatchSession {
-    /// Waits for the snapshot, which comes first.
+    /// Waits for the initial snapshot, which is always the first event.
     async fn await_snapshot(&mut self, permit: OwnedSemaphorePermit) -> Result<(), Status> {
         let first = self.recv_event().await?;
         let StateEvent::Snapshot {

@@ -1,21 +1,22 @@
-//! How a watch begins: everything that is watched, part by part as its reader takes them.
+//! Streams the initial snapshot of a watch in parts, at the pace at which the client reads them.
 //!
-//! Until then the rows stay as they were, whatever is written meanwhile. So an account has few such readers at a time,
-//! and one that takes nothing is left.
+//! The snapshot pins its records in memory until they are sent, even if they are overwritten
+//! meanwhile. Each principal is therefore limited to a few concurrent snapshots, and a client that
+//! stops reading is dropped.
 
 use std::{iter::Peekable, sync::Arc, time::Duration, vec};
 use tepui_master_machine::model::log;
 use tepui_server::proto::tepui::state::v1::SnapshotPart;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-/// Names and values of one part, about.
+/// Approximate size of the names and values in one part.
 const TARGET_PART_BYTES: usize = 1 << 20;
-/// A part is taken within this time.
+/// Time that a client has to read each part.
 const PART_SEND_TIMEOUT: Duration = Duration::from_secs(20);
-/// Snapshots of an account that are not read yet; others wait.
+/// Maximum number of snapshots streamed to one principal at once. Further watches wait.
 pub(super) const MAX_CONCURRENT_SNAPSHOTS: usize = 8;
 
-/// The messages of a snapshot, at least one, each made when it is asked for.
+/// Lazily splits a snapshot into messages. Always yields at least one.
 struct SnapshotParts {
     records: Peekable<vec::IntoIter<Arc<log::Variable>>>,
     revision: u64,
@@ -47,7 +48,8 @@ impl Iterator for SnapshotParts {
     }
 }
 
-/// Hands the parts to a reader. The last one says so; without it the reader was too slow.
+/// Streams the parts of a snapshot through a channel. The final part has `last` set; if the channel
+/// closes before it, the client was too slow.
 pub(super) fn stream_parts(
     records: Vec<Arc<log::Variable>>,
     revision: u64,
@@ -143,7 +145,7 @@ mod tests {
         ];
         let last_record = Arc::downgrade(&records[2]);
         let mut slow = start_stream(Duration::from_millis(10), records, &permits).await;
-        // The next one waits until this one was left.
+        // The next snapshot gets the permit only after the stalled one has timed out.
         let mut next = start_stream(PART_SEND_TIMEOUT, vec![], &permits).await;
         assert!(last_record.upgrade().is_none());
         assert!(slow.recv().await.is_some_and(|it| !it.last));

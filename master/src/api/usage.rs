@@ -1,4 +1,5 @@
-//! What was measured: `/tepui/v1/usage` now, `/tepui/v1/series` for a day.
+//! Resource usage endpoints: `/tepui/v1/usage` for an agent's latest measurement, and
+//! `/tepui/v1/series` for the cluster's last 24 hours.
 
 use super::listing::{current_tables, mark_if_stale};
 use crate::{
@@ -23,10 +24,10 @@ use tepui_server::{
     system,
 };
 
-/// Between two tries while there is nothing to count yet.
+/// Retry interval until the first sample can be taken.
 const STARTUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `/tepui/v1/usage?agent=ID`.
+/// Handles `GET /tepui/v1/usage?agent=ID`.
 pub(crate) async fn handle_usage(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -86,7 +87,7 @@ fn render_usage(tables: &ListingTables, approver: &Approver, id: &str) -> Result
     Ok(writer.finish())
 }
 
-/// `/tepui/v1/series?from=&step=`.
+/// Handles `GET /tepui/v1/series?from=&step=`.
 pub(crate) async fn handle_series(
     app: Arc<AppContext>,
     request: RoutedRequest,
@@ -107,7 +108,7 @@ pub(crate) async fn handle_series(
     Ok(ResponseOptions::from_request(&parts).json(result.map_err(ApiError::from)?))
 }
 
-/// Takes the figures of every minute, leader or not, until this master stops.
+/// Records a sample at the start of every minute until shutdown, on the leader and on followers.
 pub(crate) async fn run_series_sampler(app: Arc<AppContext>) {
     let mut has_sampled = false;
     loop {
@@ -123,7 +124,7 @@ pub(crate) async fn run_series_sampler(app: Arc<AppContext>) {
     }
 }
 
-/// False when there is no cluster yet.
+/// Records one sample. Returns false if there is no cluster state yet.
 async fn record_sample(app: &Arc<AppContext>, series: &ClusterTimeSeries) -> bool {
     let Ok((tables, is_stale)) = current_tables(app).await else {
         return false;

@@ -1,4 +1,4 @@
-//! The web interface of a master: its pages, and what who looks at them may do.
+//! The master's web UI: its static assets, and the actions that its users may perform.
 
 use crate::api::{context::AppContext, operator};
 use http::{HeaderMap, request::Parts};
@@ -52,7 +52,8 @@ impl WebUiService for AppContext {
         &self.cookies
     }
 
-    /// Every action of the access rules.
+    /// Returns, for each ACL action that the master enforces, whether the client may perform it on
+    /// at least one object.
     fn permitted_actions(&self, headers: &HeaderMap) -> Map<String, Value> {
         let authenticator = self.settings.authenticator.current();
         let authorizer = self.settings.authorizer.current();
@@ -73,7 +74,7 @@ impl WebUiService for AppContext {
     }
 }
 
-/// The realm that an action is asked for in.
+/// Returns the authentication realm of the endpoints that perform an action.
 fn realm_for_action(action: Action) -> Realm {
     match action {
         Action::RegisterFrameworks | Action::RunTasks | Action::UseVariables => Realm::Frameworks,
@@ -88,16 +89,16 @@ fn realm_for_action(action: Action) -> Realm {
     }
 }
 
-/// Whether the interface may send a request that changes something.
+/// Checks that a mutating request from the web UI is allowed.
 ///
 /// # Errors
-/// 403 when `--webui_readonly` forbids that.
+/// 403 if `--webui_readonly` is set.
 pub(crate) fn check_request_allowed(
     app: &AppContext,
     path: &str,
     parts: &Parts,
 ) -> Result<(), ApiError> {
-    // Its calls are all POST: `check_call` knows more.
+    // Operator API reads are POST requests too, so `check_call_allowed` decides by call type.
     let is_exempt = matches!(path, "api/v1" | "tepui/v1/session");
     match is_mutating(&parts.method) && !is_exempt {
         true => check_writable(app, &parts.headers),
@@ -105,10 +106,10 @@ pub(crate) fn check_request_allowed(
     }
 }
 
-/// The same for an operator's call.
+/// Checks that an operator API call from the web UI is allowed.
 ///
 /// # Errors
-/// As above.
+/// 403 if the call is a write and `--webui_readonly` is set.
 pub(crate) fn check_call_allowed(
     app: &AppContext,
     headers: &HeaderMap,

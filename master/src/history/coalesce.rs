@@ -1,31 +1,32 @@
-//! The same failure, again and again, becomes few events: the first is told at once, those that follow
-//! within a minute are one event with a count.
+//! Coalesces repeated task failures. The first is emitted immediately; repeats within a minute are
+//! merged into one event with a count.
 
 use super::event::HistoryEvent;
 use std::collections::BTreeMap;
 
-/// How long repetitions are counted, in seconds.
+/// Length of the coalescing window.
 pub(super) const WINDOW_SECS: f64 = 60.0;
-/// Different failures that are remembered; all are forgotten when there are more.
+/// Maximum number of distinct failures tracked. At the limit, all are flushed and forgotten.
 const MAX_TRACKED_FAILURES: usize = 1000;
 
-/// What tells one failure from another: its kind, the framework, and the task's name.
+/// Identifies repeats of a failure: event type, framework ID and task name.
 type FailureKey = (Box<str>, Box<str>, Box<str>);
 
 #[derive(Debug)]
 struct FailureWindow {
-    /// When it was last told.
+    /// Timestamp of the last event emitted for this failure.
     last_emitted_at: f64,
     suppressed: u32,
     latest_suppressed: Option<HistoryEvent>,
 }
 
-/// Failures of the last minute.
+/// Tracks the task failures of the last minute.
 #[derive(Debug, Default)]
 pub(super) struct FailureCoalescer(BTreeMap<FailureKey, FailureWindow>);
 
 impl FailureCoalescer {
-    /// What is to be written down because of `event`: itself, or nothing as yet.
+    /// Appends `event` to `out`, unless it repeats a tracked failure, in which case it is only
+    /// counted.
     pub(super) fn push(&mut self, event: HistoryEvent, out: &mut Vec<HistoryEvent>) {
         if !event.is_task_failure() {
             out.push(event);
@@ -53,7 +54,8 @@ impl FailureCoalescer {
         out.push(event);
     }
 
-    /// Tells what has repeated itself, where a minute has passed.
+    /// Emits one event for each failure that has repeats and whose window has expired at `now`.
+    /// Expired failures without repeats are forgotten.
     pub(super) fn flush_expired(&mut self, now: f64, out: &mut Vec<HistoryEvent>) {
         self.0.retain(|(_, _, name), window| {
             if window.last_emitted_at + WINDOW_SECS > now {
@@ -76,7 +78,7 @@ impl FailureCoalescer {
         });
     }
 
-    /// Whether anything is remembered.
+    /// Returns whether no failure is being tracked.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -118,7 +120,7 @@ mod tests {
         assert_eq!(counts(&out), [("web", Some(49))]);
         assert!(out[0].text.contains("49 more times"), "{}", out[0].text);
         out.clear();
-        // Nothing more of either.
+        // Neither task has failed again, so both are forgotten.
         coalescer.flush_expired(1000.0, &mut out);
         assert!(out.is_empty() && coalescer.is_empty());
     }

@@ -1,8 +1,8 @@
-//! Looks at every entry that is committed, on the raft thread: what is worth telling goes to the thread that
-//! writes it down, with the rows that it is about as they were at that moment.
+//! Collects history events from committed log entries on the Raft thread. Each event is queued for
+//! the writer thread, together with the records that it concerns as they were at that moment.
 //!
-//! Worth telling is what went wrong and what somebody did. Launches and ends that went well are thousands a
-//! second; they are passed over at the price of a look at their kind.
+//! Only failures and deliberate changes are recorded. Launches and normal task exits can occur
+//! thousands of times per second, and are skipped after a check of their type.
 
 use super::event::LogPosition;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use tepui_state::{
     AgentRecord, ClusterState, REMOVAL_IN_PROGRESS, TaskRecord, is_being_removed, is_terminal,
 };
 
-/// Entries that wait to be written down. One has some hundred happenings at most; what comes when there
-/// is no room is counted, and missed.
+/// Maximum number of log entries whose events are queued for the writer. An entry has at most a few
+/// hundred events. When the queue is full, new events are dropped and counted.
 const QUEUE_CAPACITY: usize = 256;
-/// Numbers of happenings that are in no entry begin here.
+/// First sequence number for events that do not come from a log entry.
 const OUT_OF_BAND_SEQUENCE_BASE: u32 = 1 << 30;
 
-/// What has happened.
+/// The type of a raw event, with its type-specific data.
 #[derive(Debug, Clone)]
 pub(super) enum RawEventKind {
     ClusterFormed,
@@ -30,12 +30,13 @@ pub(super) enum RawEventKind {
     ClusterVersionRaised(u64),
     MasterAdded(String),
     MasterRemoved(String),
-    /// The state came as it was, from other masters or from a time without history.
+    /// Earlier events are missing: the state came from another master's snapshot, or predates the
+    /// event history.
     HistoryMissing,
     AgentRegistered,
     AgentReconnected,
     AgentDisconnected,
-    /// With so many tasks, as in the two below.
+    /// Holds the number of affected tasks, as do `AgentGone` and `AgentRemoved`.
     AgentUnreachable(usize),
     AgentGone(usize),
     AgentRemoved(usize),
@@ -43,47 +44,48 @@ pub(super) enum RawEventKind {
     AgentDraining,
     AgentDrained,
     AgentReactivated,
-    /// A reservation or a volume was made or given up: `mesos.v1.Offer.Operation`.
+    /// A reservation or volume operation, as an encoded `mesos.v1.Offer.Operation`.
     ResourceOperation(bytes::Bytes),
     FrameworkSubscribed,
     FrameworkReconnected,
     FrameworkDisconnected,
-    /// With so many tasks that ran; so the two below.
+    /// Holds the number of non-terminal tasks, as do `FrameworkUnregistered` and
+    /// `FrameworkRemoved`.
     FrameworkTornDown(usize),
-    /// By itself.
+    /// The framework tore itself down.
     FrameworkUnregistered(usize),
     FrameworkRemoved(usize),
     TaskFailed(Box<log::TaskStatus>),
     TaskKillRequested,
     WeightChanged(log::Weight),
     QuotaChanged(Box<tepui_master_machine::model::wire::quota::QuotaConfig>),
-    /// What there was, and what there is.
+    /// The maintenance state before and after the change.
     MaintenanceChanged(Option<Arc<log::SetMaintenance>>, Box<log::SetMaintenance>),
 }
 
-/// Something that has happened, and what it is about.
+/// An event that has not been formatted yet, with the records that it concerns.
 #[derive(Debug, Clone)]
 pub(super) struct RawEvent {
     pub(super) position: LogPosition,
-    /// Seconds since the epoch.
+    /// Seconds since the Unix epoch.
     pub(super) timestamp: f64,
     pub(super) kind: RawEventKind,
-    /// Who asked for it; empty for somebody without an account.
+    /// The principal that requested the change; an empty string for an unauthenticated client.
     pub(super) principal: Option<String>,
     pub(super) agent: Option<Arc<AgentRecord>>,
     pub(super) framework: Option<Arc<log::Framework>>,
     pub(super) task: Option<Arc<TaskRecord>>,
 }
 
-/// Everything of one entry.
+/// The raw events of one log entry.
 #[derive(Debug, Default)]
 pub(super) struct RawEventBatch {
     pub(super) events: Vec<RawEvent>,
-    /// How many found no room before these.
+    /// Number of events dropped before this batch because the queue was full.
     pub(super) dropped: usize,
 }
 
-/// The end of the queue at the raft thread.
+/// The Raft thread's end of the queue to the history writer.
 #[derive(Debug)]
 pub(crate) struct EventCollector {
     queue: flume::Sender<RawEventBatch>,
@@ -92,7 +94,7 @@ pub(crate) struct EventCollector {
 }
 
 impl EventCollector {
-    /// Of a master that has applied the log up to `applied`.
+    /// Creates a collector for a master that has applied the log up to `applied`.
     pub(super) fn new(applied: u64) -> (EventCollector, flume::Receiver<RawEventBatch>) {
         let (queue, batches) = flume::bounded(QUEUE_CAPACITY);
         let collector = EventCollector {
@@ -103,13 +105,14 @@ impl EventCollector {
         (collector, batches)
     }
 
-    /// Begins an entry, whose operations are to be shown before they are applied.
+    /// Starts collecting the events of an entry. The caller must pass each operation to
+    /// [`EntryEvents::observe`] before applying it.
     pub(crate) fn begin_entry(&mut self, index: u64, entry: &mut log::Entry) -> EntryEvents {
         self.last_position = LogPosition(index, OUT_OF_BAND_SEQUENCE_BASE);
         EntryEvents {
             index,
             timestamp: match entry.wall_time {
-                // Of an older release.
+                // Entries written by older releases have no timestamp.
                 0.0 => system::now(),
                 at => at,
             },
@@ -119,7 +122,7 @@ impl EventCollector {
         }
     }
 
-    /// Hands over what was seen of an entry. Waits for nobody.
+    /// Queues the events of an entry for the writer. Never blocks.
     pub(crate) fn submit(&mut self, entry_events: EntryEvents) {
         if entry_events.events.is_empty() {
             return;
@@ -130,12 +133,12 @@ impl EventCollector {
         };
         self.dropped = match self.queue.try_send(batch) {
             Ok(()) => 0,
-            // The writer is gone only when everything ends.
+            // The queue is full. It can be disconnected only during shutdown.
             Err(error) => self.dropped + error.into_inner().events.len(),
         };
     }
 
-    /// A master is a member now, or none any more: its address.
+    /// Records that the master at `address` was added to or removed from the cluster.
     pub(crate) fn record_membership_change(&mut self, address: String, is_added: bool) {
         self.record_out_of_band(match is_added {
             true => RawEventKind::MasterAdded(address),
@@ -143,12 +146,13 @@ impl EventCollector {
         });
     }
 
-    /// The rows of another master are in the place of ours.
+    /// Records a gap in the history, for example after a snapshot has replaced the local state.
     pub(crate) fn record_missing_history(&mut self) {
         self.record_out_of_band(RawEventKind::HistoryMissing);
     }
 
-    /// Something that no entry says, behind the newest one.
+    /// Records an event that does not come from a log entry. It is positioned after the latest
+    /// entry.
     fn record_out_of_band(&mut self, event_kind: RawEventKind) {
         self.last_position.1 += 1;
         self.submit(EntryEvents {
@@ -166,24 +170,25 @@ impl EventCollector {
     }
 }
 
-/// What was seen of one entry so far.
+/// The events collected so far from one log entry.
 #[derive(Debug, Default)]
 pub(crate) struct EntryEvents {
     index: u64,
     timestamp: f64,
     authors: Vec<log::Author>,
-    /// Tasks that have just ended because their agent is no more: it is told with the agent.
+    /// Number of tasks just terminated by the removal of their agent. They are counted in the
+    /// agent's event instead of getting their own.
     tasks_lost_with_agent: usize,
     events: Vec<RawEvent>,
 }
 
 impl EntryEvents {
-    /// Looks at an operation; `state` does not have it yet.
+    /// Collects the events for one operation. `state` must not include the operation yet.
     pub(crate) fn observe(&mut self, state: &ClusterState, operation_index: usize, kind: &Kind) {
         match kind {
             Kind::UpdateTask(it) => self.observe_task_update(state, operation_index, it),
             Kind::KillTask(it) => {
-                // What a framework does with its own tasks is its business.
+                // Record only kills by operators, not those by the task's own framework.
                 if self.principal_of(operation_index).is_some()
                     && let Some(record) = state.task_by_str(&it.framework_id, &it.task_id)
                 {
@@ -257,7 +262,7 @@ impl EntryEvents {
             Kind::RemoveAgent(it) => {
                 let tasks = std::mem::take(&mut self.tasks_lost_with_agent);
                 let existing = state.agent(&AgentId::from(it.agent_id.as_str()));
-                // One that was gone for long is only forgotten.
+                // Removing an agent that is no longer admitted is only garbage collection.
                 if existing.is_some_and(|it| it.state() == log::AgentState::Admitted) {
                     self.push_agent_event(
                         state,
@@ -306,7 +311,7 @@ impl EntryEvents {
             }
             Kind::RemoveFramework(it) => {
                 let record = state.framework(&FrameworkId::from(it.framework_id.as_str()));
-                // One that went step by step was told of with the first of them.
+                // An incremental removal was already recorded at its first step.
                 if !record.is_some_and(|it| is_being_removed(it)) {
                     self.observe_framework_removal(state, operation_index, &it.framework_id);
                 }
@@ -394,7 +399,7 @@ impl EntryEvents {
         let Some(record) = state.task_by_str(&update.framework_id, &update.task_id) else {
             return;
         };
-        // It is told once, however often it is said.
+        // Record a failure only once, however often the update is retried.
         let was_terminal = record.last_status().is_some_and(|it| is_terminal(it.state));
         if !was_terminal || record.unreachable {
             let (event_kind, record) = (
@@ -418,14 +423,14 @@ impl EntryEvents {
         let is_connected = record.is_some_and(|it| it.disconnected_at_ns.is_none());
         let event_kind = match (self.principal_of(operation_index), is_connected) {
             (Some(_), _) => RawEventKind::FrameworkTornDown(tasks),
-            // Nobody removes one that is connected but itself.
+            // Without an operator, only the framework itself can remove a connected framework.
             (None, true) => RawEventKind::FrameworkUnregistered(tasks),
             (None, false) => RawEventKind::FrameworkRemoved(tasks),
         };
         self.push_framework_event(state, operation_index, event_kind, framework_id);
     }
 
-    /// Who asked for an operation.
+    /// Returns the principal that requested the operation, if any.
     fn principal_of(&self, operation_index: usize) -> Option<&str> {
         let operation_index = u32::try_from(operation_index).ok()?;
         let author = self
@@ -436,7 +441,7 @@ impl EntryEvents {
     }
 
     fn push(&mut self, operation_index: usize, event_kind: RawEventKind) -> &mut RawEvent {
-        // One operation may tell several things.
+        // Number by event, because one operation can produce several.
         let position = LogPosition(self.index, self.events.len() as u32);
         let principal = self.principal_of(operation_index).map(str::to_owned);
         self.events.push(RawEvent {

@@ -1,4 +1,4 @@
-//! Puts into words what has happened.
+//! Formats raw events as history events with a human-readable message.
 
 use super::{
     collector::{RawEvent, RawEventKind},
@@ -16,15 +16,15 @@ use tepui_master_machine::model::{
     wire::{self, TaskState, machine_info::Mode, offer::operation::Type},
 };
 
-/// Bytes of a sentence.
+/// Size limit of an event's message.
 const MAX_TEXT_BYTES: usize = 2 << 10;
 
-/// The beginning of a name that somebody chose: thousands of events are kept.
+/// Truncates a user-supplied name, because thousands of events are held in memory.
 fn truncate_name<T: for<'a> From<&'a str>>(text: &str) -> T {
     T::from(&truncate_str(text, MAX_NAME))
 }
 
-/// The event, with everything that can be filtered by.
+/// Builds the history event, including all the fields that queries can filter on.
 pub(super) fn to_history_event(raw_event: RawEvent) -> HistoryEvent {
     let RawEvent {
         position,
@@ -63,7 +63,7 @@ pub(super) fn to_history_event(raw_event: RawEvent) -> HistoryEvent {
     event
 }
 
-/// `with 3 tasks`, or nothing.
+/// Returns a suffix such as `, affecting 3 tasks`, or an empty string for zero tasks.
 fn task_count_suffix(tasks: usize) -> String {
     match tasks {
         0 => String::new(),
@@ -72,7 +72,7 @@ fn task_count_suffix(tasks: usize) -> String {
     }
 }
 
-/// Kind, level and sentence; what else there is to know is put into `about`.
+/// Returns the event type, level and message. Sets the role in `event` where one applies.
 fn describe_kind(
     kind: &RawEventKind,
     event: &mut HistoryEvent,
@@ -86,7 +86,7 @@ fn describe_kind(
             "the cluster was bootstrapped".into(),
         ),
         RawEventKind::LeaderChanged(address) => {
-            // Of an older release.
+            // Entries written by older releases have no address.
             let master = if address.is_empty() {
                 "another master"
             } else {
@@ -229,7 +229,7 @@ fn format_amounts(amounts: &BTreeMap<String, wire::value::Scalar>) -> String {
     amounts.collect::<Vec<_>>().join(";")
 }
 
-/// A task that did not end well.
+/// Describes a task that terminated abnormally.
 fn describe_task_failure(
     status: &log::TaskStatus,
     event: &HistoryEvent,
@@ -245,7 +245,7 @@ fn describe_task_failure(
     if !event.host.is_empty() {
         text += &format!(" on {}", event.host);
     }
-    // The first line says it; a task's own words may be long.
+    // Use only the first line, because a status message can be long.
     let message = status.message.lines().next().unwrap_or_default();
     if !message.is_empty() {
         text += ": ";
@@ -254,7 +254,7 @@ fn describe_task_failure(
     (kind, EventLevel::Error, text)
 }
 
-/// A reservation or a volume.
+/// Describes a reservation or volume operation.
 fn describe_operation(
     payload: &bytes::Bytes,
     event: &mut HistoryEvent,
@@ -307,7 +307,7 @@ fn describe_operation(
     if let Some(role) = reservation.and_then(|it| it.role.as_deref()) {
         event.role = role.into();
     }
-    // What the log has was checked.
+    // Resources in the log were already validated, so the conversion cannot fail.
     let stripped = resources.into_iter().map(|item| wire::Resource {
         reservations: Vec::new(),
         disk: None,
@@ -323,7 +323,7 @@ fn describe_operation(
     (kind, EventLevel::Info, text)
 }
 
-/// What differs between two states of maintenance.
+/// Describes the difference between two maintenance states.
 fn describe_maintenance(
     before: Option<&log::SetMaintenance>,
     after: &log::SetMaintenance,
@@ -355,7 +355,7 @@ fn describe_maintenance(
     }
 }
 
-/// The first of them, and how many more there are.
+/// Returns the first name, followed by the number of remaining ones.
 fn abbreviate_list(names: &[&str]) -> String {
     match names {
         [] => String::new(),

@@ -1,10 +1,10 @@
-//! What is kept of something that has happened: a sentence, and what it is about.
+//! The stored form of a history event: a message, and the objects that it concerns.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Where something stands in the replicated log, the same on every master: the entry's index, and a
-/// number within the entry.
+/// The position of an event in the replicated log: the entry index and a sequence number within the
+/// entry. It is the same on every master.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -16,7 +16,7 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// How bad it is.
+/// The severity of an event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum EventLevel {
@@ -36,45 +36,46 @@ impl EventLevel {
     }
 }
 
-/// One event; a line of JSON on the disk. Texts are empty where there is nothing to say.
+/// A history event, stored as one line of JSON. String fields that do not apply are empty.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HistoryEvent {
     pub(crate) place: LogPosition,
-    /// The same as a text: its name for readers.
+    /// The position formatted as a string. Clients use it as the event's ID.
     #[serde(skip)]
     pub(crate) key: Box<str>,
-    /// Seconds since the epoch, by the clock of the leader.
+    /// Seconds since the Unix epoch, by the leader's clock.
     pub(crate) at: f64,
-    /// Its kind: `task_failed`.
+    /// The event type, such as `task_failed`.
     pub(crate) event: Box<str>,
     pub(crate) level: EventLevel,
     pub(crate) text: Box<str>,
-    /// Ids.
+    /// The framework ID. `task` and `agent` are also IDs.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) framework: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) framework_name: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) task: Box<str>,
-    /// The task's.
+    /// The task name.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) name: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) agent: Box<str>,
-    /// The agent's.
+    /// The agent's hostname.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) host: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) role: Box<str>,
-    /// Who asked for it.
+    /// The principal that requested the change.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) principal: Box<str>,
-    /// How many of the same this stands for, when it is not one.
+    /// The number of coalesced events that this one represents, if more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) count: Option<u32>,
-    /// As whom the framework's tasks run, and this one where it says so itself: access rules are
-    /// about users, and the rows may be gone when somebody reads.
+    /// The user that the framework's tasks run as; `task_user` is set if the task overrides it.
+    /// They are stored because ACLs match on users, and the records may be deleted before the event
+    /// is read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) framework_user: Option<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,12 +83,12 @@ pub(crate) struct HistoryEvent {
 }
 
 impl HistoryEvent {
-    /// Whether it tells of a task that did not end well.
+    /// Returns whether the event reports a task failure.
     pub(crate) fn is_task_failure(&self) -> bool {
         !self.task.is_empty() && self.level == EventLevel::Error
     }
 
-    /// The same event at a place.
+    /// Returns the event with its position and key set to `position`.
     pub(crate) fn with_position(self, position: LogPosition) -> HistoryEvent {
         HistoryEvent {
             key: position.to_string().into(),

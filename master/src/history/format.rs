@@ -40,10 +40,10 @@ pub(super) fn check_version(directory: &Path) -> io::Result<Option<u32>> {
     Err(io::Error::new(ErrorKind::InvalidData, message))
 }
 
-/// Marks the history in `directory` with the current version, unless it has that marker.
+/// Writes the current version marker to `directory`, unless it is already there.
 ///
 /// # Errors
-/// As for [`check`], or the marker cannot be written.
+/// [`check_version`] fails, or the marker cannot be written.
 pub(super) fn write_version_marker(directory: &Path) -> io::Result<()> {
     if check_version(directory)? == Some(FORMAT_VERSION) {
         return Ok(());

@@ -1,12 +1,14 @@
-//! What happened: events that every master derives from the log, so that they outlive their leader.
+//! The event history. Every master derives the events from the replicated log, so they survive a
+//! leader change.
 //!
-//! [`witness`] looks at each entry on the raft thread, before it is applied, and hands on what is worth
-//! telling. A thread of its own puts that into words ([`tell`]), makes one of many that are the same
-//! ([`repeats`]) and writes them down ([`segments`]), below `history` in the work folder: one folder for a
-//! cluster and its incarnation, for a restored one counts its entries anew.
+//! [`collector`] inspects each entry on the Raft thread before it is applied and queues the notable
+//! changes. A dedicated thread formats them ([`describe`]), merges repeated failures ([`coalesce`])
+//! and writes them to disk ([`segments`]), under `history` in the work directory. Each cluster
+//! incarnation has its own subdirectory, because a restored cluster numbers its entries anew.
 //!
-//! Entries that are applied again after a restart are known by their place in the log. A master that joined
-//! later, or was so far behind that it took another's rows, has what came since, and says so.
+//! Entries that are reapplied after a restart are deduplicated by log position. A master that
+//! joined later, or lagged so far that it received a snapshot, has only the events since then, and
+//! records a `history_missing` event.
 
 mod coalesce;
 mod collector;
@@ -35,27 +37,28 @@ use tepui_beneath::ensure_private_dir;
 use tepui_server::{log_throttle::LogThrottle, system};
 use tokio::sync::watch;
 
-/// Newest events that are kept in memory, some 5 MB: most pages end within them.
+/// Number of recent events cached in memory (about 5 MB). Most result pages are served from the
+/// cache alone.
 const MAX_RECENT_EVENTS: usize = 10_000;
-/// Seconds by which the clocks of two masters may differ without an event being missed in its place.
+/// Clock skew between masters that a time range query tolerates without missing events.
 const MAX_CLOCK_SKEW_SECS: f64 = 600.0;
-/// Events that are written at once at most.
+/// The writer stops draining its queue and writes once it has this many events.
 const WRITE_BATCH_EVENTS: usize = 1000;
-/// Between two looks at what is to be removed when nothing happens.
+/// Interval between retention checks while no events arrive.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(600);
-/// Between two looks at what repeats itself.
+/// Interval between checks for coalesced failures that are due.
 const COALESCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What readers look at.
+/// The state that the writer thread shares with readers.
 #[derive(Debug, Default)]
 struct HistoryState {
-    /// Oldest first.
+    /// The most recent events, oldest first.
     recent: VecDeque<Arc<HistoryEvent>>,
-    /// Everything, these as well.
+    /// All segment files. They also contain the events in `recent`.
     segments: Vec<HistorySegment>,
 }
 
-/// The events that this master has.
+/// This master's event history.
 #[derive(Debug, Default)]
 pub(crate) struct EventHistory {
     state: Mutex<HistoryState>,
@@ -64,17 +67,20 @@ pub(crate) struct EventHistory {
 
 impl EventHistory {
     fn lock(&self) -> MutexGuard<'_, HistoryState> {
-        // Changed by single steps.
+        // Each update leaves the state usable, so lock poisoning is ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the history of a cluster, named by its id and incarnation, in a work folder. Returns who is to be
-    /// shown the entries behind `applied`; the thread ends once that is dropped. `is_known` is a cluster that had a
-    /// life before: where there is no history of it, that is told.
+    /// Opens the history of `cluster` (its ID and incarnation) in `work_dir` and starts the writer
+    /// thread. Returns the collector, which must be given every entry after `applied`. The thread
+    /// exits when the collector is dropped.
+    ///
+    /// If `is_existing_cluster` is set and no history is stored, a `history_missing` event is
+    /// recorded.
     ///
     /// # Errors
-    /// The disk cannot be used, or there are no more threads. Also if the history has an unsupported
-    /// format version; then nothing is written or removed.
+    /// An I/O error occurs or the thread cannot be spawned. Also fails if the history has an
+    /// unsupported format version; nothing is written or removed in that case.
     pub(crate) fn open(
         self: &Arc<Self>,
         work_dir: &Path,
@@ -87,7 +93,8 @@ impl EventHistory {
         ensure_private_dir(&history_root)?;
         let directory = history_root.join(cluster);
         ensure_private_dir(&directory)?;
-        // First: the steps below delete files, including segments that they cannot parse.
+        // Check the format first: the steps below delete files, including segments that they cannot
+        // parse.
         format::write_version_marker(&directory)?;
         remove_expired_other_clusters(&history_root, cluster, limits.max_age)?;
         let segments = SegmentStore::open(directory, limits)?;
@@ -101,20 +108,22 @@ impl EventHistory {
         Ok((collector, thread))
     }
 
-    /// Changes with every event.
+    /// Returns a receiver for the position of the latest event. It changes whenever events are
+    /// added.
     pub(crate) fn watch_latest_position(&self) -> watch::Receiver<LogPosition> {
         self.latest_position.subscribe()
     }
 
-    /// Events since a time a few minutes ago, the newest first, as far as they are in memory.
+    /// Returns the cached events at or after `since`, newest first. Does not read the disk, so it
+    /// suits only the last few minutes.
     pub(crate) fn recent_since(&self, since: f64) -> Vec<Arc<HistoryEvent>> {
         let state = self.lock();
         let recent = state.recent.iter().rev().take_while(|it| it.at >= since);
         recent.cloned().collect()
     }
 
-    /// The newest events of a time, from the last one back, `most` of them at most. Reads the disk where those
-    /// in memory are not enough.
+    /// Returns up to `limit` events in the time range `from..=to`, newest first. Reads the disk if
+    /// the cache does not cover the range.
     pub(crate) fn query_range(&self, from: f64, to: f64, limit: usize) -> Vec<Arc<HistoryEvent>> {
         let (recent, segments) = {
             let state = self.lock();
@@ -125,12 +134,12 @@ impl EventHistory {
         let mut events: Vec<_> = recent.into_iter().rev().collect();
         events.retain(|it| (from..=to).contains(&it.at));
         events.truncate(limit);
-        // By the clocks of leaders: one may be a little behind the one before.
+        // Timestamps are not monotonic: a leader's clock may be slightly behind its predecessor's.
         let is_before_range = |at: f64| at < from - MAX_CLOCK_SKEW_SECS;
         if events.len() == limit || oldest.as_ref().is_some_and(|it| is_before_range(it.at)) {
             return events;
         }
-        // Whether all were seen is all the same here.
+        // It does not matter here whether the scan stopped early.
         let _ = scan_backward(&segments, oldest.map(|it| it.place), to, |event| {
             let is_past_range = is_before_range(event.at);
             if event.at >= from {
@@ -145,8 +154,8 @@ impl EventHistory {
     }
 }
 
-/// Removes what was kept of other clusters, when that is old. Until then somebody may want to look.
-/// A history in an unsupported format is never removed.
+/// Removes the histories of other clusters once they are older than `age`. Until then they are kept
+/// for inspection. A history in an unsupported format is never removed.
 fn remove_expired_other_clusters(
     history_root: &Path,
     cluster: &str,
@@ -170,12 +179,12 @@ fn remove_expired_other_clusters(
     Ok(())
 }
 
-/// What the thread has.
+/// The state of the writer thread.
 struct HistoryWriter {
     history: Arc<EventHistory>,
     segments: SegmentStore,
     coalescer: FailureCoalescer,
-    /// Up to here it was all written by an earlier life.
+    /// Position of the last event written before this process started.
     recovered_position: LogPosition,
     last_position: LogPosition,
     log_throttle: LogThrottle,
@@ -184,7 +193,7 @@ struct HistoryWriter {
 impl HistoryWriter {
     fn new(history: Arc<EventHistory>, segments: SegmentStore) -> HistoryWriter {
         let mut recent = VecDeque::new();
-        // Whether all were read is all the same.
+        // It does not matter here whether the scan stopped early.
         let _ = scan_backward(segments.segments(), None, f64::INFINITY, |it| {
             recent.push_front(Arc::new(it));
             match recent.len() < MAX_RECENT_EVENTS {
@@ -208,7 +217,7 @@ impl HistoryWriter {
         }
     }
 
-    /// Until nobody witnesses anything any more.
+    /// Writes events until the collector is dropped.
     fn run(&mut self, batches: &flume::Receiver<RawEventBatch>) {
         loop {
             let poll_interval = if self.coalescer.is_empty() {
@@ -258,7 +267,8 @@ impl HistoryWriter {
             });
         }
         for raw_event in raw_events {
-            // Otherwise it was applied before a restart, and again behind it.
+            // Skip events of entries that were already recorded and are being reapplied after a
+            // restart.
             if raw_event.position > self.recovered_position {
                 self.coalescer
                     .push(describe::to_history_event(raw_event), events);
@@ -268,7 +278,8 @@ impl HistoryWriter {
 
     fn write_events(&mut self, events: Vec<HistoryEvent>) {
         let events = events.into_iter().map(|event| {
-            // What was counted for a while comes behind what has happened since.
+            // Keep positions increasing: a coalesced event is written after events that occurred
+            // later.
             let next = LogPosition(self.last_position.0, self.last_position.1 + 1);
             self.last_position = event.place.max(next);
             event.with_position(self.last_position)

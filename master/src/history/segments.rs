@@ -1,8 +1,9 @@
-//! Events on the disk: files of lines, the newest of which grows. The oldest go when there is too much,
-//! or when everything in them is too old.
+//! On-disk storage of the event history: segment files with one JSON event per line. Events are
+//! appended to the newest segment. The oldest segments are deleted when the size limit is exceeded
+//! or all their events have expired.
 //!
-//! Nothing waits for the disk here, and nothing is synced: after a power cut the last seconds may be
-//! missing. Lines that cannot be read are passed over.
+//! Writes are never fsynced, so the last few seconds may be lost in a power failure. Lines that
+//! cannot be parsed are skipped.
 
 use super::event::{HistoryEvent, LogPosition};
 use std::{
@@ -14,16 +15,17 @@ use std::{
 };
 use tepui_beneath::ensure_private_dir;
 
-/// What files are called, behind their number.
+/// File name suffix that follows the segment number.
 const SEGMENT_SUFFIX: &str = ".jsonl";
-/// Files that there are at most, nearly: what is removed is one of them.
+/// Number of segments that the size limit is divided into. Retention deletes one whole segment at a
+/// time.
 const TARGET_SEGMENT_COUNT: u64 = 64;
-/// A file is read as a whole, so it is no larger than this.
+/// Upper limit of the segment size threshold, because a segment is read into memory whole.
 const MAX_SEGMENT_BYTES: u64 = 4 << 20;
-/// Bytes of a line at most that are looked for at the beginning of a file.
+/// Number of bytes at the start of a segment that are searched for its first event.
 const MAX_FIRST_LINE_BYTES: u64 = 64 << 10;
 
-/// How much is kept.
+/// Retention limits of the event history.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RetentionLimits {
     pub(crate) max_age: Duration,
@@ -31,38 +33,38 @@ pub(crate) struct RetentionLimits {
 }
 
 impl RetentionLimits {
-    /// Bytes at which the next file begins.
+    /// Returns the size at which a new segment is started.
     fn segment_bytes(self) -> u64 {
         (self.max_bytes / TARGET_SEGMENT_COUNT).clamp(1, MAX_SEGMENT_BYTES)
     }
 }
 
-/// One file.
+/// Metadata of one segment file.
 #[derive(Debug, Clone)]
 pub(super) struct HistorySegment {
     number: u64,
     path: PathBuf,
-    /// Of its first event.
+    /// Position of the segment's first event.
     first_position: LogPosition,
     first_timestamp: f64,
     bytes: u64,
 }
 
-/// The files of one cluster.
+/// The segment files of one cluster.
 #[derive(Debug)]
 pub(super) struct SegmentStore {
     directory: PathBuf,
     limits: RetentionLimits,
-    /// Oldest first; the last one grows.
+    /// Oldest first. Events are appended to the last one.
     segments: Vec<HistorySegment>,
     active_file: Option<File>,
 }
 
 impl SegmentStore {
-    /// Opens what is there.
+    /// Opens the segments in `directory`, which is created if necessary.
     ///
     /// # Errors
-    /// The folder cannot be made or read.
+    /// The directory cannot be created or read.
     pub(super) fn open(directory: PathBuf, limits: RetentionLimits) -> io::Result<SegmentStore> {
         ensure_private_dir(&directory)?;
         let mut segments = Vec::new();
@@ -74,7 +76,7 @@ impl SegmentStore {
                 continue;
             };
             let bytes = path.metadata()?.len();
-            // One without any event that can be read is of no use.
+            // Delete segments that have no readable event.
             match read_first_event(&path) {
                 Some(first) => segments.push(HistorySegment {
                     number,
@@ -95,15 +97,15 @@ impl SegmentStore {
         })
     }
 
-    /// What there is to read; the files may be removed meanwhile.
+    /// Returns all segments, oldest first. Their files may be deleted before the caller reads them.
     pub(super) fn segments(&self) -> &[HistorySegment] {
         &self.segments
     }
 
-    /// Writes events behind those that are there.
+    /// Appends events, starting a new segment if the current one is too large or too old.
     ///
     /// # Errors
-    /// The disk does not take them. They are lost, unlike those that come next.
+    /// The write fails. These events are lost, but later appends can succeed.
     pub(super) fn append(&mut self, events: &[HistoryEvent]) -> io::Result<()> {
         let Some(first) = events.first() else {
             return Ok(());
@@ -126,7 +128,7 @@ impl SegmentStore {
             Some(file) => file,
             none => {
                 let mut file = OpenOptions::new().append(true).open(&last.path)?;
-                // What was cut off is a line of its own, and passed over.
+                // Terminate a possibly truncated last line, so that readers skip only that line.
                 file.write_all(b"\n")?;
                 none.insert(file)
             }
@@ -158,7 +160,7 @@ impl SegmentStore {
         Ok(())
     }
 
-    /// Removes what is too much or too old at `now`.
+    /// Deletes the oldest segments while they exceed the size limit or have expired at `now`.
     pub(super) fn apply_retention(&mut self, now: f64) {
         let cutoff = now - self.limits.max_age.as_secs_f64();
         let total_bytes =
@@ -167,7 +169,7 @@ impl SegmentStore {
             && (second.first_timestamp < cutoff
                 || total_bytes(&self.segments) > self.limits.max_bytes)
         {
-            // What cannot be removed now is found again at the next start.
+            // A file that cannot be deleted now is picked up again at the next start.
             let _ = fs::remove_file(&first.path);
             self.segments.remove(0);
         }
@@ -189,7 +191,8 @@ fn parse_line(line: &[u8]) -> Option<HistoryEvent> {
     Some(event.with_position(position))
 }
 
-/// Shows events from the newest back to `see`, those before `before` and not after `to`, until it has enough.
+/// Calls `visit` for each event, newest first, until it breaks. Only events with a position below
+/// `before` and a timestamp up to `to` are visited.
 pub(super) fn scan_backward(
     segments: &[HistorySegment],
     before: Option<LogPosition>,
@@ -200,7 +203,7 @@ pub(super) fn scan_backward(
         if before.is_some_and(|it| segment.first_position >= it) || segment.first_timestamp > to {
             continue;
         }
-        // Removed meanwhile, or damaged: the others are there.
+        // Skip a segment that was deleted meanwhile or cannot be read.
         let Ok(text) = fs::read(&segment.path) else {
             continue;
         };
@@ -284,7 +287,7 @@ mod tests {
         );
         segments.apply_retention(2700.0);
         let oldest = scanned_indexes(&segments, None, f64::MAX).last().copied();
-        // Everything younger than 800 seconds is there, and up to a file more.
+        // All events of the last 800 seconds remain, plus at most one more segment.
         assert!(
             oldest.is_some_and(|it| (1800..=1900).contains(&it)),
             "{oldest:?}"

@@ -1,4 +1,4 @@
-//! From entries of the log to events, across restarts.
+//! Tests that log entries produce the right history events, including across restarts.
 
 use super::*;
 use prost::Message as _;
@@ -16,7 +16,7 @@ const LIMITS: RetentionLimits = RetentionLimits {
     max_bytes: 1 << 20,
 };
 
-/// A master's log as far as it is committed, and what it is applied to.
+/// A master's committed log entries and the state that they are applied to.
 struct TestMaster {
     work_dir: tempfile::TempDir,
     state: CommittedState,
@@ -32,7 +32,8 @@ impl TestMaster {
         }
     }
 
-    /// Lives through entries from number `from` on; all events that there are afterwards, the oldest first.
+    /// Opens the history, applies the entries after the first `from`, and returns all recorded
+    /// events, oldest first.
     fn replay_from(&mut self, from: usize) -> Vec<HistoryEvent> {
         let history = Arc::<EventHistory>::default();
         let opened = history.open(self.work_dir.path(), "c.1", LIMITS, from as u64, from > 0);
@@ -148,7 +149,7 @@ fn failures_and_operator_actions_are_recorded() {
     master.commit(tasks.map(launch_task), None);
     master.commit([update_task("web.1", TaskState::TaskFinished, None)], None);
     let failed = || update_task("web.2", TaskState::TaskFailed, None);
-    // Sent again until it is acknowledged.
+    // A status update is retried until it is acknowledged.
     master.commit([failed(), failed()], None);
     let gone = log::MarkGone {
         agent_id: "S".into(),
@@ -221,7 +222,7 @@ fn entries_reapplied_after_restart_are_recorded_once() {
         event_types(&before),
         ["agent_registered", "agent_unreachable"]
     );
-    // The rows on the disk were those of the first entry.
+    // Simulate a restart in which the stored state includes only the first entry.
     let mut first = CommittedState::new(ClusterState::new());
     let bytes = master.entries[0].encode_to_vec();
     let entry = EncodedEntry::parse(&bytes).unwrap();
@@ -234,7 +235,7 @@ fn entries_reapplied_after_restart_are_recorded_once() {
     let positions: Vec<_> = after.iter().map(|it| it.place).collect();
     assert!(positions.is_sorted());
 
-    // A master that comes later.
+    // A master that joins later has no earlier history.
     master.work_dir = tempfile::tempdir().unwrap();
     assert_eq!(event_types(&master.replay_from(3)), ["history_missing"]);
 }

@@ -1,19 +1,19 @@
-//! How much of the resources that lists have columns for, and what something has of them in all.
+//! Scalar resource amounts for list columns, and their totals per agent, framework and role.
 
 use crate::view::totals::holds_resources;
 use std::ops::AddAssign;
 use tepui_master_machine::model::{Scalar, log, offer::Offer, resources::Resource, wire};
 use tepui_state::TaskRecord;
 
-/// The resources that lists have columns for.
+/// The names of the resources that have list columns.
 pub(crate) const RESOURCE_NAMES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
-/// How much of each of [`KINDS`].
+/// The amount of each resource in [`RESOURCE_NAMES`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ColumnAmounts(pub(crate) [Scalar; 4]);
 
 impl ColumnAmounts {
-    /// What `resources` have of them, as far as `take` wants it.
+    /// Sums the resources for which `include` returns true.
     pub(super) fn from_resources(
         resources: &[wire::Resource],
         include: impl Fn(&wire::Resource) -> bool,
@@ -21,7 +21,7 @@ impl ColumnAmounts {
         let mut sum = ColumnAmounts::default();
         for resource in resources.iter().filter(|it| include(it)) {
             if let Some(amount) = &resource.scalar {
-                // What is in the log was checked before it went in.
+                // Amounts were validated before they were written to the log.
                 let amount = Scalar::from_f64(&resource.name, amount.value).unwrap_or_default();
                 sum.add_named(&resource.name, amount);
             }
@@ -45,7 +45,7 @@ impl ColumnAmounts {
         }
     }
 
-    /// What is left without `other`, at least nothing.
+    /// Subtracts `other` from each amount, stopping at zero.
     pub(crate) fn saturating_sub(&self, other: &ColumnAmounts) -> ColumnAmounts {
         let mut remainder = *self;
         for (amount, other) in remainder.0.iter_mut().zip(other.0) {
@@ -54,7 +54,7 @@ impl ColumnAmounts {
         remainder
     }
 
-    /// Whether there is at least as much of everything.
+    /// Returns whether every amount is at least as large as in `other`.
     pub(crate) fn covers(&self, other: &ColumnAmounts) -> bool {
         self.0.iter().zip(other.0).all(|(it, other)| *it >= other)
     }
@@ -68,25 +68,25 @@ impl AddAssign for ColumnAmounts {
     }
 }
 
-/// Tasks, offers and reservations, added up: what an agent, a framework or a role has, or one of these things
-/// adds to that.
+/// The sum of the tasks, executors, offers and reservations of an agent, framework or role. Also
+/// represents the contribution of a single such item.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct AllocationTotals {
-    /// How many things are counted here: without any, nobody has to do with it.
+    /// Number of items counted. At zero, nothing refers to the owner of these totals.
     pub(crate) items: usize,
-    /// That hold resources.
+    /// Number of tasks that hold resources.
     pub(crate) tasks: usize,
     pub(crate) offers: usize,
-    /// Without what can be taken back.
+    /// Allocated resources, excluding revocable ones.
     pub(crate) used: ColumnAmounts,
-    /// What of that was reserved.
+    /// The reserved part of `used`.
     pub(crate) reserved_used: ColumnAmounts,
     pub(crate) offered: ColumnAmounts,
     pub(crate) reserved: ColumnAmounts,
 }
 
 impl AllocationTotals {
-    /// What a task holds; nothing when it has ended.
+    /// Returns a task's contribution, which is empty once the task is terminal.
     pub(super) fn from_task(task: &TaskRecord) -> AllocationTotals {
         if task.completed || !holds_resources(task) {
             return AllocationTotals::default();
@@ -129,7 +129,7 @@ impl AllocationTotals {
         }
     }
 
-    /// Adds something that came, or takes away what was added before.
+    /// Adds `delta`, or subtracts a previously added one if `is_added` is false.
     pub(super) fn update(&mut self, delta: &AllocationTotals, is_added: bool) {
         if is_added {
             self.items += delta.items;
@@ -154,7 +154,8 @@ impl AllocationTotals {
         self.reserved = self.reserved.saturating_sub(&delta.reserved);
     }
 
-    /// What counts against a quota: what is used, and reservations that are not.
+    /// Returns the amount that counts against a quota: allocated resources plus unused
+    /// reservations.
     pub(crate) fn quota_consumed(&self) -> ColumnAmounts {
         let mut sum = self.used;
         sum += self.reserved.saturating_sub(&self.reserved_used);

@@ -1,4 +1,4 @@
-//! The list of what happened: its fields, and who may see an event.
+//! The list of history events: its fields and visibility rules.
 
 use super::{
     tables::{ListRow, ListingTables},
@@ -45,7 +45,8 @@ impl ListRow for Arc<HistoryEvent> {
         [&self.key, "", ""]
     }
 
-    /// As what it is about: the rules ask for users, whom the event has.
+    /// An event is visible if its subject is. The ACLs match on users, which are recorded in the
+    /// event.
     fn is_visible(&self, _: &ListingTables, approver: &Approver) -> bool {
         if approver.restricted_principal().is_none() {
             return true;

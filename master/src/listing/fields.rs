@@ -1,5 +1,5 @@
-//! What the rows of each list have. A field that is added here can be shown, filtered and sorted by
-//! everywhere; docs/web-api.md lists them, which a test checks.
+//! The fields of each list's rows. A field added here can be displayed, filtered and sorted by in
+//! every client. docs/web-api.md documents the fields, and a test checks that it is complete.
 
 use super::{
     amounts::ColumnAmounts,
@@ -30,7 +30,7 @@ fn amount(amounts: &ColumnAmounts, index: usize) -> FieldValue<'static> {
     FieldValue::Number(amounts.0[index].as_f64())
 }
 
-/// An amount that most rows have nothing of.
+/// Returns the amount, or null if it is zero. For resources that most rows do not have.
 fn nonzero_amount(amounts: &ColumnAmounts, index: usize) -> FieldValue<'static> {
     match amounts.0[index] {
         Scalar::ZERO => FieldValue::Null,
@@ -38,18 +38,18 @@ fn nonzero_amount(amounts: &ColumnAmounts, index: usize) -> FieldValue<'static> 
     }
 }
 
-/// What was measured, if it was.
+/// Returns the number, or null if there is no measurement.
 fn optional_number(number: Option<f64>) -> FieldValue<'static> {
     number.map_or(FieldValue::Null, FieldValue::Number)
 }
 
-/// A constant's name without what all of its kind begin with, in small letters.
+/// Returns a protobuf enum value's name in lowercase, without `prefix`.
 fn short_enum_name(name: &'static str, prefix: &str) -> FieldValue<'static> {
     let short = name.strip_prefix(prefix).unwrap_or(name);
     FieldValue::Text(short.to_ascii_lowercase().into())
 }
 
-/// `running` for TASK_RUNNING.
+/// Returns the short name of a task's state, such as `running` for TASK_RUNNING.
 pub(crate) fn task_state_name(task: &TaskRow) -> &'static str {
     match TaskState::try_from(task.state) {
         Ok(TaskState::TaskStaging) => "staging",
@@ -69,12 +69,12 @@ pub(crate) fn task_state_name(task: &TaskRow) -> &'static str {
     }
 }
 
-/// What is known of somebody, or nothing.
+/// Returns the string, or null if it is missing or empty.
 fn optional_text<'a>(text: Option<&'a str>) -> FieldValue<'a> {
     text.map_or(FieldValue::Null, FieldValue::text)
 }
 
-/// Ports as they are written: `31000`, `31002-31005`.
+/// Formats port ranges, such as `31000` or `31002-31005`.
 fn ports(resources: &[wire::Resource]) -> FieldValue<'static> {
     let ranges = resources.iter().filter(|it| it.name == "ports");
     let ranges = ranges.filter_map(|it| it.ranges.as_ref());
@@ -90,7 +90,7 @@ fn ports(resources: &[wire::Resource]) -> FieldValue<'static> {
     }
 }
 
-/// Whose a framework is, for rules about its end.
+/// Returns the framework's principal, which is the object of the teardown ACL.
 fn framework_principal(framework: &log::Framework) -> Option<&str> {
     Some(framework.principal.as_str()).filter(|it| !it.is_empty())
 }
@@ -176,7 +176,7 @@ impl ListRow for TaskRow {
         ]
     }
 
-    /// Containers are looked up where nothing else tells two apart.
+    /// Looks up container IDs only if the framework and task IDs are equal.
     fn compare_keys(&self, other: &TaskRow) -> std::cmp::Ordering {
         let (left, other) = (&self.record, &other.record);
         let ids = (&left.framework_id, &left.task_id).cmp(&(&other.framework_id, &other.task_id));
@@ -278,13 +278,13 @@ impl ListRow for AgentRow {
         [&self.info.record.agent_id, "", ""]
     }
 
-    /// As at `/slaves`.
+    /// Agents are visible to every reader, as in `/slaves`.
     fn is_visible(&self, _: &ListingTables, _: &Approver) -> bool {
         true
     }
 }
 
-/// Tasks of a framework in some states.
+/// Counts a framework's tasks that are in one of `states`.
 fn count_tasks_in_states(framework: &FrameworkRow, states: &[TaskState]) -> FieldValue<'static> {
     let counts = states
         .iter()
@@ -385,7 +385,7 @@ impl ListRow for FrameworkRow {
     }
 }
 
-/// What a quota says of one resource.
+/// Returns a quota's guarantee or limit for one resource.
 fn quota_amount(
     amounts: Option<&std::collections::BTreeMap<String, wire::value::Scalar>>,
     name: &str,
@@ -484,7 +484,7 @@ impl ListRow for RoleRow {
     }
 }
 
-/// What of an offer there is, revocable resources included.
+/// Returns the amount of one resource in an offer, including revocable resources.
 fn offered_amount(offer: &Offer, name: &str) -> FieldValue<'static> {
     let amounts = offer.resources.iter().filter(|it| &*it.name == name);
     let sum: Scalar = amounts.filter_map(|it| it.amount()).sum();

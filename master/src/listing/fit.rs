@@ -1,4 +1,5 @@
-//! Whether something of a size would run anywhere: now, when others have ended, or never.
+//! Fit check: finds the agents on which a task of a given size could run now, after other tasks
+//! have ended, or never.
 
 use super::{
     amounts::{ColumnAmounts, RESOURCE_NAMES},
@@ -11,10 +12,10 @@ use crate::render::json::JsonWriter;
 use tepui_master_machine::model::Scalar;
 use tepui_server::routing::query_param;
 
-/// Agents that are named of each group.
+/// Maximum number of agents listed in each group.
 const MAX_AGENTS_PER_GROUP: usize = 100;
 
-/// What has to fit.
+/// The resource amounts to place, and a filter on agents.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FitQuery {
     size: ColumnAmounts,
@@ -22,8 +23,10 @@ pub(crate) struct FitQuery {
 }
 
 impl FitQuery {
+    /// Parses the query string.
+    ///
     /// # Errors
-    /// An amount that is none, or nothing at all.
+    /// An amount is invalid, or no nonzero amount is given.
     pub(crate) fn parse(query: Option<&str>) -> Result<FitQuery, InvalidQuery> {
         let mut size = ColumnAmounts::default();
         for (name, amount) in RESOURCE_NAMES.into_iter().zip(&mut size.0) {
@@ -49,10 +52,11 @@ impl FitQuery {
     }
 }
 
-/// Agents by when they would take it, as JSON. Reservations count as free: they are for somebody.
+/// Groups agents by when the requested size would fit, and returns the groups as JSON. Unused
+/// reservations count as free, since their role can use them.
 ///
 /// # Errors
-/// `where` cannot be understood.
+/// `where` is invalid.
 pub(crate) fn render_fit(tables: &ListingTables, query: &FitQuery) -> Result<String, InvalidQuery> {
     let filter = RowFilter::<AgentRow>::parse(&query.filter, tables.timestamp)?;
     let mut groups: [(&str, Vec<&AgentRow>); 4] =
@@ -73,7 +77,8 @@ pub(crate) fn render_fit(tables: &ListingTables, query: &FitQuery) -> Result<Str
             it.object_field(name, |it| {
                 it.integer_field("count", agents.len() as u64);
                 if *name == "now" {
-                    // Whoever wants it has to wait until that is declined, or taken back.
+                    // On these agents, the task has to wait until an outstanding offer is declined
+                    // or rescinded.
                     let needs_offered_resources = |it: &&&AgentRow| {
                         !it.free().saturating_sub(&it.offered).covers(&query.size)
                     };

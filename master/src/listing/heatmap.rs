@@ -1,4 +1,4 @@
-//! How full each agent is, in one byte: what a map of 40,000 agents is drawn from.
+//! Agent utilization in one byte per agent, compact enough to draw a heat map of 40,000 agents.
 
 use super::{
     amounts::RESOURCE_NAMES,
@@ -9,17 +9,18 @@ use super::{
 };
 use tepui_server::routing::query_param;
 
-/// Bytes up to this one are shares of what an agent has that are used, in steps of half a percent.
+/// Byte values up to this one encode an agent's utilization in steps of 0.5%.
 const FULL_UTILIZATION: f64 = 200.0;
-/// Others are states of agents that are offered to nobody.
+/// Higher values encode the states in which an agent's resources are not offered.
 const GONE: u8 = 253;
 const UNSCHEDULABLE: u8 = 254;
 const UNREACHABLE: u8 = 255;
 
-/// A byte for each agent that `where` takes, in the order of their list: `offset` finds each there.
+/// Returns one byte for each agent that matches `where`. The order is the agent list's default, so
+/// a byte's index is the agent's `offset` in that list.
 ///
 /// # Errors
-/// `of` is no resource, or `where` cannot be understood.
+/// `of` is not a known resource, or `where` is invalid.
 pub(crate) fn render_heatmap(
     tables: &ListingTables,
     query: Option<&str>,
@@ -54,10 +55,10 @@ fn encode_agent(agent: &AgentRow, resource_index: usize) -> u8 {
     }
 }
 
-/// What is used of a total.
+/// Encodes `used / total` in half percents.
 fn encode_utilization(used: f64, total: f64) -> u8 {
     let fraction = if total > 0.0 { used / total } else { 0.0 };
-    // Between 0 and 200, whatever was used beyond the total.
+    // The result stays within 0 to 200 even if `used` exceeds `total`.
     (fraction.clamp(0.0, 1.0) * FULL_UTILIZATION).round() as u8
 }
 

@@ -1,7 +1,7 @@
-//! What the lists are made of, kept from one moment to the next.
+//! The incrementally maintained index from which the lists are built.
 //!
-//! Of 200,000 tasks few change within a second: [`Kept::follow`] looks at what differs between two views, and
-//! adds and takes away what that holds.
+//! Few of 200,000 tasks change within a second, so [`ListingIndex::apply_diff`] visits only the
+//! differences between two views and adjusts the totals accordingly.
 
 use super::{
     amounts::AllocationTotals,
@@ -21,16 +21,16 @@ use tepui_master_machine::model::{
 };
 use tepui_state::{AgentRecord, ClusterState, RecordDiff, TaskRecord};
 
-/// An agent, or one that is gone and that tasks still name.
+/// The index entry of an agent. It outlives the agent while tasks still refer to it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct IndexedAgent {
     pub(super) info: Option<Arc<ParsedAgentInfo>>,
     pub(super) totals: AllocationTotals,
-    /// Its release of Tepui, while it is connected.
+    /// The agent's Tepui version, while it is connected.
     pub(super) version: Option<Arc<str>>,
-    /// What was measured there last.
+    /// The agent's latest usage report.
     pub(super) usage: Option<Arc<AgentUsage>>,
-    /// What of that was of whose tasks.
+    /// The tasks' usage in that report, summed per framework.
     pub(super) usage_by_framework: Arc<[(FrameworkId, MeasuredUsage)]>,
 }
 
@@ -38,31 +38,32 @@ pub(super) struct IndexedAgent {
 pub(super) struct IndexedFramework {
     pub(super) info: Option<Arc<ParsedFrameworkInfo>>,
     pub(super) totals: AllocationTotals,
-    /// Tasks by state, remembered past ones among them.
+    /// Task counts by state, including retained completed tasks.
     pub(super) tasks: BTreeMap<i32, usize>,
 }
 
-/// Where a task stands among those of its framework: the past ones last.
+/// A task's key within its framework. Completed tasks sort last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum IndexedTaskKey {
     Active(TaskId),
-    /// In the ring of those that are remembered.
+    /// The position in the framework's ring buffer of completed tasks.
     Completed(u64),
 }
 
-/// See the module's documentation. Copies share what is the same.
+/// Task rows, and totals per agent, framework and role. Clones are cheap and share unchanged data.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ListingIndex {
     pub(super) agents: Interner<AgentId, IndexedAgent>,
     pub(super) frameworks: Interner<FrameworkId, IndexedFramework>,
-    /// Roles that something is used, offered or reserved in, each without those below it.
+    /// Totals of the roles that have allocated, offered or reserved resources, excluding their
+    /// descendants.
     pub(super) roles: OrdMap<Role, AllocationTotals>,
-    /// By the number of their framework.
+    /// Keyed by the framework's interner slot.
     pub(super) tasks: OrdMap<(u32, IndexedTaskKey), TaskRow>,
 }
 
 impl ListingIndex {
-    /// Goes on from one view to another, and from what agents had told then to what they have now.
+    /// Updates the index from one view and its agent usage reports to the next.
     pub(super) fn apply_diff(
         &mut self,
         before: (&View, &ReportsByAgent),
@@ -117,7 +118,7 @@ impl ListingIndex {
     }
 
     fn update_agent(&mut self, change: &RecordDiff<'_, AgentId, AgentRecord>) {
-        // Named by its row, too.
+        // The agent's own record holds a reference to the slot, too.
         let slot = match (change.before, change.after) {
             (None, _) => Some(self.agents.acquire(change.key.as_str())),
             _ => self.agents.slot_of(change.key.as_str()),
@@ -171,7 +172,7 @@ impl ListingIndex {
         }
     }
 
-    /// The task at this place is this one now, or none.
+    /// Inserts or replaces the task at `key`, or removes it if `record` is `None`.
     fn update_task(
         &mut self,
         framework: &FrameworkId,
@@ -221,7 +222,8 @@ impl ListingIndex {
         }
     }
 
-    /// Something is held on an agent by a framework, or no longer; it names both as long as it is there.
+    /// Adds or removes an executor or offer of a framework on an agent. It holds a reference to
+    /// both slots while it exists.
     fn update_allocation(
         &mut self,
         (agent, framework): (&str, &str),
@@ -276,7 +278,7 @@ impl ListingIndex {
         }
     }
 
-    /// Takes over what an agent has told, if it is still connected.
+    /// Stores an agent's latest usage report and version, or clears them if it has disconnected.
     fn update_agent_usage(
         &mut self,
         id: &AgentId,

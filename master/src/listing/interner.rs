@@ -1,5 +1,5 @@
-//! Things that rows name by number instead of by id: whoever looks at the host of each of 200,000 tasks
-//! compares no texts.
+//! A reference-counted ID interner. Rows refer to agents and frameworks by slot number, so looking
+//! up the host of each of 200,000 tasks needs no string comparisons.
 
 use imbl::{OrdMap, Vector};
 use std::borrow::Borrow;
@@ -7,12 +7,12 @@ use std::borrow::Borrow;
 #[derive(Debug, Clone)]
 struct InternerEntry<K, V> {
     id: K,
-    /// Who names it; without any, its number is free.
+    /// The slot is freed when this reaches zero.
     ref_count: usize,
     value: V,
 }
 
-/// Values by id and by number. Copies share what is the same.
+/// Values that can be looked up by ID or by slot number. Clones share unchanged data.
 #[derive(Debug, Clone)]
 pub(super) struct Interner<K: Ord, V> {
     slots: OrdMap<K, u32>,
@@ -35,7 +35,7 @@ where
     K: Ord + Clone + Borrow<str> + for<'a> From<&'a str>,
     V: Clone + Default,
 {
-    /// The number of an id, which is named once more; one that nobody named has an empty value.
+    /// Adds a reference to `id` and returns its slot. A new ID gets the default value.
     pub(super) fn acquire(&mut self, id: &str) -> u32 {
         if let Some(slot) = self.slots.get(id).copied() {
             if let Some(Some(entry)) = self.entries.get_mut(slot as usize) {
@@ -63,7 +63,7 @@ where
         slot
     }
 
-    /// It is named once less.
+    /// Drops a reference, and frees the slot if it was the last one.
     pub(super) fn release(&mut self, slot: u32) {
         let Some(cell) = self.entries.get_mut(slot as usize) else {
             return;
@@ -90,12 +90,12 @@ where
         entry.map(|it| &mut it.value)
     }
 
-    /// The number of an id that is named by somebody.
+    /// Returns the slot of `id`, if it is interned.
     pub(super) fn slot_of(&self, id: &str) -> Option<u32> {
         self.slots.get(id).copied()
     }
 
-    /// All, by id.
+    /// Iterates over all entries in ID order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let slots = self.slots.iter();
         slots.filter_map(|(id, slot)| Some((id, self.get(*slot)?)))
@@ -122,7 +122,7 @@ mod tests {
         );
         interner.release(slot_a);
         assert_eq!((interner.get(slot_a), interner.slot_of("a")), (None, None));
-        // Taken over, and empty.
+        // The slot is reused, with the default value.
         assert_eq!(interner.acquire("c"), slot_a);
         let entries: Vec<_> = interner.iter().map(|(id, it)| (id.as_str(), *it)).collect();
         assert_eq!(entries, [("b", 0), ("c", 0)]);

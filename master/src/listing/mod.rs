@@ -1,12 +1,13 @@
-//! Lists for people: pages of agents, tasks, frameworks, roles and offers, filtered, sorted and counted here, so
-//! that no browser and no terminal is sent a whole cluster.
+//! The listing engine: filters, sorts, counts and paginates agents, tasks, frameworks, roles and
+//! offers on the server, so that the web UI and the CLI never download a whole cluster.
 //!
-//! [`tables`] have a row for each object, made again only where its source has changed ([`kept`]); [`query`] reads
-//! `where` and `sort`; [`page`] picks rows and writes them. What a kind of row has is said once, by its list of
-//! [`Field`](value::Field)s in [`fields`]: that is what can be shown, filtered and sorted by.
+//! [`tables`] has one row per object, updated incrementally by [`index`]. [`query`] parses `where`
+//! and `sort`, and [`page`] selects and serializes rows. Each row type declares its
+//! [`ListField`](value::ListField)s once, in [`fields`]; they determine what can be displayed,
+//! filtered and sorted by.
 //!
-//! Who reads shares the tables with all others. They are made again when they are older than fifty times
-//! what making them took, so that readers never take more than a fiftieth of a processor by that.
+//! All readers share the same tables. Expensive tables are rebuilt only once their age exceeds 50
+//! times their build time, which limits rebuilding to 2% of one CPU.
 
 pub(crate) mod amounts;
 pub(crate) mod events;
@@ -34,16 +35,17 @@ use tables::ListingTables;
 use tepui_server::common_endpoints::run_blocking;
 use tokio::sync::OnceCell;
 
-/// A reader takes this part of a processor at most.
+/// Ratio of idle time to work time. Limits a reader to 1/50 of one CPU.
 const PAUSE_FACTOR: u32 = 50;
-/// What is made within this time is made anew for everybody: who has just changed something sees it.
+/// Tables that build within this time are rebuilt on every change, so that clients read their own
+/// writes.
 const CHEAP_REBUILD_TIME: Duration = Duration::from_millis(5);
-/// Tables that nobody has looked at for so long are forgotten.
+/// Cached tables are dropped this long after they were built.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// What the work of this thread takes of a processor; that others use it meanwhile does not count.
+/// Measures the CPU time of the current thread, excluding time in which other threads run.
 pub(crate) struct CpuTimer {
-    /// Nanoseconds that the thread had run.
+    /// The thread's CPU time at the start, in nanoseconds.
     start_cpu_nanos: Option<u64>,
     started_at: Instant,
 }
@@ -59,7 +61,7 @@ impl CpuTimer {
     pub(crate) fn elapsed(&self) -> Duration {
         match (self.start_cpu_nanos, thread_cpu_nanos()) {
             (Some(before), Some(now)) => Duration::from_nanos(now.saturating_sub(before)),
-            // A kernel that does not count.
+            // The kernel has no scheduler statistics, so fall back to elapsed time.
             _ => self.started_at.elapsed(),
         }
     }
@@ -70,26 +72,26 @@ fn thread_cpu_nanos() -> Option<u64> {
     schedstat.split(' ').next()?.parse().ok()
 }
 
-/// How long to wait after work that took `took`.
+/// Returns how long to pause after work that used `cpu_time`.
 pub(crate) fn throttle_delay(cpu_time: Duration) -> Duration {
     cpu_time.saturating_mul(PAUSE_FACTOR)
 }
 
-/// Tables that are there, or are being made by the first who has asked for them.
+/// A cache entry: tables that are built, or being built by the first request that needs them.
 #[derive(Debug, Default)]
 struct CachedTables {
     cell: OnceCell<(Instant, Arc<ListingTables>)>,
-    /// What did not change is taken from these.
+    /// The previous tables, from which unchanged rows are reused.
     previous: Option<Arc<ListingTables>>,
-    /// Of the usages in them.
+    /// The version of the agent usage reports that the tables contain.
     usage_version: u64,
 }
 
 impl CachedTables {
-    /// Whether one who asks now can have them, whose view is `view`.
+    /// Returns whether these tables may serve a request whose current view is `view`.
     fn is_reusable(&self, view: &Arc<View>, usage_version: u64) -> bool {
         let Some((built_at, tables)) = self.cell.get() else {
-            // Somebody has begun a moment ago; the view may be newer by as much.
+            // The build has just started, so the tables will be at most one build time out of date.
             return true;
         };
         let is_throttled = tables.build_time > CHEAP_REBUILD_TIME
@@ -98,21 +100,21 @@ impl CachedTables {
     }
 }
 
-/// The newest tables.
+/// Caches the latest listing tables for all readers.
 #[derive(Debug, Default)]
 pub(crate) struct TablesCache {
     latest: Mutex<Option<Arc<CachedTables>>>,
-    /// What agents have told.
+    /// The usage reports received from agents.
     pub(crate) usages: Arc<AgentReports>,
 }
 
 impl TablesCache {
     fn lock(&self) -> MutexGuard<'_, Option<Arc<CachedTables>>> {
-        // Replaced as a whole.
+        // Poisoning is harmless: the value is only ever replaced as a whole.
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tables of `view`, or a moment older where making them takes long.
+    /// Returns tables for `view`, or slightly older ones if rebuilding is expensive.
     pub(crate) async fn get_or_build(self: &Arc<Self>, view: Arc<View>) -> Arc<ListingTables> {
         let usage_version = self.usages.version();
         let (entry, is_new) = {
@@ -153,7 +155,7 @@ impl TablesCache {
     }
 }
 
-/// Drops tables after a while, unless there are newer ones.
+/// Evicts a cache entry after [`CACHE_TTL`], unless a newer one has replaced it.
 async fn evict_after_ttl(
     cache: std::sync::Weak<TablesCache>,
     entry: std::sync::Weak<CachedTables>,

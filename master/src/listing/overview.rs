@@ -1,4 +1,4 @@
-//! The cluster in one answer: sums, and what somebody should look at.
+//! The cluster overview: totals, counts by state, and alerts.
 
 use super::{
     amounts::RESOURCE_NAMES,
@@ -10,16 +10,16 @@ use crate::{render::json::JsonWriter, view::authorization::Approver};
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::model::wire::TaskState;
 
-/// How far back failures are of interest, in seconds.
+/// Task failures within this many seconds count toward alerts.
 const FAILURE_WINDOW_SECS: f64 = 600.0;
-/// Who may stay away for longer than this is meant to, in seconds: a year.
+/// A remaining failover timeout of more than a year is considered intentional and raises no alert.
 const UNLIMITED_FAILOVER_SECS: f64 = 365.0 * 86_400.0;
-/// Failures within that time that are no accident.
+/// Number of failures within the window that raises an alert.
 const FAILURE_THRESHOLD: usize = 3;
-/// Things to look at that are named.
+/// Maximum number of alerts in a response.
 const MAX_ALERTS: usize = 20;
 
-/// How bad something is.
+/// The severity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AlertLevel {
     Error,
@@ -35,30 +35,30 @@ impl AlertLevel {
     }
 }
 
-/// Something that somebody should look at.
+/// A condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Alert {
     pub(crate) level: AlertLevel,
-    /// The list that has it.
+    /// The name of the list that contains the affected objects.
     pub(crate) list: &'static str,
     pub(crate) message: String,
-    /// Its rows there.
+    /// A `where` expression that selects the affected rows in that list.
     pub(crate) filter: String,
     pub(crate) count: usize,
     pub(crate) since: Option<f64>,
 }
 
-/// Of a master, beside what its tables have.
+/// The parts of the overview that do not come from the listing tables.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterSummary {
     pub(crate) name: Option<String>,
     pub(crate) leader: Option<String>,
     pub(crate) version: String,
-    /// What the masters themselves have to say.
+    /// Alerts about masters and flapping agents.
     pub(crate) alerts: Vec<Alert>,
 }
 
-/// `one agent is`, `2 agents are`.
+/// Returns `singular` for a count of 1, and otherwise the count followed by `plural`.
 fn pluralize(count: usize, singular: &str, plural: &str) -> String {
     match count {
         1 => singular.to_owned(),
@@ -66,10 +66,11 @@ fn pluralize(count: usize, singular: &str, plural: &str) -> String {
     }
 }
 
-/// Agents that are named one by one.
+/// Maximum number of agents that an alert lists by host name.
 const MAX_NAMED_AGENTS: usize = 3;
 
-/// `web-7, with 12 tasks, is`, `web-7 and web-9 are`, `40 agents are`.
+/// Returns the subject and verb of an agent alert: `web-7, with 12 tasks, is`,
+/// `web-7 and web-9 are` or `40 agents are`.
 fn describe_agents(agents: &[&AgentRow]) -> String {
     let hosts: Vec<&str> = agents.iter().map(|it| &*it.info.host).collect();
     match (agents, hosts.split_last()) {
@@ -85,7 +86,7 @@ fn describe_agents(agents: &[&AgentRow]) -> String {
     }
 }
 
-/// Seconds as `5 min`, `3 h`, `7 days`.
+/// Formats seconds as `5 min`, `3 h` or `7 days`.
 fn format_duration(seconds: f64) -> String {
     let minutes = (seconds.max(0.0) / 60.0).ceil();
     match minutes {
@@ -95,7 +96,7 @@ fn format_duration(seconds: f64) -> String {
     }
 }
 
-/// As `where` needs a value that may have spaces.
+/// Quotes and escapes a value for use in a `where` expression.
 fn quote_filter_value(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
@@ -129,7 +130,7 @@ fn add_agent_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
     }
 }
 
-/// Tasks that failed a short while ago, whom the reader may see.
+/// Returns the recently failed tasks that the reader may see.
 fn recent_failures<'a>(
     tables: &'a ListingTables,
     approver: &'a Approver,
@@ -219,7 +220,7 @@ fn add_framework_alerts(tables: &ListingTables, approver: &Approver, alerts: &mu
     }
 }
 
-/// Quotas that leave no room to somebody who wants more.
+/// Adds an alert for each role that has reached a quota limit while frameworks still want offers.
 fn add_quota_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec<Alert>) {
     let waiting = tables.roles().iter().filter(|it| it.waiting > 0);
     for role in waiting.filter(|it| it.is_visible(tables, approver)) {
@@ -245,7 +246,7 @@ fn add_quota_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Ve
     }
 }
 
-/// Resources of which a role has what it may have.
+/// Returns the resources for which a role has reached its quota limit.
 fn exhausted_resources(role: &RoleRow) -> Vec<&'static str> {
     let limits = role.quota.as_ref().map(|it| &it.limits);
     let consumed = role.totals.quota_consumed();
@@ -265,7 +266,8 @@ fn count_occurrences<'a>(states: impl Iterator<Item = &'a str>) -> BTreeMap<&'a 
     counts
 }
 
-/// The answer, as far as somebody may see; `every` is when it is worth asking again, in seconds.
+/// Returns the overview as JSON, limited to what the reader may see. `poll_interval_secs` tells the
+/// client when to poll again.
 pub(crate) fn render_overview(
     tables: &ListingTables,
     approver: &Approver,

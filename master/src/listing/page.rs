@@ -1,4 +1,4 @@
-//! Picks the rows of a page and writes them.
+//! Pagination: selects the rows of a page and serializes them as JSON.
 
 use super::{
     query::{InvalidQuery, RowFilter, SortOrder, parse_fields},
@@ -12,14 +12,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::model::offer::Offer;
 use tepui_server::routing::query_param;
 
-/// Rows of a page when nothing is said.
+/// Rows per page if `limit` is not given.
 const DEFAULT_LIMIT: usize = 100;
-/// Rows of a page at most.
+/// Maximum number of rows per page.
 const MAX_LIMIT: usize = 1000;
-/// Rows before a page at most: they are put in order, too.
+/// Maximum `offset`. It is limited because the skipped rows have to be sorted, too.
 const MAX_OFFSET: usize = 100_000;
 
-/// What there are lists of.
+/// The kinds of objects that can be listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ListKind {
     Agents,
@@ -38,16 +38,16 @@ impl ListKind {
         ("offers", ListKind::Offers),
     ];
 
-    /// The list of a name.
+    /// Returns the list with the given name.
     pub(crate) fn from_name(name: &str) -> Option<ListKind> {
         let found = ListKind::ALL.iter().find(|(it, _)| *it == name);
         found.map(|(_, list)| *list)
     }
 
-    /// The page that is asked for.
+    /// Builds the requested page of this list.
     ///
     /// # Errors
-    /// What is asked for cannot be understood.
+    /// The query is invalid.
     pub(crate) fn build_page(
         self,
         tables: &ListingTables,
@@ -64,7 +64,7 @@ impl ListKind {
     }
 }
 
-/// The parameters of a page, as docs/web-api.md has them.
+/// The query parameters of a list request, as documented in docs/web-api.md.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PageQuery {
     pub(crate) filter: String,
@@ -77,8 +77,10 @@ pub(crate) struct PageQuery {
 }
 
 impl PageQuery {
+    /// Parses the query string.
+    ///
     /// # Errors
-    /// A number that is none.
+    /// `limit` or `offset` is not a number or exceeds its maximum.
     pub(crate) fn parse(query: Option<&str>) -> Result<PageQuery, InvalidQuery> {
         let param = |name| query_param(query, name).unwrap_or_default();
         let number = |name, default| match param(name) {
@@ -113,40 +115,42 @@ impl PageQuery {
     }
 }
 
-/// One row of an answer.
+/// A row serialized as JSON, with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RenderedRow {
     pub(crate) key: String,
     pub(crate) json: String,
 }
 
-/// Bytes of a page, beyond which its rows have only their short fields: labels can make a row of any length.
+/// Page size in bytes after which further rows contain only their short fields. Labels can make a
+/// row arbitrarily large.
 const MAX_PAGE_BYTES: usize = 4 << 20;
-/// Bytes of such a field: all ids are, and names.
+/// Maximum size of a short field. All IDs and names fit.
 const MAX_SHORT_FIELD_BYTES: usize = 1024;
 
-/// A part of a list.
+/// One page of a list.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ListPage {
     pub(crate) rows: Vec<RenderedRow>,
-    /// Rows that the filter takes.
+    /// Number of rows that match the filter.
     pub(crate) matched: usize,
-    /// Rows that the reader may see.
+    /// Number of rows that the reader may see.
     pub(crate) total: usize,
-    /// `after` of the next page, if there is one.
+    /// The `after` cursor for the next page, if there is one.
     pub(crate) next: Option<String>,
 }
 
-/// A row's key in one piece.
+/// Returns a row's key parts, joined by slashes.
 pub(crate) fn row_key<R: ListRow>(row: &R) -> String {
     let parts = row.key().into_iter().filter(|it| !it.is_empty());
     parts.collect::<Vec<_>>().join("/")
 }
 
-/// The column of what cannot be done to a row. It is no field: it depends on who asks.
+/// The column that lists the actions forbidden on a row. It is not a field, because it depends on
+/// the reader.
 const FORBIDDEN_COLUMN: &str = "forbidden";
 
-/// A row as JSON, with these fields of it.
+/// Serializes the given fields of a row as JSON.
 pub(crate) fn render_row<'a, R: ListRow>(
     tables: &ListingTables,
     row: &R,
@@ -155,8 +159,8 @@ pub(crate) fn render_row<'a, R: ListRow>(
     render_page_row(tables, row, fields, &[], &mut 0)
 }
 
-/// The same with what is forbidden. `before` counts the bytes of a page: once there are many, a row has its short
-/// fields alone.
+/// Serializes a row with its forbidden actions, and adds its size to `page_bytes`. Once that
+/// reaches [`MAX_PAGE_BYTES`], only short fields are written.
 fn render_page_row<'a, R: ListRow>(
     tables: &ListingTables,
     row: &R,
@@ -192,7 +196,7 @@ fn is_short(value: &FieldValue<'_>) -> bool {
     writer.finish().len() <= MAX_SHORT_FIELD_BYTES
 }
 
-/// What a reader may not do to a row, by the names that access rules have for it.
+/// Returns the ACL names of the actions that the reader may not perform on a row.
 fn forbidden_actions<R: ListRow>(
     tables: &ListingTables,
     approver: &Approver,
@@ -205,7 +209,7 @@ fn forbidden_actions<R: ListRow>(
     forbidden.map(|action| action.row().key).collect()
 }
 
-/// What `columns` says: fields, and whether [`FORBIDDEN`] is one of them.
+/// Parses `columns`. Returns the fields, and whether [`FORBIDDEN_COLUMN`] is requested.
 fn parse_columns<R: ListRow>(
     param: &str,
 ) -> Result<(Vec<&'static ListField<R>>, bool), InvalidQuery> {
@@ -221,7 +225,7 @@ fn parse_columns<R: ListRow>(
     ))
 }
 
-/// Where a page ended: what its last row was sorted by, and its key.
+/// A pagination cursor: the sort values and key of a page's last row.
 struct PageCursor {
     values: Vec<FieldValue<'static>>,
     key: [String; 3],
@@ -261,10 +265,10 @@ impl PageCursor {
     }
 }
 
-/// The page of one kind of rows.
+/// Builds the requested page for one row type.
 ///
 /// # Errors
-/// What is asked for cannot be understood.
+/// The query is invalid.
 pub(crate) fn build_page<R: ListRow>(
     tables: &ListingTables,
     approver: &Approver,
@@ -286,7 +290,7 @@ pub(crate) fn build_page<R: ListRow>(
         order => SortOrder::parse(order)?,
     };
     let after = query.after.as_deref().map(PageCursor::decode).transpose()?;
-    // One more tells whether the list goes on.
+    // Select one extra row to detect whether there is a next page.
     let end = query.offset.saturating_add(query.limit);
     let mut top_k = TopK::new(tables, &sort, end.saturating_add(1));
     let mut matched = 0;
@@ -323,7 +327,7 @@ pub(crate) fn build_page<R: ListRow>(
     })
 }
 
-/// Rows that have the same in some fields.
+/// Rows that have equal values in the `group` fields.
 struct RowGroup<'a, R> {
     count: usize,
     since: f64,
@@ -412,7 +416,7 @@ mod tests {
     use tepui_master_machine::model::{log, wire};
     use tepui_state::ClusterState;
 
-    /// Tasks of a framework: their names, states and megabytes.
+    /// Builds tables with one framework, whose tasks have the given names, states and memory in MB.
     fn tables_with_tasks(tasks: &[(&str, wire::TaskState, f64)]) -> ListingTables {
         let mut state = ClusterState::new();
         let mut apply = |kind| {

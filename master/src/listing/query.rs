@@ -1,10 +1,11 @@
-//! `where` and `sort`, as people write them.
+//! Parser and evaluator for the `where` and `sort` query parameters.
 //!
 //! ```text
 //! state=running mem>1G name~web "out of memory"
 //! ```
 //!
-//! All conditions must be true. Without an operator a word is looked for in every text of a row.
+//! A row must satisfy all conditions. A term without an operator is searched for in all searchable
+//! fields of the row.
 
 use super::{
     tables::{ListRow, ListingTables},
@@ -12,19 +13,19 @@ use super::{
 };
 use std::{cmp::Ordering, collections::BTreeSet, str::Chars};
 
-/// Why a question cannot be answered: names the parameter, and what would do.
+/// An invalid query parameter. The message names the parameter and the expected form.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct InvalidQuery(pub(crate) String);
 
-/// Longest `where` that is read, in bytes.
+/// Maximum length of `where`, in bytes.
 const MAX_WHERE_BYTES: usize = 4096;
-/// Most conditions, and fields to show and to group by.
+/// Maximum number of conditions in `where`, and of fields in `columns` or `group`.
 const MAX_TERMS: usize = 32;
-/// Most fields to sort by: rows that are alike in the first ones are compared by all.
+/// Maximum number of sort fields. Rows that tie on the first fields are compared on all of them.
 const MAX_SORT_FIELDS: usize = 4;
 
-/// How a field and a value of the reader's compare.
+/// The operator between a field and a value in a condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FilterOperator {
     Equal,
@@ -37,7 +38,7 @@ enum FilterOperator {
     GreaterOrEqual,
 }
 
-/// Longer ones first, so that none is taken for its beginning.
+/// Two-character operators come first, so that `<=` is not parsed as `<`.
 const OPERATORS: [(&str, FilterOperator); 8] = [
     ("!=", FilterOperator::NotEqual),
     ("!~", FilterOperator::NotContains),
@@ -49,14 +50,15 @@ const OPERATORS: [(&str, FilterOperator); 8] = [
     (">", FilterOperator::Greater),
 ];
 
-/// A condition as it was written.
+/// One condition of `where`, before its field and value are validated.
 #[derive(Debug, Default, PartialEq)]
 struct FilterTerm {
     field: Option<(String, FilterOperator)>,
     value: String,
 }
 
-/// Splits at spaces and operators outside of quotes.
+/// Splits `where` into terms at whitespace, and each term at its operator. Quoted parts are not
+/// split.
 fn tokenize(text: &str) -> Result<Vec<FilterTerm>, InvalidQuery> {
     if text.len() > MAX_WHERE_BYTES {
         let length = text.len();
@@ -119,12 +121,12 @@ fn skip_chars(rest: &mut Chars<'_>, count: usize) {
     }
 }
 
-/// What a value must be.
+/// A predicate on a field's value.
 #[derive(Debug, Clone, PartialEq)]
 enum ValuePredicate {
-    /// One of these, or none of them.
+    /// The value equals one of the strings or, if the flag is false, none of them.
     OneOf(Vec<String>, bool),
-    /// A part of it, or not.
+    /// The value contains the string or, if the flag is false, does not contain it.
     Substring(String, bool),
     Compare(FilterOperator, f64),
 }
@@ -150,7 +152,7 @@ impl ValuePredicate {
             }
             ValuePredicate::Compare(operator, operand) => {
                 let FieldValue::Number(number) = value else {
-                    // What has none is not equal to any.
+                    // A missing number satisfies only `!=`.
                     return *operator == FilterOperator::NotEqual;
                 };
                 match operator {
@@ -168,7 +170,7 @@ impl ValuePredicate {
     }
 }
 
-/// Whether some text of a value contains `part`, whatever the case of its letters.
+/// Returns whether any string in `value` contains `needle`, ignoring ASCII case.
 fn value_contains(value: &FieldValue<'_>, needle: &str) -> bool {
     match value {
         FieldValue::Text(text) => contains_ignore_case(text, needle),
@@ -183,20 +185,21 @@ fn value_contains(value: &FieldValue<'_>, needle: &str) -> bool {
     }
 }
 
-/// Bytes of a text that are looked through, and of what is looked for in it: there are many rows.
+/// Length limits for substring search, which bound the cost per row.
 const MAX_HAYSTACK_BYTES: usize = 4 << 10;
 const MAX_NEEDLE_BYTES: usize = 255;
-/// Bytes that are compared at most, one place after the other, before it pays to look in another way.
+/// Worst-case number of byte comparisons up to which the naive search is used.
 const MAX_NAIVE_COMPARISONS: usize = 4 << 10;
 
-/// Whether `text` contains `part`, whatever the case of its letters. Of very long texts only the beginning counts.
+/// Returns whether `haystack` contains `needle`, ignoring ASCII case. Only the first
+/// [`MAX_HAYSTACK_BYTES`] are searched.
 pub(super) fn contains_ignore_case(haystack: &str, needle: &str) -> bool {
     let haystack = &haystack[..haystack.floor_char_boundary(MAX_HAYSTACK_BYTES)];
     if needle.is_empty() || needle.len() > MAX_NEEDLE_BYTES {
         return needle.is_empty();
     }
     if haystack.len() * needle.len() > MAX_NAIVE_COMPARISONS {
-        // In time that grows with the text alone, whatever both repeat.
+        // `str::contains` runs in linear time, even on repetitive input.
         return haystack
             .to_ascii_lowercase()
             .contains(&needle.to_ascii_lowercase());
@@ -206,7 +209,7 @@ pub(super) fn contains_ignore_case(haystack: &str, needle: &str) -> bool {
     windows.any(|it| it.eq_ignore_ascii_case(needle))
 }
 
-/// A field of a row, or an entry of it: `labels.team`.
+/// A field of a row, or one key of a map field, such as `labels.team`.
 struct FieldPath<R: 'static> {
     field: &'static ListField<R>,
     key: Option<String>,
@@ -231,7 +234,7 @@ impl<R: ListRow> FieldPath<R> {
         })
     }
 
-    /// What its values are.
+    /// Returns the type of the values at this path.
     fn kind(&self) -> FieldType {
         match self.key {
             Some(_) => FieldType::Text,
@@ -248,16 +251,16 @@ impl<R: ListRow> FieldPath<R> {
     }
 }
 
-/// What `where` says.
+/// A parsed `where` parameter.
 pub(crate) struct RowFilter<R: 'static> {
     conditions: Vec<(Option<FieldPath<R>>, ValuePredicate)>,
 }
 
 impl<R: ListRow> RowFilter<R> {
-    /// `now` is in seconds since the epoch: times are compared by their age.
+    /// Parses `where`. `now` is in seconds since the epoch; time fields are compared by their age.
     ///
     /// # Errors
-    /// A field that does not exist, a value that is none, quotes that do not end.
+    /// A field is unknown, a value is invalid, or a quote is unterminated.
     pub(crate) fn parse(text: &str, now: f64) -> Result<RowFilter<R>, InvalidQuery> {
         let terms = tokenize(text)?.into_iter();
         let conditions = terms.map(|term| {
@@ -272,7 +275,7 @@ impl<R: ListRow> RowFilter<R> {
         Ok(RowFilter { conditions })
     }
 
-    /// Whether all conditions are true of a row.
+    /// Returns whether a row satisfies all conditions.
     pub(crate) fn matches(&self, tables: &ListingTables, row: &R) -> bool {
         self.conditions.iter().all(|(path, predicate)| match path {
             Some(path) => predicate.matches(&path.get(tables, row)),
@@ -298,7 +301,7 @@ fn parse_predicate(
     };
     let number = match kind {
         FieldType::Text | FieldType::TextList | FieldType::TextMap => {
-            // As Mesos writes states.
+            // Also accept Mesos state names, such as TASK_RUNNING.
             let strip_task_prefix = |it: &str| match it.get(..5) {
                 Some(prefix) if name == "state" && prefix.eq_ignore_ascii_case("task_") => {
                     it[5..].to_owned()
@@ -324,7 +327,7 @@ fn parse_predicate(
         FieldType::Time => {
             let age = parse_age_secs(value)
                 .ok_or_else(|| invalid_value("an age such as 10m, 2h or 3d"))?;
-            // What is younger came later.
+            // A smaller age is a later timestamp, so the comparison is reversed.
             let operator = match operator {
                 FilterOperator::Less => FilterOperator::Greater,
                 FilterOperator::LessOrEqual => FilterOperator::GreaterOrEqual,
@@ -344,7 +347,7 @@ fn parse_predicate(
     }
 }
 
-/// A number with one of `units` behind it, in what they say.
+/// Parses a number followed by one of `units`, and multiplies it by that unit's factor.
 fn parse_with_unit(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     let end = text.find(|it: char| it.is_ascii_alphabetic());
     let (number, unit) = text.split_at(end.unwrap_or(text.len()));
@@ -353,7 +356,7 @@ fn parse_with_unit(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     Some(number * factor)
 }
 
-/// Megabytes: `512`, `4G`, `4GB`, `4GiB`.
+/// Parses a size into megabytes: `512`, `4G`, `4GB`, `4GiB`.
 pub(crate) fn parse_megabytes(text: &str) -> Option<f64> {
     let unit = text
         .trim_end_matches(['b', 'B'])
@@ -368,7 +371,7 @@ pub(crate) fn parse_megabytes(text: &str) -> Option<f64> {
     parse_with_unit(unit, &units)
 }
 
-/// An age in seconds: `90`, `30s`, `10m`, `2h`, `3d`, `1w`.
+/// Parses an age into seconds: `90`, `30s`, `10m`, `2h`, `3d`, `1w`.
 pub(crate) fn parse_age_secs(text: &str) -> Option<f64> {
     let units = [
         ("", 1.0),
@@ -381,14 +384,16 @@ pub(crate) fn parse_age_secs(text: &str) -> Option<f64> {
     parse_with_unit(text, &units)
 }
 
-/// What `sort` says: fields with their direction.
+/// A parsed `sort` parameter: fields, each with a flag for descending order.
 pub(crate) struct SortOrder<R: 'static> {
     keys: Vec<(FieldPath<R>, bool)>,
 }
 
 impl<R: ListRow> SortOrder<R> {
+    /// Parses `sort`.
+    ///
     /// # Errors
-    /// A field that does not exist.
+    /// A field is unknown, or there are too many fields.
     pub(crate) fn parse(text: &str) -> Result<SortOrder<R>, InvalidQuery> {
         let mut seen = BTreeSet::new();
         let names = split_names("sort", text)?.into_iter();
@@ -396,7 +401,7 @@ impl<R: ListRow> SortOrder<R> {
             Some(name) => (name, true),
             None => (name, false),
         });
-        // Once compared, a field tells nothing more.
+        // A repeated field cannot affect the order, so drop it.
         let names: Vec<_> = names.filter(|(name, _)| seen.insert(*name)).collect();
         if names.len() > MAX_SORT_FIELDS {
             let count = names.len();
@@ -411,14 +416,14 @@ impl<R: ListRow> SortOrder<R> {
         Ok(SortOrder { keys })
     }
 
-    /// What a row is sorted by.
+    /// Returns a row's values for all sort fields.
     pub(crate) fn values<'a>(&self, tables: &'a ListingTables, row: &'a R) -> Vec<FieldValue<'a>> {
         let keys = self.keys.iter();
         keys.map(|(path, _)| path.get(tables, row).into_sort_value())
             .collect()
     }
 
-    /// Where a row stands to one with these values; equal rows are told apart by their keys.
+    /// Compares a row with a list of sort values. The caller breaks ties by key.
     pub(crate) fn compare_to_values(
         &self,
         tables: &ListingTables,
@@ -433,7 +438,7 @@ impl<R: ListRow> SortOrder<R> {
         orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
     }
 
-    /// What a row is sorted by first: it decides nearly always.
+    /// Returns a row's value for the first sort field, which decides nearly every comparison.
     pub(crate) fn primary_value<'a>(
         &self,
         tables: &'a ListingTables,
@@ -445,7 +450,7 @@ impl<R: ListRow> SortOrder<R> {
         })
     }
 
-    /// The order of two rows, each with its [first](Sort::first) value.
+    /// Compares two rows, each given with its [primary value](SortOrder::primary_value).
     pub(crate) fn compare(
         &self,
         tables: &ListingTables,
@@ -471,7 +476,7 @@ impl<R: ListRow> SortOrder<R> {
     }
 }
 
-/// Names in a parameter, separated by commas.
+/// Splits a parameter into its comma-separated names.
 fn split_names<'a>(parameter: &str, text: &'a str) -> Result<Vec<&'a str>, InvalidQuery> {
     let names: Vec<_> = text.split(',').map(str::trim).collect();
     if names.len() > MAX_TERMS {
@@ -483,10 +488,10 @@ fn split_names<'a>(parameter: &str, text: &'a str) -> Result<Vec<&'a str>, Inval
     Ok(names.into_iter().filter(|it| !it.is_empty()).collect())
 }
 
-/// Fields that a parameter names.
+/// Parses a comma-separated list of field names.
 ///
 /// # Errors
-/// One that does not exist.
+/// A field is unknown, or there are too many fields.
 pub(crate) fn parse_fields<R: ListRow>(
     parameter: &str,
     text: &str,

@@ -1,4 +1,5 @@
-//! The rows of the lists: what is read out of a source once, and what is said about it now.
+//! The row types of the lists. They combine data that is parsed once per record with current totals
+//! and connection state.
 
 use super::amounts::{AllocationTotals, ColumnAmounts};
 use crate::{
@@ -17,22 +18,23 @@ use tepui_master_machine::model::{
 };
 use tepui_state::{AgentRecord, TaskRecord, TaskStatusView};
 
-/// In seconds. Nobody waits so long for a framework to come back.
+/// A failover timeout of a year or more is treated as unlimited.
 const UNLIMITED_FAILOVER_SECS: f64 = 365.0 * 86_400.0;
 
-/// A task, of the past ones, too. What most lists look at in all of them stands in the row itself.
+/// An active or completed task. The values that most queries read from every task are stored
+/// inline.
 #[derive(Debug, Clone)]
 pub(crate) struct TaskRow {
     pub(crate) record: Arc<TaskRecord>,
-    /// As whom it runs, where it says so itself.
+    /// The user that the task runs as, if the task specifies one.
     pub(super) user: Option<Arc<str>>,
-    /// Everything that it was given.
+    /// All resources allocated to the task, including revocable ones.
     pub(crate) allocated: ColumnAmounts,
-    /// When it came into the state that it is in.
+    /// When the task entered its current state.
     pub(crate) since: f64,
-    /// The state that people are told, of the wire.
+    /// The state shown to users, as a protobuf `TaskState` value.
     pub(crate) state: i32,
-    /// The numbers of its agent and its framework.
+    /// The interner slots of the task's agent and framework.
     pub(super) agent_slot: u32,
     pub(super) framework_slot: u32,
 }
@@ -51,13 +53,14 @@ impl TaskRow {
         }
     }
 
-    /// The newest status.
+    /// Returns the task's latest status.
     pub(crate) fn last_status(&self) -> Option<TaskStatusView<'_>> {
         self.record.last_status()
     }
 }
 
-/// The state that people are told.
+/// Returns the state shown to users, which is TASK_UNREACHABLE while the task is marked
+/// unreachable.
 pub(super) fn displayed_state(record: &TaskRecord) -> i32 {
     match record.unreachable {
         true => wire::TaskState::TaskUnreachable as i32,
@@ -65,7 +68,7 @@ pub(super) fn displayed_state(record: &TaskRecord) -> i32 {
     }
 }
 
-/// What an agent said of itself.
+/// An agent's record, with the values parsed from its `AgentInfo` and total resources.
 #[derive(Debug, Clone)]
 pub(crate) struct ParsedAgentInfo {
     pub(crate) record: Arc<AgentRecord>,
@@ -74,12 +77,13 @@ pub(crate) struct ParsedAgentInfo {
     /// Region and zone.
     pub(crate) domain: Option<(Arc<str>, Arc<str>)>,
     pub(super) total: ColumnAmounts,
-    /// By role.
+    /// Reserved resources by role.
     pub(super) reserved: Arc<[(Box<str>, ColumnAmounts)]>,
 }
 
 impl ParsedAgentInfo {
-    /// Its row changes with every command; what `before` has read of it mostly does not.
+    /// Reuses the values in `previous` if possible: the record changes with every command, but the
+    /// parsed parts rarely do.
     pub(super) fn new(
         record: &Arc<AgentRecord>,
         previous: Option<&ParsedAgentInfo>,
@@ -125,7 +129,7 @@ impl ParsedAgentInfo {
     }
 }
 
-/// An agent with what is on it.
+/// An agent with its resource totals and task count.
 #[derive(Debug)]
 pub(crate) struct AgentRow {
     pub(crate) info: Arc<ParsedAgentInfo>,
@@ -134,16 +138,16 @@ pub(crate) struct AgentRow {
     pub(crate) reserved: ColumnAmounts,
     pub(crate) used: ColumnAmounts,
     pub(crate) offered: ColumnAmounts,
-    /// That hold resources.
+    /// Number of tasks that hold resources.
     pub(crate) tasks: usize,
-    /// Its release of Tepui, while it is connected.
+    /// The agent's Tepui version, while it is connected.
     pub(crate) version: Option<Arc<str>>,
-    /// What was measured there last.
+    /// The agent's latest usage report.
     pub(crate) usage: Option<Arc<AgentUsage>>,
 }
 
 impl AgentRow {
-    /// In one word.
+    /// Returns the value of the `state` field.
     pub(crate) fn state(&self) -> &'static str {
         let record = &self.info.record;
         let draining = wire::DrainState::Draining as i32;
@@ -151,7 +155,7 @@ impl AgentRow {
             Ok(log::AgentState::Unreachable) => "unreachable",
             Ok(log::AgentState::Gone) => "gone",
             _ => match (&record.drain, self.link) {
-                // It was known to the leader before this one.
+                // The agent was registered with a previous leader and has not reregistered yet.
                 (_, None) => "recovering",
                 (_, Some(link)) if !link.connected => "disconnected",
                 (Some(drain), _) if drain.state == draining => "draining",
@@ -163,18 +167,18 @@ impl AgentRow {
         }
     }
 
-    /// Whether tasks can be sent there now.
+    /// Returns whether tasks can currently be launched on this agent.
     pub(crate) fn is_schedulable(&self) -> bool {
         self.state() == "active"
     }
 
-    /// What nothing runs on; offered or not.
+    /// Returns the unallocated resources, including those in outstanding offers.
     pub(crate) fn free(&self) -> ColumnAmounts {
         self.total.saturating_sub(&self.used)
     }
 }
 
-/// What a framework said of itself.
+/// A framework's record, with the values parsed from its `FrameworkInfo`.
 #[derive(Debug)]
 pub(crate) struct ParsedFrameworkInfo {
     pub(crate) record: Arc<log::Framework>,
@@ -189,7 +193,7 @@ pub(crate) struct ParsedFrameworkInfo {
 impl ParsedFrameworkInfo {
     pub(super) fn new(record: &Arc<log::Framework>) -> ParsedFrameworkInfo {
         let info = frameworks::decode_info(record);
-        // Each of its tasks has them in its row.
+        // Truncated because these strings are repeated in the row of each of the framework's tasks.
         let truncate = |text: &str| truncate_str(text, MAX_NAME).into_owned();
         ParsedFrameworkInfo {
             name: truncate(&info.name).into(),
@@ -203,7 +207,7 @@ impl ParsedFrameworkInfo {
     }
 }
 
-/// A framework with what it has.
+/// A framework with its resource totals and task counts.
 #[derive(Debug)]
 pub(crate) struct FrameworkRow {
     pub(crate) info: Arc<ParsedFrameworkInfo>,
@@ -212,14 +216,14 @@ pub(crate) struct FrameworkRow {
     pub(crate) used: ColumnAmounts,
     pub(crate) offered: ColumnAmounts,
     pub(crate) offers: usize,
-    /// Of its tasks, where it was measured.
+    /// The summed actual usage of the tasks that have a measurement.
     pub(crate) measured: MeasuredUsage,
-    /// Tasks by state, remembered past ones among them.
+    /// Task counts by state, including retained completed tasks.
     pub(crate) tasks: BTreeMap<i32, usize>,
 }
 
 impl FrameworkRow {
-    /// In one word.
+    /// Returns the value of the `state` field.
     pub(crate) fn state(&self) -> &'static str {
         match &self.link {
             _ if self.info.record.completed => "completed",
@@ -230,8 +234,9 @@ impl FrameworkRow {
         }
     }
 
-    /// Seconds since the epoch at which its tasks end if it does not come back; nothing for one that has left
-    /// them for good, as `tepui run --detach` does.
+    /// Returns when a disconnected framework's failover timeout expires and its tasks are killed,
+    /// in seconds since the epoch. Returns `None` if the timeout is unlimited, as with
+    /// `tepui run --detach`.
     pub(crate) fn failover_deadline(&self) -> Option<f64> {
         let since = self.info.record.wall_disconnected?;
         let timeout = Some(self.info.failover_timeout).filter(|it| *it < UNLIMITED_FAILOVER_SECS);
@@ -241,13 +246,13 @@ impl FrameworkRow {
     }
 }
 
-/// A role and what is below it.
+/// A role, with totals that include its descendants.
 #[derive(Debug, Default)]
 pub(crate) struct RoleRow {
     pub(crate) name: Box<str>,
-    /// Subscribed to it or to one below.
+    /// Number of framework subscriptions to this role or a descendant.
     pub(crate) frameworks: usize,
-    /// Of these, who wants offers now.
+    /// Number of those subscriptions that are active and not suppressed.
     pub(crate) waiting: usize,
     pub(crate) totals: AllocationTotals,
     pub(crate) weight: Option<u64>,
@@ -255,7 +260,7 @@ pub(crate) struct RoleRow {
 }
 
 impl RoleRow {
-    /// Adds what a role below has.
+    /// Adds the counts and totals of `other`, which is this role or a descendant.
     pub(super) fn add_totals(&mut self, other: &RoleRow) {
         self.frameworks += other.frameworks;
         self.waiting += other.waiting;

@@ -1,4 +1,4 @@
-//! Finds whatever a text names: agents, tasks, frameworks and roles.
+//! Searches agents, tasks, frameworks and roles by ID, name or host.
 
 use super::{
     fields::task_state_name,
@@ -9,10 +9,10 @@ use super::{
 };
 use crate::{render::json::JsonWriter, view::authorization::Approver};
 
-/// Things that are named at most.
+/// Maximum number of search results.
 const MAX_RESULTS: usize = 20;
 
-/// How well a name fits; the better the smaller.
+/// How well a name matches the query. Better matches sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MatchQuality {
     Exact,
@@ -30,13 +30,13 @@ fn match_quality(name: &str, query: &str) -> Option<MatchQuality> {
         false => None,
         true if rest == Some(0) => Some(MatchQuality::Exact),
         true if is_prefix() == Some(true) => Some(MatchQuality::Prefix),
-        // As ids of agents are told apart.
+        // Agent IDs differ only in their suffix.
         true if is_suffix() == Some(true) => Some(MatchQuality::Suffix),
         true => Some(MatchQuality::Substring),
     }
 }
 
-/// Something that was found.
+/// One search result.
 struct SearchHit<'a> {
     quality: MatchQuality,
     list: &'static str,
@@ -46,7 +46,7 @@ struct SearchHit<'a> {
     detail: String,
 }
 
-/// The best of one list.
+/// Returns the best matches in one list.
 fn search_list<'a, R: ListRow>(
     tables: &'a ListingTables,
     approver: &Approver,
@@ -81,7 +81,7 @@ fn search_list<'a, R: ListRow>(
     hits.collect()
 }
 
-/// What `text` names, as JSON.
+/// Returns the objects that match `query`, as JSON.
 pub(crate) fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -> String {
     let query = query.trim();
     let mut hits = Vec::new();
@@ -122,7 +122,8 @@ pub(crate) fn render_search(tables: &ListingTables, approver: &Approver, query: 
             |_, it| format!("{} frameworks", it.frameworks),
         ));
     }
-    // Of equal ones there are the fewest agents, then frameworks: the order from above.
+    // The sort is stable, so equal matches keep the order above: agents first, as the fewest, then
+    // frameworks.
     hits.sort_by_key(|it| it.quality);
     let mut writer = JsonWriter::new();
     writer.object(|it| {

@@ -1,7 +1,7 @@
-//! A day of the cluster's figures, one a minute, in the memory of every master.
+//! Time series of cluster metrics: one sample per minute for a day, kept in memory on every master.
 //!
-//! One that follows takes what the committed rows say. What only a leader knows - offers, and what was measured -
-//! is missing for those minutes, should it come to lead.
+//! A follower samples the committed state. Offers and measured usage are known only to the leader,
+//! so a new leader has gaps in those series for the time it was a follower.
 
 use super::{amounts::RESOURCE_NAMES, query::InvalidQuery, tables::ListingTables};
 use crate::render::json::JsonWriter;
@@ -11,11 +11,10 @@ use std::{
 };
 use tepui_master_machine::model::{log, wire::TaskState};
 
-/// Minutes that are kept.
+/// Number of minutes for which samples are retained.
 const RETENTION_MINUTES: usize = 1440;
-/// Seconds of one.
 const SECS_PER_MINUTE: u64 = 60;
-/// What there are figures of.
+/// The names of the series.
 const SERIES_NAMES: [&str; 26] = [
     "cpus_total",
     "cpus_used",
@@ -45,10 +44,10 @@ const SERIES_NAMES: [&str; 26] = [
     "tasks_failed",
 ];
 
-/// Figures of one minute, in the order of [`NAMES`]; not a number where there is none.
+/// One minute's values, in the order of [`SERIES_NAMES`]. NaN marks a missing value.
 type SeriesSample = [f64; SERIES_NAMES.len()];
 
-/// What there is at this moment; `failed` tasks in the last minute.
+/// Samples the current values. `failed` is the number of task failures in the last minute.
 pub(crate) fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u64) -> SeriesSample {
     let if_leader = |it: f64| if is_leader { it } else { f64::NAN };
     let totals = tables.resource_totals();
@@ -102,21 +101,21 @@ pub(crate) fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u6
     sample
 }
 
-/// The figures of the last day.
+/// The samples of the last 24 hours, keyed by minute since the epoch.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterTimeSeries(Mutex<VecDeque<(u64, SeriesSample)>>);
 
 impl ClusterTimeSeries {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, SeriesSample)>> {
-        // Whole minutes only are in it.
+        // Poisoning is harmless: only complete samples are ever stored.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the figures of a time, in seconds since the epoch.
+    /// Records a sample. `timestamp` is in seconds since the epoch.
     pub(crate) fn record(&self, timestamp: f64, sample: SeriesSample) {
         let minute = timestamp as u64 / SECS_PER_MINUTE;
         let mut samples = self.lock();
-        // A clock that went back begins anew.
+        // If the clock went backward, discard the samples from this minute on.
         while samples.back().is_some_and(|(last, _)| *last >= minute) {
             samples.pop_back();
         }
@@ -129,10 +128,11 @@ impl ClusterTimeSeries {
         }
     }
 
-    /// The answer: from `from` on, or all; averages over `step` seconds; of all figures, or the named ones.
+    /// Returns the series as JSON, starting at `from` and averaged over `step` seconds. `names` is
+    /// a comma-separated selection; an empty one selects all series.
     ///
     /// # Errors
-    /// A step or a name that there is not.
+    /// `step` is invalid, or a name is unknown.
     pub(crate) fn render(&self, from: f64, step: u64, names: &str) -> Result<String, InvalidQuery> {
         if step == 0
             || !step.is_multiple_of(SECS_PER_MINUTE)
@@ -162,7 +162,8 @@ impl ClusterTimeSeries {
         let earliest = samples.front().map_or(0, |(minute, _)| *minute);
         let latest = samples.back().map_or(0, |(minute, _)| minute + 1);
         let minutes_per_step = step / SECS_PER_MINUTE;
-        // Steps begin at the same times whoever asks, so that a chart does not change as it moves on.
+        // Align steps to multiples of `step`, so that a chart's points stay the same as its window
+        // advances.
         let first_step = earliest.max(from.max(0.0) as u64 / SECS_PER_MINUTE) / minutes_per_step;
         let steps = latest.div_ceil(minutes_per_step).saturating_sub(first_step) as usize;
         let mut sums = vec![[(0.0, 0_u32); SERIES_NAMES.len()]; steps];

@@ -1,7 +1,8 @@
-//! Everything that there are lists of, at one moment.
+//! A point-in-time snapshot of everything that can be listed.
 //!
-//! What lists are made of is [`Kept`], and costs what has changed since the last [`Tables`]; agents, frameworks
-//! and roles are put together when somebody first asks for them.
+//! The tables are backed by a [`ListingIndex`], whose update cost is proportional to the changes
+//! since the previous [`ListingTables`]. Agent, framework and role rows are built lazily on first
+//! use.
 
 use super::{
     CpuTimer,
@@ -28,62 +29,67 @@ use tepui_master_machine::{
 use tepui_server::system;
 use tepui_state::ClusterState;
 
-/// What several agents have together.
+/// Resources summed over agents.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterResourceTotals {
-    /// In total, used, reserved and offered.
+    /// Total, allocated, reserved and offered amounts, in that order.
     pub(crate) amounts: [ColumnAmounts; 4],
-    /// Of each of [`KINDS`](super::amounts::KINDS), where it was measured.
+    /// Actual usage of each of [`RESOURCE_NAMES`](super::amounts::RESOURCE_NAMES), if it was
+    /// measured.
     pub(crate) measured: [Option<f64>; 4],
 }
 
-/// Something that there is a list of.
+/// A row type that can be filtered, sorted and paginated.
 pub(crate) trait ListRow: Send + Sync + Sized + 'static {
-    /// What a row has, the most important first.
+    /// The row's fields, most important first.
     const FIELDS: &'static [ListField<Self>];
-    /// The order that people expect, as `sort` has it.
+    /// The default order, in the syntax of the `sort` parameter.
     const DEFAULT_SORT: &'static str;
 
-    /// All rows, in any order.
+    /// Returns all rows, in no particular order.
     fn all(tables: &ListingTables) -> impl Iterator<Item = &Self>;
 
-    /// What names a row as long as it exists: parts that are joined by slashes.
+    /// Returns the parts of the key that identifies a row for its lifetime. Clients see them joined
+    /// by slashes.
     fn key(&self) -> [&str; 3];
 
-    /// The order of two rows by their keys.
+    /// Compares two rows by key.
     fn compare_keys(&self, other: &Self) -> Ordering {
         self.key().cmp(&other.key())
     }
 
-    /// Whether a reader may see it.
+    /// Returns whether the reader may see this row.
     fn is_visible(&self, tables: &ListingTables, approver: &Approver) -> bool;
 
-    /// What can be done to it, and the object for which access rules permit that; nothing for what depends on no object.
+    /// Returns the actions that can be performed on this row, and the ACL object to authorize them
+    /// against, if any.
     fn acl_actions<'a>(&'a self, _: &'a ListingTables) -> (&'static [Action], Option<&'a str>) {
         (&[], None)
     }
 }
 
-/// See the module's documentation.
+/// The rows of all lists at one point in time.
 #[derive(Debug)]
 pub(crate) struct ListingTables {
     pub(crate) view: Arc<View>,
-    /// Seconds since the epoch.
+    /// When the tables were built, in seconds since the epoch.
     pub(crate) timestamp: f64,
-    /// What making them took.
+    /// The CPU time that building the tables took.
     pub(crate) build_time: Duration,
-    /// The newest first; there are none beside the others, see [`Tables::of_events`].
+    /// History events, newest first. Empty unless the tables come from
+    /// [`ListingTables::from_events`].
     pub(crate) events: Vec<Arc<HistoryEvent>>,
     usages: ReportsByAgent,
     index: ListingIndex,
-    /// By id.
+    /// Sorted by ID.
     agents: OnceLock<Vec<AgentRow>>,
     frameworks: OnceLock<Vec<FrameworkRow>>,
     roles: OnceLock<Vec<RoleRow>>,
 }
 
 impl ListingTables {
-    /// Tables of `view`, and of what agents have told; what did not change is taken from `old`.
+    /// Builds tables from `view` and the agents' usage reports, reusing unchanged data from
+    /// `previous`.
     pub(crate) fn new(
         view: Arc<View>,
         usages: ReportsByAgent,
@@ -116,7 +122,8 @@ impl ListingTables {
         }
     }
 
-    /// What happened, and nothing else: what each event is about was written down with it.
+    /// Builds tables that contain only history events. Events need no lookups, since each records
+    /// the details of its subject.
     pub(crate) fn from_events(events: Vec<Arc<HistoryEvent>>) -> ListingTables {
         let empty_view = View::new(ClusterState::new());
         ListingTables {
@@ -127,12 +134,12 @@ impl ListingTables {
 
     // ------------------------------------------------------------ lists
 
-    /// Tasks, remembered past ones among them.
+    /// Returns all tasks, including retained completed ones.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &TaskRow> {
         self.index.tasks.values()
     }
 
-    /// Agents by id.
+    /// Returns all agents, sorted by ID.
     pub(crate) fn agents(&self) -> &[AgentRow] {
         self.agents.get_or_init(|| {
             let rows = self.index.agents.iter().filter_map(|(id, it)| {
@@ -155,7 +162,7 @@ impl ListingTables {
         })
     }
 
-    /// Frameworks by id.
+    /// Returns all frameworks, sorted by ID.
     pub(crate) fn frameworks(&self) -> &[FrameworkRow] {
         self.frameworks.get_or_init(|| {
             let mut measured: HashMap<&FrameworkId, MeasuredUsage> = HashMap::new();
@@ -181,7 +188,8 @@ impl ListingTables {
         })
     }
 
-    /// Roles by name: those that somebody has to do with, and those around them.
+    /// Returns the roles that have resources, subscribers, a weight or a quota, and their
+    /// ancestors, sorted by name.
     pub(crate) fn roles(&self) -> &[RoleRow] {
         self.roles.get_or_init(|| {
             let mut roles: BTreeMap<Role, RoleRow> = BTreeMap::new();
@@ -213,27 +221,27 @@ impl ListingTables {
         })
     }
 
-    /// Outstanding offers.
+    /// Returns the outstanding offers.
     pub(crate) fn offers(&self) -> impl ExactSizeIterator<Item = &Arc<Offer>> {
         self.view.offers()
     }
 
-    // ------------------------------------------------------------ single ones
+    // ------------------------------------------------------------ lookups
 
-    /// An agent's row.
+    /// Looks up an agent by ID.
     pub(crate) fn agent(&self, id: &str) -> Option<&AgentRow> {
         let agents = self.agents();
         let found = agents.binary_search_by(|it| it.info.record.agent_id.as_str().cmp(id));
         agents.get(found.ok()?)
     }
 
-    /// What a framework said of itself.
+    /// Looks up a framework by ID.
     pub(crate) fn framework(&self, id: &str) -> Option<&ParsedFrameworkInfo> {
         let slot = self.index.frameworks.slot_of(id)?;
         self.index.frameworks.get(slot)?.info.as_deref()
     }
 
-    /// What a task's framework said of itself.
+    /// Returns a task's framework.
     pub(crate) fn framework_of(&self, task: &TaskRow) -> Option<&ParsedFrameworkInfo> {
         self.index
             .frameworks
@@ -242,13 +250,13 @@ impl ListingTables {
             .as_deref()
     }
 
-    /// The name of the host that a task is on, as long as its agent is known.
+    /// Returns the host name of a task's agent, unless the agent has been removed.
     pub(crate) fn host_of(&self, task: &TaskRow) -> Option<&str> {
         let agent = self.index.agents.get(task.agent_slot)?;
         Some(&agent.info.as_ref()?.host)
     }
 
-    /// As whom a task runs.
+    /// Returns the user that a task runs as, which defaults to its framework's user.
     pub(crate) fn user_of<'a>(&'a self, task: &'a TaskRow) -> &'a str {
         match &task.user {
             Some(user) => user,
@@ -256,7 +264,7 @@ impl ListingTables {
         }
     }
 
-    /// What a task used when that was last measured.
+    /// Returns a task's most recently measured usage.
     pub(crate) fn usage_of(&self, task: &TaskRow) -> Option<MeasuredUsage> {
         let agent = self.index.agents.get(task.agent_slot)?;
         agent
@@ -265,7 +273,7 @@ impl ListingTables {
             .container_usage(task.record.container_id())
     }
 
-    /// Everything that agents have, those that are away for a moment as well.
+    /// Sums the resources of all admitted agents, including temporarily disconnected ones.
     pub(crate) fn resource_totals(&self) -> ClusterResourceTotals {
         let mut totals = ClusterResourceTotals::default();
         let mut seen_boot_ids = HashSet::new();
@@ -274,7 +282,7 @@ impl ListingTables {
             let amounts = [agent.total, agent.used, agent.reserved, agent.offered];
             let pairs = totals.amounts.iter_mut().zip(amounts);
             pairs.for_each(|(sum, it)| *sum += it);
-            // Several agents of one machine measure the same.
+            // Agents on the same host report the same host usage, so count it once per boot ID.
             let boot_id = agent.info.record.boot_id.as_str();
             if let Some(usage) = &agent.usage
                 && (boot_id.is_empty() || seen_boot_ids.insert(boot_id))
@@ -290,7 +298,7 @@ impl ListingTables {
     }
 }
 
-/// The row of a role, which there is from now on.
+/// Returns the row of a role, inserting an empty one if necessary.
 fn role_entry<'a>(roles: &'a mut BTreeMap<Role, RoleRow>, name: &Role) -> &'a mut RoleRow {
     let row = roles.entry(name.clone());
     row.or_insert_with(|| RoleRow {
@@ -299,7 +307,7 @@ fn role_entry<'a>(roles: &'a mut BTreeMap<Role, RoleRow>, name: &Role) -> &'a mu
     })
 }
 
-/// Every role with what is below it, and the roles above that nobody names.
+/// Adds each role's totals to its ancestors, creating rows for ancestors that have none.
 fn roll_up_roles(direct: BTreeMap<Role, RoleRow>) -> Vec<RoleRow> {
     let mut rolled_up: BTreeMap<Role, RoleRow> = BTreeMap::new();
     for (name, row) in direct {
@@ -354,7 +362,7 @@ mod tests {
         }))
     }
 
-    /// A task of a framework on an agent, in a container.
+    /// Returns an operation that launches a running task.
     fn launch(
         [framework, agent, id, container]: [&str; 4],
         role: &str,
@@ -417,14 +425,14 @@ mod tests {
         };
         assert_eq!(cpus(role("a").used), 1.5);
         assert_eq!(cpus(role("a/b").reserved), 4.0);
-        // Three of the reserved ones are unused, and count.
+        // Three of the reserved CPUs are unused, and still count against the quota.
         assert_eq!(cpus(role("a").quota_consumed()), 4.5);
         let agent = tables.agent("S").unwrap();
         assert_eq!((cpus(agent.total), cpus(agent.used)), (8.0, 1.5));
         assert_eq!(cpus(agent.free()), 6.5);
     }
 
-    /// Everything that lists say.
+    /// Returns the JSON of every row in every list.
     fn render_all_lists(tables: &ListingTables) -> Vec<String> {
         let query = PageQuery::parse(Some("limit=1000")).unwrap();
         let pages =
@@ -433,7 +441,7 @@ mod tests {
         rows.map(|it| it.json).collect()
     }
 
-    /// Something that happens to a small cluster.
+    /// Applies one random change to a small cluster.
     fn apply_random_change(rng: &mut StdRng, view: &mut View) {
         let mut name = |kind: char, count: u32| format!("{kind}{}", rng.random_range(0..count));
         let (agent, framework, task) = (name('S', 3), name('F', 3), name('t', 8));
@@ -486,7 +494,7 @@ mod tests {
         apply(view, vec![kind]);
     }
 
-    /// An agent comes on a link, with a release of its own, or goes.
+    /// Connects or disconnects a random agent. Each link reports a different version.
     fn change_random_link(rng: &mut StdRng, usages: &AgentReports) {
         let agent = format!("S{}", rng.random_range(0..3)).as_str().into();
         let link = rng.random_range(0..3);

@@ -1,4 +1,5 @@
-//! The first rows in an order: of 200,000 a page shows a hundred.
+//! Top-k selection: finds the first rows of a sort order, such as a page of 100 out of 200,000,
+//! without sorting all of them.
 
 use super::{
     query::SortOrder,
@@ -7,19 +8,20 @@ use super::{
 };
 use std::cmp::Ordering;
 
-/// Picks the first of any number of rows. Most are passed by after one comparison.
+/// Selects the first `limit` rows in a sort order. Most rows are discarded after one comparison.
 pub(super) struct TopK<'a, R: 'static> {
     tables: &'a ListingTables,
     sort: &'a SortOrder<R>,
     limit: usize,
-    /// With what each is sorted by first. Up to twice as many as are wanted, in any order.
+    /// Up to `2 * limit` rows in no particular order, each with its primary sort value.
     candidates: Vec<(FieldValue<'a>, &'a R)>,
-    /// There are enough before this one.
+    /// The last of the best `limit` rows at the latest pruning. Rows that sort after it are
+    /// discarded.
     threshold: Option<(FieldValue<'a>, &'a R)>,
 }
 
 impl<'a, R: ListRow> TopK<'a, R> {
-    /// Picks `most` rows, at least one.
+    /// Creates a selector for `limit` rows. A limit of 0 is treated as 1.
     pub(super) fn new(
         tables: &'a ListingTables,
         sort: &'a SortOrder<R>,
@@ -57,7 +59,7 @@ impl<'a, R: ListRow> TopK<'a, R> {
         }
     }
 
-    /// They, in order.
+    /// Returns the selected rows in sort order.
     pub(super) fn into_sorted(mut self) -> Vec<&'a R> {
         let mut rows = std::mem::take(&mut self.candidates);
         rows.sort_unstable_by(|left, right| self.compare(left, right));

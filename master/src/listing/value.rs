@@ -1,27 +1,27 @@
-//! What a row has in a field, and how two of them compare.
+//! Field definitions, field values and their sort order.
 
 use super::tables::ListingTables;
 use crate::render::json::JsonWriter;
 use std::{borrow::Cow, cmp::Ordering};
 
-/// What a field holds, for who writes `where`.
+/// The type of a field, which determines the operators and values that `where` accepts for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FieldType {
-    /// A name or a sentence; `true` and `false` are two.
+    /// A string. Boolean fields have this type too, and match `true` or `false`.
     Text,
-    /// A count, or an amount of what is no memory.
+    /// A count, or an amount without a unit.
     Number,
-    /// Megabytes.
+    /// A size in megabytes.
     Megabytes,
     /// Seconds since the epoch, compared by age.
     Time,
-    /// Several texts, of which one is meant.
+    /// A list of strings. A condition matches against each element.
     TextList,
-    /// Texts with names, each a field of its own: `labels.team`.
+    /// A string map. Each key can be used as a field, such as `labels.team`.
     TextMap,
 }
 
-/// What one row has there.
+/// The value of one field in one row.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum FieldValue<'a> {
     Null,
@@ -33,7 +33,7 @@ pub(crate) enum FieldValue<'a> {
 }
 
 impl<'a> FieldValue<'a> {
-    /// A text, or nothing for an empty one.
+    /// Returns a string value, or null for an empty string.
     pub(crate) fn text(text: &'a str) -> FieldValue<'a> {
         match text {
             "" => FieldValue::Null,
@@ -41,7 +41,7 @@ impl<'a> FieldValue<'a> {
         }
     }
 
-    /// Nothing for zero: a time that never was.
+    /// Returns a timestamp, or null for zero, which means unset.
     pub(crate) fn time(seconds: f64) -> FieldValue<'static> {
         match seconds > 0.0 {
             true => FieldValue::Number(seconds),
@@ -53,7 +53,7 @@ impl<'a> FieldValue<'a> {
         FieldValue::Number(count as f64)
     }
 
-    /// The entry of a name, of [`Value::Pairs`].
+    /// Returns the value for key `name` of a [`FieldValue::TextMap`], or null.
     pub(crate) fn map_entry(self, name: &str) -> FieldValue<'a> {
         let FieldValue::TextMap(pairs) = self else {
             return FieldValue::Null;
@@ -62,7 +62,7 @@ impl<'a> FieldValue<'a> {
         found.map_or(FieldValue::Null, |(_, value)| FieldValue::Text(value))
     }
 
-    /// As JSON; nothing is never written.
+    /// Writes the value as JSON. Rows omit their null fields instead of calling this.
     pub(crate) fn write_json(&self, writer: &mut JsonWriter) {
         match self {
             FieldValue::Null => writer.raw("null"),
@@ -80,7 +80,8 @@ impl<'a> FieldValue<'a> {
         }
     }
 
-    /// From the JSON of [`Value::write`]; for what can be sorted by.
+    /// Parses the output of [`FieldValue::write_json`]. Supports only sort values, not lists or
+    /// maps.
     pub(crate) fn from_json(json: &serde_json::Value) -> FieldValue<'static> {
         match json {
             serde_json::Value::String(text) => FieldValue::Text(text.clone().into()),
@@ -92,7 +93,7 @@ impl<'a> FieldValue<'a> {
         }
     }
 
-    /// What it is sorted by: lists are, as what they show.
+    /// Converts the value for sorting. Lists and maps sort by their comma-separated string form.
     pub(crate) fn into_sort_value(self) -> FieldValue<'a> {
         match self {
             FieldValue::TextList(strings) => FieldValue::Text(strings.join(",").into()),
@@ -104,7 +105,7 @@ impl<'a> FieldValue<'a> {
         }
     }
 
-    /// The order of two that are [flat](Value::flat), rising or falling. Rows without come last both ways.
+    /// Compares two [sort values](FieldValue::into_sort_value). Null sorts last in both directions.
     pub(crate) fn compare(&self, other: &FieldValue<'_>, is_descending: bool) -> Ordering {
         let order = match (self, other) {
             (FieldValue::Null, FieldValue::Null) => return Ordering::Equal,
@@ -113,7 +114,7 @@ impl<'a> FieldValue<'a> {
             (FieldValue::Number(left), FieldValue::Number(other)) => left.total_cmp(other),
             (FieldValue::Text(left), FieldValue::Text(other)) => natural_cmp(left, other),
             (FieldValue::Bool(left), FieldValue::Bool(other)) => left.cmp(other),
-            // Of a cursor that somebody has made up.
+            // Mismatched types can come only from a forged cursor.
             _ => Ordering::Equal,
         };
         match is_descending {
@@ -123,7 +124,8 @@ impl<'a> FieldValue<'a> {
     }
 }
 
-/// Texts as people count: `web.9` before `web.10`. Equal only when they are the same.
+/// Compares strings in natural order, so that `web.9` precedes `web.10`. Only identical strings
+/// compare equal.
 pub(crate) fn natural_cmp(first: &str, second: &str) -> Ordering {
     let (mut left, mut right) = (first.as_bytes(), second.as_bytes());
     while let (Some(a), Some(b)) = (left.first(), right.first()) {
@@ -141,11 +143,11 @@ pub(crate) fn natural_cmp(first: &str, second: &str) -> Ordering {
             return a.cmp(b);
         }
     }
-    // Leading zeros are all that is left of a difference, or one of them goes on.
+    // Either one string has more characters left, or they differ at most in leading zeros.
     (left.len().cmp(&right.len())).then_with(|| first.cmp(second))
 }
 
-/// The number at the beginning without its leading zeros, and what follows.
+/// Splits off the leading number. Returns its digits without leading zeros, and the remainder.
 fn split_number(bytes: &[u8]) -> (&[u8], &[u8]) {
     let end = bytes.iter().position(|it| !it.is_ascii_digit());
     let (number, rest) = bytes.split_at(end.unwrap_or(bytes.len()));
@@ -153,14 +155,14 @@ fn split_number(bytes: &[u8]) -> (&[u8], &[u8]) {
     (&number[start.unwrap_or(number.len())..], rest)
 }
 
-/// How a field's value is found.
+/// Extracts a field's value from a row.
 type FieldGetter<R> = for<'a> fn(&'a ListingTables, &'a R) -> FieldValue<'a>;
 
-/// One thing that rows have.
+/// The definition of one field of a row type.
 pub(crate) struct ListField<R: 'static> {
     pub(crate) name: &'static str,
     pub(crate) kind: FieldType,
-    /// Whether words without a field are looked for in it.
+    /// Whether `where` terms without a field name are searched for in this field.
     pub(crate) is_searchable: bool,
     pub(crate) get: FieldGetter<R>,
 }
@@ -179,7 +181,7 @@ impl<R> ListField<R> {
         }
     }
 
-    /// A text that people look for.
+    /// Defines a string field that is included in free-text search.
     pub(crate) const fn searchable(name: &'static str, get: FieldGetter<R>) -> ListField<R> {
         ListField {
             is_searchable: true,

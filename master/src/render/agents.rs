@@ -1,4 +1,4 @@
-//! Agents: `/slaves`, and their part of `/state` and `/state-summary`.
+//! Renders agents for `/slaves`, `/state`, `/state-summary` and GET_AGENTS.
 
 use super::{json::JsonWriter, resources};
 use crate::view::{
@@ -11,16 +11,16 @@ use tepui_master_machine::model::{Resources, id::AgentId, log, resources::Resour
 use tepui_server::proto::json;
 use tepui_state::AgentRecord;
 
-/// How much is said of an agent.
+/// Selects which agent fields are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AgentDetail {
-    /// As in `/state`.
+    /// The fields in `/state`.
     Basic,
-    /// As in `/slaves`: with the `*_full` keys.
+    /// The fields in `/slaves`, which adds the `*_full` keys.
     Full,
 }
 
-/// `/slaves`, of one agent when `only` names it.
+/// Renders `/slaves`, restricted to one agent if `agent_id_filter` is set.
 pub(crate) fn render_slaves(visible: &AuthorizedView, agent_id_filter: Option<&str>) -> String {
     let view = visible.unfiltered();
     let matches_filter =
@@ -46,12 +46,13 @@ pub(crate) fn render_slaves(visible: &AuthorizedView, agent_id_filter: Option<&s
     writer.finish()
 }
 
-/// What the agent said of itself; empty when the row is of a version that said nothing.
+/// Decodes the `AgentInfo` that the agent registered with. Returns an empty one if the record was
+/// written by a version that did not store it.
 pub(crate) fn decode_info(record: &AgentRecord) -> wire::AgentInfo {
     wire::AgentInfo::decode(record.info_payload.clone()).unwrap_or_default()
 }
 
-/// The fields of one registered agent.
+/// Writes the fields of a registered agent.
 pub(crate) fn write_agent_fields(
     writer: &mut JsonWriter,
     visible: &AuthorizedView,
@@ -117,12 +118,13 @@ fn write_identity_fields(writer: &mut JsonWriter, record: &AgentRecord, info: &w
     }
 }
 
-/// An agent that was admitted in an earlier term and has not come back.
+/// Writes an agent that was admitted in an earlier leader term and has not reregistered.
 pub(crate) fn write_recovered_agent(writer: &mut JsonWriter, record: &AgentRecord) {
     writer.object(|it| write_identity_fields(it, record, &decode_info(record)));
 }
 
-/// Name to number or text; the first of several with one name wins.
+/// Writes each attribute as a number or string field. If a name occurs more than once, the first
+/// wins.
 fn write_attributes(writer: &mut JsonWriter, attributes: &[wire::Attribute]) {
     let mut written_names: Vec<&str> = Vec::new();
     for attribute in attributes {
@@ -138,7 +140,7 @@ fn write_attributes(writer: &mut JsonWriter, attributes: &[wire::Attribute]) {
     }
 }
 
-/// An attribute that is no number.
+/// Formats a text or ranges attribute.
 fn format_non_scalar_attribute(attribute: &wire::Attribute) -> Option<String> {
     let Some(ranges) = &attribute.ranges else {
         return attribute.text.as_ref().map(|it| it.value.clone());
@@ -148,7 +150,7 @@ fn format_non_scalar_attribute(attribute: &wire::Attribute) -> Option<String> {
     Some(format!("[{}]", parts.collect::<Vec<_>>().join(", ")))
 }
 
-/// All attributes as texts.
+/// Returns all attributes as pairs of name and formatted value.
 pub(crate) fn attributes_as_strings(attributes: &[wire::Attribute]) -> Vec<(Box<str>, Box<str>)> {
     let pairs = attributes.iter().map(|attribute| {
         let number = attribute.scalar.as_ref().map(|it| it.value.to_string());
@@ -160,7 +162,7 @@ pub(crate) fn attributes_as_strings(attributes: &[wire::Attribute]) -> Vec<(Box<
     pairs.collect()
 }
 
-/// The drain state of an agent as a message.
+/// Converts an agent's drain state to its wire form.
 pub(crate) fn drain_info(drain: &log::DrainInfo) -> wire::DrainInfo {
     wire::DrainInfo {
         state: drain.state,
@@ -175,7 +177,7 @@ pub(crate) fn drain_info(drain: &log::DrainInfo) -> wire::DrainInfo {
     }
 }
 
-/// The same for the v1 API.
+/// Builds the GET_AGENTS response.
 pub(crate) fn get_agents(visible: &AuthorizedView) -> wire::master::response::GetAgents {
     let view = visible.unfiltered();
     wire::master::response::GetAgents {
@@ -198,7 +200,7 @@ pub(crate) fn get_agents(visible: &AuthorizedView) -> wire::master::response::Ge
     }
 }
 
-/// Leaves out what is reserved to roles that may not be seen.
+/// Removes the resources that belong to roles the client may not view.
 pub(crate) fn filter_resources(
     agent: &mut wire::master::response::get_agents::Agent,
     approver: &Approver,
@@ -209,7 +211,7 @@ pub(crate) fn filter_resources(
     approver.filter_resources(&mut agent.offered_resources);
 }
 
-/// AgentInfo with the id that the master gave.
+/// Returns the `AgentInfo` with the master-assigned agent ID filled in.
 pub(crate) fn info_v1(record: &AgentRecord) -> wire::AgentInfo {
     wire::AgentInfo {
         id: Some(wire::AgentId {
@@ -219,7 +221,7 @@ pub(crate) fn info_v1(record: &AgentRecord) -> wire::AgentInfo {
     }
 }
 
-/// One agent for the v1 API.
+/// Converts a registered agent to its v1 API message.
 pub(crate) fn agent_v1(
     view: &View,
     id: &AgentId,

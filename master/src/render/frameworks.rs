@@ -1,4 +1,4 @@
-//! Frameworks: `/frameworks`, and their part of `/state` and `/state-summary`.
+//! Renders frameworks for `/frameworks`, `/state`, `/state-summary` and the v1 API.
 
 use super::{json::JsonWriter, resources, state, tasks};
 use crate::view::{FrameworkConnection, View, authorization::AuthorizedView, totals};
@@ -13,7 +13,7 @@ use tepui_master_machine::model::{
 };
 use tepui_server::proto::json;
 
-/// `/frameworks`, of one framework when `only` names it.
+/// Renders `/frameworks`, restricted to one framework if `framework_id_filter` is set.
 pub(crate) fn render_frameworks(
     visible: &AuthorizedView,
     framework_id_filter: Option<&str>,
@@ -26,7 +26,7 @@ pub(crate) fn render_frameworks(
     writer.finish()
 }
 
-/// The fields `frameworks` and `completed_frameworks`.
+/// Writes the `frameworks` and `completed_frameworks` fields.
 pub(crate) fn write_framework_lists(
     writer: &mut JsonWriter,
     visible: &AuthorizedView,
@@ -50,7 +50,7 @@ pub(crate) fn write_framework_lists(
     });
 }
 
-/// What the framework said of itself.
+/// Decodes the `FrameworkInfo` that the framework subscribed with.
 pub(crate) fn decode_info(record: &log::Framework) -> wire::FrameworkInfo {
     wire::FrameworkInfo::decode(record.info_payload.clone()).unwrap_or_default()
 }
@@ -61,7 +61,7 @@ fn is_multi_role(info: &wire::FrameworkInfo) -> bool {
         .any(|it| it.r#type == Some(capability::Type::MultiRole as i32))
 }
 
-/// The roles that it subscribes to.
+/// Returns the roles that the framework is subscribed to.
 pub(crate) fn subscribed_roles(record: &log::Framework) -> Vec<Role> {
     let info = decode_info(record);
     if is_multi_role(&info) {
@@ -74,7 +74,7 @@ pub(crate) fn subscribed_roles(record: &log::Framework) -> Vec<Role> {
     }
 }
 
-/// What `/state` and `/state-summary` have in common.
+/// Writes the fields that `/state` and `/state-summary` have in common.
 pub(crate) fn write_summary_fields(
     writer: &mut JsonWriter,
     record: &log::Framework,
@@ -99,7 +99,8 @@ pub(crate) fn write_summary_fields(
     writer.bool_field("recovered", recovered);
 }
 
-/// Whether a framework of the live list waits for its scheduler since an earlier term.
+/// Returns whether the framework was recovered from an earlier leader term and has neither
+/// resubscribed nor completed.
 pub(crate) fn is_recovered(view: &View, id: &FrameworkId, record: &log::Framework) -> bool {
     !record.completed && view.is_recovered(id)
 }
@@ -188,7 +189,7 @@ fn write_framework(
     });
 }
 
-/// Without the values of its secrets.
+/// Decodes the `ExecutorInfo` and redacts its secret values.
 fn redacted_executor_info(record: &log::Executor) -> wire::ExecutorInfo {
     let info = wire::ExecutorInfo::decode(record.executor_info_payload.clone());
     let mut info = info.unwrap_or_default();
@@ -253,7 +254,7 @@ fn write_command(writer: &mut JsonWriter, command: Option<&wire::CommandInfo>) {
     });
 }
 
-/// GET_FRAMEWORKS.
+/// Builds the GET_FRAMEWORKS response.
 pub(crate) fn get_frameworks(visible: &AuthorizedView) -> wire::master::response::GetFrameworks {
     let view = visible.unfiltered();
     wire::master::response::GetFrameworks {
@@ -269,7 +270,7 @@ pub(crate) fn get_frameworks(visible: &AuthorizedView) -> wire::master::response
     }
 }
 
-/// FrameworkInfo with the id that the master gave.
+/// Returns the `FrameworkInfo` with the master-assigned framework ID filled in.
 pub(crate) fn info_v1(record: &log::Framework) -> wire::FrameworkInfo {
     wire::FrameworkInfo {
         id: Some(wire::FrameworkId {
@@ -279,7 +280,7 @@ pub(crate) fn info_v1(record: &log::Framework) -> wire::FrameworkInfo {
     }
 }
 
-/// One framework as events tell of it: what it is, without what it has.
+/// Converts a framework to the form used in operator events, which omits offers and resources.
 pub(crate) fn framework_for_event(
     view: &View,
     id: &FrameworkId,
@@ -295,7 +296,7 @@ pub(crate) fn framework_for_event(
         reregistered_time: Some(state::to_time_info(
             record.wall_reregistered.unwrap_or(record.wall_registered),
         )),
-        // Zero stands for a framework that has not gone.
+        // Zero means that the framework has not been removed.
         unregistered_time: Some(state::to_time_info(
             record.wall_unregistered.unwrap_or_default(),
         )),
@@ -303,7 +304,7 @@ pub(crate) fn framework_for_event(
     }
 }
 
-/// One framework for the v1 API.
+/// Converts a framework to its v1 API message.
 pub(crate) fn framework_v1(
     view: &View,
     id: &FrameworkId,
@@ -327,7 +328,7 @@ pub(crate) fn framework_v1(
     }
 }
 
-/// GET_EXECUTORS.
+/// Builds the GET_EXECUTORS response.
 pub(crate) fn get_executors(visible: &AuthorizedView) -> wire::master::response::GetExecutors {
     let frameworks = visible.frameworks();
     let executors = frameworks.flat_map(|(id, record)| visible.executors(id, record));

@@ -1,9 +1,9 @@
-//! Writes JSON straight into a string: the answers can have hundreds of megabytes, and a
-//! tree of values would need several times that.
+//! A streaming JSON writer. Responses can reach hundreds of megabytes, and building a tree of
+//! values first would take several times as much memory.
 
 use tepui_server::proto::json;
 
-/// A JSON string.
+/// Appends `value` as a quoted, escaped JSON string.
 fn write_string(value: &str, out: &mut String) {
     out.push('"');
     for character in value.chars() {
@@ -22,7 +22,8 @@ fn write_string(value: &str, out: &mut String) {
     out.push('"');
 }
 
-/// A floating-point number that reads back as the same value, always with a point.
+/// Appends a float in a form that round-trips and is never an integer literal. Non-finite values
+/// are written as strings.
 fn write_double(value: f64, out: &mut String) {
     if value.is_finite() {
         out.push_str(&format!("{value:?}"));
@@ -37,11 +38,11 @@ fn write_double(value: f64, out: &mut String) {
     }
 }
 
-/// Where JSON is written to. Commas are set by the writer.
+/// Writes JSON directly into a string and inserts commas automatically.
 #[derive(Debug, Default)]
 pub(crate) struct JsonWriter {
     out: String,
-    /// Whether the next value in the innermost object or array needs a comma before it.
+    /// Whether the next value in the innermost object or array must be preceded by a comma.
     needs_comma: bool,
 }
 
@@ -50,7 +51,7 @@ impl JsonWriter {
         Self::default()
     }
 
-    /// What was written.
+    /// Returns the JSON written so far.
     pub(crate) fn finish(self) -> String {
         self.out
     }
@@ -70,35 +71,36 @@ impl JsonWriter {
         self.needs_comma = true;
     }
 
-    /// An object as a value.
+    /// Writes an object whose fields are written by `content`.
     pub(crate) fn object(&mut self, content: impl FnOnce(&mut Self)) {
         self.nested('{', '}', content);
     }
 
-    /// An array as a value.
+    /// Writes an array whose elements are written by `content`.
     pub(crate) fn array(&mut self, content: impl FnOnce(&mut Self)) {
         self.nested('[', ']', content);
     }
 
-    /// A string as a value.
+    /// Writes a string.
     pub(crate) fn string(&mut self, value: &str) {
         self.before_value();
         write_string(value, &mut self.out);
     }
 
-    /// A floating-point number as a value; always with a decimal point.
+    /// Writes a float, never as an integer literal.
     pub(crate) fn double(&mut self, value: f64) {
         self.before_value();
         write_double(value, &mut self.out);
     }
 
-    /// Text that is JSON already, as a value.
+    /// Writes a value that is already serialized as JSON.
     pub(crate) fn raw(&mut self, json: &str) {
         self.before_value();
         self.out.push_str(json);
     }
 
-    /// The message `name` that `wire` holds, as a value; nothing for bytes that are none.
+    /// Writes an encoded protobuf message of type `type_name` as JSON, or `{}` if it cannot be
+    /// decoded.
     pub(crate) fn protobuf(&mut self, type_name: &str, encoded: &[u8]) {
         let mut text = String::new();
         match json::encode_wire(type_name, encoded, &mut text) {
@@ -107,7 +109,7 @@ impl JsonWriter {
         }
     }
 
-    /// The name of the next value.
+    /// Writes the key for the next value.
     pub(crate) fn key(&mut self, name: &str) -> &mut Self {
         self.before_value();
         write_string(name, &mut self.out);
@@ -116,32 +118,32 @@ impl JsonWriter {
         self
     }
 
-    /// A field that holds a string.
+    /// Writes a string field.
     pub(crate) fn string_field(&mut self, name: &str, value: &str) {
         self.key(name).string(value);
     }
 
-    /// A field that holds a floating-point number.
+    /// Writes a float field.
     pub(crate) fn double_field(&mut self, name: &str, value: f64) {
         self.key(name).double(value);
     }
 
-    /// A field that holds an integer.
+    /// Writes an integer field.
     pub(crate) fn integer_field(&mut self, name: &str, value: u64) {
         self.key(name).raw(&value.to_string());
     }
 
-    /// A field that holds a boolean.
+    /// Writes a boolean field.
     pub(crate) fn bool_field(&mut self, name: &str, value: bool) {
         self.key(name).raw(if value { "true" } else { "false" });
     }
 
-    /// A field that holds an object.
+    /// Writes an object field.
     pub(crate) fn object_field(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
         self.key(name).object(content);
     }
 
-    /// A field that holds an array.
+    /// Writes an array field.
     pub(crate) fn array_field(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
         self.key(name).array(content);
     }

@@ -1,4 +1,5 @@
-//! Maintenance: `/maintenance/schedule`, `/maintenance/status` and their v1 calls.
+//! Builds the messages for `/maintenance/schedule`, `/maintenance/status` and the corresponding v1
+//! calls.
 
 use crate::view::{InverseOfferResponse, View, authorization::AuthorizedView};
 use std::collections::BTreeMap;
@@ -7,7 +8,7 @@ use tepui_master_machine::{
     model::{id::AgentId, log, wire},
 };
 
-/// The schedule; empty when there is none, or for who may not see it.
+/// Returns the maintenance schedule. It is empty if none is set or the client may not view it.
 pub(crate) fn get_schedule(visible: &AuthorizedView) -> wire::maintenance::Schedule {
     let mut windows = Vec::new();
     let permitted = visible.approver.is_allowed(Action::GetMaintenanceSchedules);
@@ -24,8 +25,8 @@ pub(crate) fn get_schedule(visible: &AuthorizedView) -> wire::maintenance::Sched
     wire::maintenance::Schedule { windows }
 }
 
-/// Machines that drain, with what frameworks answered, and those that are down; none for who may not
-/// see them.
+/// Returns the draining machines with the frameworks' inverse offer responses, and the machines
+/// that are down. The result is empty if the client may not view it.
 pub(crate) fn get_status(visible: &AuthorizedView) -> wire::maintenance::ClusterStatus {
     let mut status = wire::maintenance::ClusterStatus::default();
     let (view, permitted) = (
@@ -58,7 +59,8 @@ pub(crate) fn get_status(visible: &AuthorizedView) -> wire::maintenance::Cluster
     status
 }
 
-/// Registered agents by what names a machine, each with the other part of its id.
+/// Indexes registered agents by the two parts of a machine ID. Hostname entries also carry the
+/// agent's IP address.
 struct AgentsByHost<'a> {
     by_hostname: BTreeMap<String, Vec<(&'a str, &'a AgentId)>>,
     by_ip: BTreeMap<&'a str, Vec<&'a AgentId>>,
@@ -85,7 +87,8 @@ impl AgentsByHost<'_> {
         hosts
     }
 
-    /// Agents on a machine: both parts of its id that are given have to be theirs.
+    /// Returns the agents on `machine`. Hostname and IP address must each match if the machine ID
+    /// sets them.
     fn agents_on(&self, machine: &log::Machine) -> impl Iterator<Item = &AgentId> {
         let ip = machine.ip.as_str();
         let hostname_matches = self.by_hostname.get(&machine.hostname.to_ascii_lowercase());

@@ -1,7 +1,8 @@
-//! The v0 read endpoints: `/state` and its parts, key by key as Mesos has them.
+//! Serializers for the read endpoints: `/state` and its parts with the same JSON keys as in Mesos,
+//! and the corresponding v1 API messages.
 //!
-//! Each file writes one kind of object; [`state`] puts them together. Everything here is a
-//! function of a [`View`](crate::view::View) and of who the master is.
+//! Each submodule renders one kind of object, and [`state`] combines them. The output depends only
+//! on a [`View`](crate::view::View) and the master's identity.
 
 pub(crate) mod agents;
 pub(crate) mod frameworks;

@@ -1,10 +1,10 @@
-//! Offer operations: GET_OPERATIONS.
+//! Renders offer operations for the v1 API.
 
 use crate::view::authorization::AuthorizedView;
 use prost::Message;
 use tepui_master_machine::model::{log, wire};
 
-/// GET_OPERATIONS.
+/// Builds the GET_OPERATIONS response.
 pub(crate) fn get_operations(visible: &AuthorizedView) -> wire::master::response::GetOperations {
     wire::master::response::GetOperations {
         operations: visible
@@ -40,7 +40,7 @@ fn operation_v1(record: &log::OfferOperation) -> wire::Operation {
     }
 }
 
-/// The bytes of a hexadecimal text, dashes left out.
+/// Decodes a hexadecimal string, skipping dashes.
 fn decode_hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text
         .chars()

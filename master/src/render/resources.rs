@@ -1,4 +1,4 @@
-//! Resources in the forms of the v0 endpoints.
+//! Writes resources in the JSON formats of the v0 endpoints.
 
 use super::json::JsonWriter;
 use crate::view::authorization::Approver;
@@ -11,13 +11,13 @@ use tepui_master_machine::model::{
 };
 use tepui_server::proto::json;
 
-/// Offers as operators see them.
+/// The format in which offers are shown to operators.
 pub(crate) const OPERATOR_OFFER_FORMAT: FrameworkFormat = FrameworkFormat {
     multi_role: true,
     refinement: true,
 };
 
-/// Sums by name: amounts as numbers, ranges and sets as text.
+/// Writes totals by resource name: scalars as numbers, ranges and sets as strings.
 pub(crate) fn write_summary(writer: &mut JsonWriter, resources: &Resources) {
     let Summary(totals) = resources.summary();
     writer.object(|writer| {
@@ -34,7 +34,7 @@ pub(crate) fn write_summary(writer: &mut JsonWriter, resources: &Resources) {
     });
 }
 
-/// [`summary`] of each role's reservations.
+/// Writes each role's reserved resources with [`write_summary`].
 pub(crate) fn write_reserved_summaries(
     writer: &mut JsonWriter,
     reserved: &BTreeMap<Role, Resources>,
@@ -47,7 +47,7 @@ pub(crate) fn write_reserved_summaries(
     });
 }
 
-/// Amounts by name, only those that there are.
+/// Writes scalar quantities by name. Absent resources are omitted.
 pub(crate) fn write_quantities(writer: &mut JsonWriter, quantities: &Quantities) {
     writer.object(|writer| {
         for (name, amount) in quantities.iter() {
@@ -56,7 +56,8 @@ pub(crate) fn write_quantities(writer: &mut JsonWriter, quantities: &Quantities)
     });
 }
 
-/// Every resource that is seen as protobuf JSON, in the form that endpoints have.
+/// Writes every resource that the client may view as protobuf JSON, in the endpoint resource
+/// format.
 pub(crate) fn write_full(writer: &mut JsonWriter, approver: &Approver, resources: &Resources) {
     let mut resources = resources.to_wire_for(ResourceFormat::Endpoint);
     approver.filter_resources(&mut resources);

@@ -1,4 +1,4 @@
-//! Roles: `/roles`, `/weights`, `/quota` and their v1 calls.
+//! Renders roles for `/roles`, `/weights`, `/quota` and the corresponding v1 calls.
 
 use super::{json::JsonWriter, resources};
 use crate::view::{authorization::AuthorizedView, totals};
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use tepui_master_machine::model::{FrameworkId, Quantities, Role, Scalar, wire};
 use tepui_server::proto::json;
 
-/// Millionths to the number that operators write.
+/// Converts a stored weight from millionths to a float. An unset weight is 1.
 fn weight_from_millionths(millionths: Option<u64>) -> f64 {
     millionths.map_or(1.0, |millionths| millionths as f64 / 1e6)
 }
@@ -14,7 +14,7 @@ fn weight_from_millionths(millionths: Option<u64>) -> f64 {
 fn to_quantities(amounts: &BTreeMap<String, wire::value::Scalar>) -> Quantities {
     let mut quantities = Quantities::new();
     for (name, amount) in amounts {
-        // What is in the log was checked before it went in.
+        // Amounts were validated before they were written to the log.
         quantities.insert(
             name,
             Scalar::from_f64(name, amount.value).unwrap_or_default(),
@@ -23,7 +23,8 @@ fn to_quantities(amounts: &BTreeMap<String, wire::value::Scalar>) -> Quantities 
     quantities
 }
 
-/// What is known of the roles that are seen, with the frameworks that are.
+/// Returns the usage of each role that the client may view, listing only the frameworks that it may
+/// view.
 fn visible_roles(visible: &AuthorizedView) -> impl Iterator<Item = (Role, totals::RoleTotals)> {
     let state = visible.unfiltered().state();
     let roles = totals::role_totals(visible.unfiltered()).into_iter();
@@ -39,7 +40,7 @@ fn visible_roles(visible: &AuthorizedView) -> impl Iterator<Item = (Role, totals
     })
 }
 
-/// `/roles`.
+/// Renders `/roles`.
 pub(crate) fn render_roles(visible: &AuthorizedView) -> String {
     let state = visible.unfiltered().state();
     let mut writer = JsonWriter::new();
@@ -85,7 +86,7 @@ fn visible_weights(visible: &AuthorizedView) -> impl Iterator<Item = (&str, u64)
     all.filter(|(role, _)| visible.approver.can_view_role(role))
 }
 
-/// `/weights`.
+/// Renders `/weights`.
 pub(crate) fn render_weights(visible: &AuthorizedView) -> String {
     let mut writer = JsonWriter::new();
     writer.array(|out| {
@@ -99,7 +100,8 @@ pub(crate) fn render_weights(visible: &AuthorizedView) -> String {
     writer.finish()
 }
 
-/// GET_WEIGHTS; `None` when none are set, as Mesos leaves the message out then.
+/// Builds the GET_WEIGHTS response. Returns `None` if no weights are set, because Mesos omits the
+/// message in that case.
 pub(crate) fn get_weights(visible: &AuthorizedView) -> Option<wire::master::response::GetWeights> {
     let weight_infos: Vec<wire::WeightInfo> = visible_weights(visible)
         .map(|(role, millionths)| wire::WeightInfo {
@@ -110,7 +112,7 @@ pub(crate) fn get_weights(visible: &AuthorizedView) -> Option<wire::master::resp
     (!weight_infos.is_empty()).then_some(wire::master::response::GetWeights { weight_infos })
 }
 
-/// GET_ROLES. Resources are those of cpus, mem, disk and gpus, as Mesos has them here.
+/// Builds the GET_ROLES response. As in Mesos, it reports only cpus, mem, disk and gpus.
 pub(crate) fn get_roles(visible: &AuthorizedView) -> wire::master::response::GetRoles {
     let state = visible.unfiltered().state();
     let roles = visible_roles(visible).map(|(role, usage)| {
@@ -138,7 +140,7 @@ pub(crate) fn get_roles(visible: &AuthorizedView) -> wire::master::response::Get
     }
 }
 
-/// The quotas as a message, in the old form (`infos`) and the new one (`configs`).
+/// Returns the quotas in both the deprecated format (`infos`) and the current one (`configs`).
 #[expect(deprecated, reason = "Mesos clients still read the deprecated format")]
 pub(crate) fn quota_status(visible: &AuthorizedView) -> wire::quota::QuotaStatus {
     let mut status = wire::quota::QuotaStatus::default();
@@ -163,7 +165,7 @@ pub(crate) fn quota_status(visible: &AuthorizedView) -> wire::quota::QuotaStatus
     status
 }
 
-/// `/quota`.
+/// Renders `/quota`.
 pub(crate) fn render_quota(visible: &AuthorizedView) -> String {
     json::encode(&quota_status(visible))
 }

@@ -1,4 +1,4 @@
-//! `/state` and `/state-summary`, and GET_STATE: everything at once.
+//! Renders the whole cluster state for `/state`, `/state-summary` and GET_STATE.
 
 use super::{agents, frameworks, json::JsonWriter, tasks};
 use crate::view::{authorization::AuthorizedView, totals};
@@ -15,31 +15,32 @@ use tepui_master_machine::{
 use tepui_server::proto::json;
 use tepui_state::TaskRecord;
 
-/// Who this master is; the same in every answer until the next term.
+/// Describes this master in responses. It is constant within a leader term.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MasterIdentity {
-    /// As in SUBSCRIBED; `id` is the master id of the term.
+    /// The `MasterInfo` sent in SUBSCRIBED. Its `id` is the master ID of the current term.
     pub(crate) info: wire::MasterInfo,
-    /// Seconds since the epoch at which the process started.
+    /// Process start time, in seconds since the Unix epoch.
     pub(crate) start_time: f64,
-    /// Seconds since the epoch at which the term began; zero before.
+    /// Start of the leader term, in seconds since the Unix epoch; zero until this master is
+    /// elected.
     pub(crate) elected_time: f64,
     /// `--cluster`.
     pub(crate) cluster: Option<String>,
     /// `--log_dir`.
     pub(crate) log_dir: Option<String>,
-    /// All flags that have a value, as text.
+    /// All flags that have a value, formatted as strings.
     pub(crate) flags: BTreeMap<String, String>,
-    /// Version fields, ready to be spliced: name and JSON.
+    /// Version fields as pairs of key and serialized JSON value.
     pub(crate) version: Vec<(String, String)>,
 }
 
-/// Seconds as the message of the v1 API.
+/// Converts seconds since the Unix epoch to a v1 API `TimeInfo`.
 pub(crate) fn to_time_info(seconds: f64) -> wire::TimeInfo {
     WallTime(seconds).to_wire()
 }
 
-/// `/state`.
+/// Renders `/state`.
 pub(crate) fn render_state(visible: &AuthorizedView, identity: &MasterIdentity) -> String {
     let (view, info) = (visible.unfiltered(), &identity.info);
     let mut writer = JsonWriter::new();
@@ -127,7 +128,7 @@ pub(crate) fn render_state(visible: &AuthorizedView, identity: &MasterIdentity) 
     writer.finish()
 }
 
-/// The states that summaries count.
+/// The task states that `/state-summary` counts.
 const SUMMARY_TASK_STATES: [TaskState; 10] = [
     TaskState::TaskStaging,
     TaskState::TaskStarting,
@@ -141,7 +142,7 @@ const SUMMARY_TASK_STATES: [TaskState; 10] = [
     TaskState::TaskUnreachable,
 ];
 
-/// Tasks by state, and who they belong to.
+/// Task counts by state, and the frameworks and agents of those tasks.
 #[derive(Debug, Default)]
 struct TaskStateCounts {
     states: BTreeMap<i32, u64>,
@@ -164,7 +165,7 @@ impl TaskStateCounts {
     }
 }
 
-/// `/state-summary`: agents and frameworks with counts instead of tasks.
+/// Renders `/state-summary`: agents and frameworks with task counts instead of task lists.
 pub(crate) fn render_state_summary(visible: &AuthorizedView, identity: &MasterIdentity) -> String {
     let view = visible.unfiltered();
     let mut by_agent: BTreeMap<&str, TaskStateCounts> = BTreeMap::new();
@@ -236,7 +237,7 @@ pub(crate) fn render_state_summary(visible: &AuthorizedView, identity: &MasterId
     writer.finish()
 }
 
-/// GET_STATE, also the first event of an operator's subscription.
+/// Builds the GET_STATE response, which is also the first event of an operator stream.
 pub(crate) fn get_state(visible: &AuthorizedView) -> wire::master::response::GetState {
     wire::master::response::GetState {
         get_tasks: Some(tasks::get_tasks(visible)),

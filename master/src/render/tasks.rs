@@ -1,4 +1,4 @@
-//! Tasks: `/tasks`, and their part of `/state`.
+//! Renders tasks for `/tasks`, `/state` and the v1 API.
 
 use super::{json::JsonWriter, resources};
 use crate::view::authorization::AuthorizedView;
@@ -7,8 +7,8 @@ use tepui_master_machine::model::{log, secrets, wire};
 use tepui_server::proto::{json, wire as raw};
 use tepui_state::TaskRecord;
 
-/// Numbers of the fields of `mesos.v1.TaskInfo` that are cut out of what the framework
-/// sent, without decoding the rest.
+/// Field numbers in `mesos.v1.TaskInfo`, used to extract single fields from the framework's message
+/// without decoding the rest.
 mod field {
     pub(super) const COMMAND: u32 = 7;
     pub(super) const HEALTH_CHECK: u32 = 8;
@@ -20,17 +20,17 @@ mod field {
     pub(super) const USER: u32 = 5;
 }
 
-/// The last occurrence of a length-delimited field.
+/// Returns the last occurrence of a length-delimited protobuf field.
 fn last_field(bytes: &[u8], field_number: u32) -> Option<&[u8]> {
     raw::fields(bytes, field_number).last()
 }
 
-/// The name of a state.
+/// Returns the name of a task state, or `TASK_UNKNOWN` for an unrecognized value.
 pub(crate) fn state_name(state: i32) -> &'static str {
     wire::TaskState::try_from(state).map_or("TASK_UNKNOWN", |it| it.as_str_name())
 }
 
-/// One task.
+/// Writes a task as a JSON object.
 pub(crate) fn write_task(writer: &mut JsonWriter, record: &TaskRecord) {
     let info = record.info_payload();
     writer.object(|writer| {
@@ -88,7 +88,8 @@ fn write_limits(writer: &mut JsonWriter, info: &[u8]) {
     });
 }
 
-/// Labels as an array of pairs; the field is left out when there are none.
+/// Writes the `labels` field as an array of key-value pairs. The field is omitted if there are no
+/// labels.
 pub(crate) fn write_labels(writer: &mut JsonWriter, bytes: &[u8]) {
     let labels = wire::Labels::decode(bytes).unwrap_or_default();
     if labels.labels.is_empty() {
@@ -106,7 +107,7 @@ pub(crate) fn write_labels(writer: &mut JsonWriter, bytes: &[u8]) {
     });
 }
 
-/// The labels of a `mesos.v1.TaskInfo`, as names and values.
+/// Returns the labels of an encoded `mesos.v1.TaskInfo` as key-value pairs.
 pub(crate) fn label_pairs(info: &[u8]) -> Vec<(String, String)> {
     let labels = last_field(info, field::LABELS).map(wire::Labels::decode);
     let labels = labels.and_then(Result::ok).unwrap_or_default().labels;
@@ -129,7 +130,8 @@ fn write_status(writer: &mut JsonWriter, status: &log::TaskStatus) {
         if let Some(healthy) = status.healthy {
             writer.bool_field("healthy", healthy);
         }
-        // Mesos shows them in GET_TASKS alone, where few look for why a task has failed.
+        // Tepui-specific: Mesos has the message and reason only in GET_TASKS, where few users look
+        // for the cause of a failure.
         if !status.message.is_empty() {
             writer.string_field("message", &status.message);
         }
@@ -140,7 +142,7 @@ fn write_status(writer: &mut JsonWriter, status: &log::TaskStatus) {
     });
 }
 
-/// The part of a container's status that v0 shows.
+/// Writes the container status fields that the v0 endpoints expose.
 fn write_container_status(writer: &mut JsonWriter, status: &wire::ContainerStatus) {
     writer.object_field("container_status", |writer| {
         if let Some(id) = &status.container_id {
@@ -159,26 +161,26 @@ fn write_container_status(writer: &mut JsonWriter, status: &wire::ContainerStatu
     });
 }
 
-/// Query of `/tasks`.
+/// Query parameters of `/tasks`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TasksQuery {
-    /// Tasks skipped.
+    /// Number of tasks to skip.
     pub(crate) offset: usize,
-    /// Tasks shown; Mesos' default is 100.
+    /// Maximum number of tasks to return. The default is 100, as in Mesos.
     pub(crate) limit: Option<usize>,
-    /// Oldest first.
+    /// Whether to sort oldest first.
     pub(crate) ascending: bool,
-    /// Only this framework's.
+    /// Restricts the result to this framework.
     pub(crate) framework_id: Option<String>,
-    /// Only this one.
+    /// Restricts the result to this task ID.
     pub(crate) task_id: Option<String>,
 }
 
-/// How many tasks `/tasks` shows unless asked otherwise.
+/// Number of tasks that `/tasks` returns if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 100;
 
-/// `/tasks`: active, unreachable and completed tasks of registered and completed
-/// frameworks, by the time of their first status, newest first.
+/// Renders `/tasks`: the active, unreachable and completed tasks of registered and completed
+/// frameworks. They are sorted by the time of their first status, newest first by default.
 pub(crate) fn render_tasks(visible: &AuthorizedView, query: &TasksQuery) -> String {
     let mut tasks: Vec<&TaskRecord> = Vec::new();
     let frameworks = visible.frameworks().chain(visible.completed_frameworks());
@@ -201,7 +203,7 @@ pub(crate) fn render_tasks(visible: &AuthorizedView, query: &TasksQuery) -> Stri
             .next()
             .map_or(task.wall_launched, |it| it.timestamp)
     };
-    // A history is read anew with each look at it.
+    // Compute each sort key once, because every access parses the status history again.
     let mut tasks: Vec<(f64, &TaskRecord)> = tasks
         .into_iter()
         .map(|it| (first_status_time(it), it))
@@ -222,7 +224,7 @@ pub(crate) fn render_tasks(visible: &AuthorizedView, query: &TasksQuery) -> Stri
     writer.finish()
 }
 
-/// One status for the v1 API.
+/// Converts a task status to its v1 API message.
 pub(crate) fn status_v1(record: &TaskRecord, status: &log::TaskStatus) -> wire::TaskStatus {
     let non_empty = |bytes: &bytes::Bytes| (!bytes.is_empty()).then(|| bytes.clone());
     let executor = match (status.executor_id.as_str(), record.executor_id()) {
@@ -262,12 +264,12 @@ pub(crate) fn status_v1(record: &TaskRecord, status: &log::TaskStatus) -> wire::
     }
 }
 
-/// One task for the v1 API.
+/// Converts a task to its v1 API message.
 pub(crate) fn task_v1(record: &TaskRecord) -> wire::Task {
     let mut info = wire::TaskInfo::decode(record.info_payload()).unwrap_or_default();
     secrets::redact_task(&mut info);
     let non_empty = |value: &str| (!value.is_empty()).then(|| value.to_owned());
-    // The row keeps it apart only while it waits for its acknowledgement.
+    // The record stores the forwarded update separately only until it is acknowledged.
     let newest = record.agent_statuses().last();
     let (update_state, update_uuid) = match record.forwarded_uuid.is_empty() {
         true => (newest.map(|it| it.state), newest.map(|it| it.uuid)),
@@ -303,7 +305,7 @@ pub(crate) fn task_v1(record: &TaskRecord) -> wire::Task {
     }
 }
 
-/// GET_TASKS.
+/// Builds the GET_TASKS response.
 pub(crate) fn get_tasks(visible: &AuthorizedView) -> wire::master::response::GetTasks {
     let mut response = wire::master::response::GetTasks::default();
     for (id, framework) in visible.frameworks().chain(visible.completed_frameworks()) {

@@ -1,11 +1,11 @@
-//! JSON of the v1 answers. Mesos writes some of them by hand, and there empty lists are
-//! shown; everywhere else they are left out.
+//! JSON serialization of v1 operator API responses and events. Mesos has custom serializers for
+//! some of them, which write empty lists; everywhere else empty lists are omitted.
 
 use super::json::JsonWriter;
 use tepui_master_machine::model::wire::master::{Event, Response, event, response};
 use tepui_server::proto::json;
 
-/// The JSON of an answer.
+/// Serializes a response to JSON.
 pub(crate) fn render_response(message: &Response) -> String {
     let mut writer = JsonWriter::new();
     let name = message.r#type().as_str_name();
@@ -31,7 +31,7 @@ pub(crate) fn render_response(message: &Response) -> String {
     }
 }
 
-/// The JSON of an event.
+/// Serializes an event to JSON.
 pub(crate) fn render_event(event: &Event) -> String {
     let Some(event::Subscribed {
         get_state: Some(get_state),

@@ -1,4 +1,5 @@
-//! What agents say, as whole messages: long ones come in [pieces](tepui_server::pieces).
+//! Reads complete messages from an agent link, reassembling large ones from
+//! [chunks](tepui_server::chunking).
 
 use std::time::Duration;
 use tepui_server::{
@@ -11,15 +12,15 @@ use tepui_server::{
 };
 use tokio::{sync::Semaphore, time::timeout};
 
-/// Messages that are put together at the same time: they are held in memory until they are
-/// whole, whoever sends them.
+/// Maximum number of messages being reassembled at once, across all agents. Each is buffered in
+/// memory until it is complete.
 const MAX_CONCURRENT_REASSEMBLIES: usize = 2;
 
-/// For so long an agent may hold one of these places: at 20 MB a second the longest message
-/// arrives.
+/// Time for which an agent may hold a reassembly permit. It suffices for the largest message at 20
+/// MB/s.
 const REASSEMBLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The places of messages that come in pieces, for all links of a master.
+/// Reassembles chunked messages, with a concurrency limit shared by all of a master's agent links.
 #[derive(Debug)]
 pub(super) struct MessageReassembler(Semaphore);
 
@@ -30,11 +31,12 @@ impl Default for MessageReassembler {
 }
 
 impl MessageReassembler {
-    /// The next message of a link; nothing at its end. It is boxed before anything waits: there
-    /// is a task for every agent, and each is as large as what it may hold.
+    /// Returns the next message on a link, or `None` when the link ends. The message is boxed
+    /// before any await point, because there is one task per agent and its future is as large as
+    /// the values it may hold.
     ///
     /// # Errors
-    /// What came cannot be read, and would not be if it came again.
+    /// The message is invalid or did not arrive in time. Resending it would not help.
     pub(super) async fn next_message(
         &self,
         frames: &mut MessageReader,
@@ -45,7 +47,7 @@ impl MessageReassembler {
         let Some(Kind::Piece(first)) = message.kind else {
             return Ok(Some(message));
         };
-        // Whoever has it, an agent's own time begins behind that.
+        // The timeout starts only once the permit is acquired, so other agents cannot use it up.
         let Ok(_permit) = self.0.acquire().await else {
             return Ok(None);
         };
@@ -59,7 +61,8 @@ impl MessageReassembler {
     }
 }
 
-/// The next frame. A connection that broke says nothing of the agent, and is no error.
+/// Reads the next frame. A broken connection is not the agent's fault, so it yields `None` instead
+/// of an error.
 async fn read_frame(frames: &mut MessageReader) -> Result<Option<Box<AgentMessage>>, String> {
     let result = frames
         .next_non_empty(|it| codec::decode(it).map(Box::new))

@@ -1,14 +1,15 @@
-//! `tepui.agent.v1.AgentLink`: one stream per agent and master, frames in, commands out.
+//! `tepui.agent.v1.AgentLink`: one bidirectional stream per agent and master, which carries agent
+//! messages in and commands out.
 //!
-//! A link outlives leaderships. While this master follows, its links are idle: all they carry
-//! is who leads. When it comes to lead, every link gets a session with the machine and an
-//! invitation to attach - so many at a time as come back with an answer, so that the return of a
-//! whole cluster is taken at the pace that the leader bears, and nobody has to wait for a time-out.
+//! A link outlives leader terms. On a follower, links are idle and carry only the leader's address.
+//! When the master becomes leader, each link gets a session with the state machine and an
+//! invitation to attach. The number of unanswered invitations is limited, so that a whole cluster
+//! reattaches at the rate the leader can sustain and no agent has to wait for a timeout.
 //!
-//! Frameworks come back at the same time, and few agents are enough to offer them something: so
-//! the first invitations are few at a time, and followers name the leader a while later, to the
-//! few agents that its own invitation did not reach. Idle links sleep until it is their turn:
-//! were all of them woken by a change of leader, there would be nothing else for a while.
+//! Frameworks reconnect at the same time, and a few agents are enough to make them offers. The
+//! limit therefore starts low, and followers announce the new leader only after a delay, for the
+//! few agents that its invitation did not reach. Idle links are woken in batches, because waking
+//! all of them on a leader change would starve other work.
 
 use crate::{
     api::{
@@ -59,31 +60,31 @@ use tonic::{
     server::{Grpc, NamedService},
 };
 
-/// Invitations that wait for their answers. With a round trip of 10 ms that is room for
-/// 100,000 agents a second, more than a machine steps through; with fewer the machine would
-/// wait for the network.
+/// Maximum number of unanswered invitations. With a 10 ms round trip this allows 100,000 agents per
+/// second, which is more than the state machine can process. A lower limit would leave it waiting
+/// for the network.
 const MAX_PENDING_INVITATIONS: usize = 1024;
 
-/// The same while frameworks come back.
+/// Maximum number of unanswered invitations while frameworks reconnect.
 const INITIAL_PENDING_INVITATIONS: usize = 64;
 
-/// For so long after the birth of a machine.
+/// How long [`INITIAL_PENDING_INVITATIONS`] applies after a leader term starts.
 const FRAMEWORK_HEAD_START: Duration = Duration::from_millis(250);
 
-/// A follower waits so long before it names another leader.
+/// Delay before a follower announces a new leader to its agents.
 const LEADER_ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
 
-/// Links that are told at once; a hundredth of all if that is more.
+/// Number of links woken per announcement batch, or 1% of the idle links if that is more.
 const MIN_ANNOUNCE_BATCH: usize = 64;
 
-/// Until the next ones are told: half a second for all of them, at most.
+/// Delay between announcement batches. All links are woken within about 500 ms.
 const ANNOUNCE_BATCH_INTERVAL: Duration = Duration::from_millis(5);
 
-/// An invited agent that has not answered for so long gives its place to the next one. It may
-/// still come.
+/// Time after which an unanswered invitation releases its permit. The agent can still attach later.
 const INVITATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The service. It is written out instead of generated, for the sake of its [`frames`].
+/// The gRPC agent link service. It is implemented without generated code so that it can use
+/// [`grpc_framing`].
 #[derive(Debug, Clone)]
 pub(crate) struct AgentLinkService {
     app: Arc<AppContext>,
@@ -111,31 +112,31 @@ impl AgentLinkService {
     }
 }
 
-/// What idle links wait for: first come, first served.
+/// Paces invitations and leader announcements across idle links, in FIFO order.
 #[derive(Debug)]
 struct LinkPacer {
-    /// Places for invitations that wait for their answers; none while this master follows, but for
-    /// one that comes back late from the leadership before, which its finder throws away.
+    /// One permit per unanswered invitation. A follower has none, except for a permit returned late
+    /// from the previous term, which the link that acquires it discards.
     invitation_permits: Arc<Semaphore>,
-    /// Told once for each link.
+    /// Notified once per idle link after a leader change.
     leader_changed: Notify,
-    /// Links that wait.
+    /// Number of links waiting on `leader_changed`.
     idle_links: AtomicUsize,
-    /// Messages that come in pieces.
     reassembler: MessageReassembler,
-    /// Why agents were refused.
+    /// Throttles the logging of rejected agents, by reason.
     rejection_log: LogThrottle,
 }
 
 impl LinkPacer {
-    /// An agent that is refused comes again, and others are refused for the same reason.
+    /// Logs an agent rejection. The log is throttled because rejected agents retry, and many are
+    /// rejected for the same reason.
     fn log_rejection(&self, reason: &str) {
         if let Some(times) = self.rejection_log.record(reason) {
             tracing::warn!(reason, times, "rejected an agent");
         }
     }
 
-    /// Waits until the link is to look who leads.
+    /// Waits until it is this link's turn to check for a new leader.
     async fn wait_for_announcement(&self) {
         struct IdleLinkGuard<'a>(&'a AtomicUsize);
         impl Drop for IdleLinkGuard<'_> {
@@ -149,7 +150,8 @@ impl LinkPacer {
     }
 }
 
-/// Few places at each birth, and the others when frameworks had their time.
+/// Issues a few invitation permits at the start of each leader term and the rest after
+/// [`FRAMEWORK_HEAD_START`]. Withdraws them when the term ends.
 async fn manage_invitation_permits(
     pacer: Arc<LinkPacer>,
     mut term_fence: watch::Receiver<Option<link::Fence>>,
@@ -177,15 +179,16 @@ async fn manage_invitation_permits(
     }
 }
 
-/// Lets every idle link look who leads, a while after that has changed.
+/// Wakes all idle links in batches, [`LEADER_ANNOUNCE_DELAY`] after each leader change.
 async fn announce_leader_changes(
     pacer: Arc<LinkPacer>,
     mut leadership: watch::Receiver<LeadershipStatus>,
 ) {
     while leadership.changed().await.is_ok() {
         sleep(LEADER_ANNOUNCE_DELAY).await;
-        // What else has changed meanwhile is told with it. That nobody is known to lead helps no
-        // agent, and a leader's own links are invited.
+        // Changes during the delay are covered by the same announcement. Skip it if no leader is
+        // known, which is of no use to agents, or if this master is the leader and sends
+        // invitations instead.
         if leadership.borrow_and_update().remote_leader().is_none() {
             continue;
         }
@@ -201,12 +204,13 @@ async fn announce_leader_changes(
     }
 }
 
-/// Metadata with which an agent says which release of Tepui it is.
+/// Metadata key in which an agent reports its Tepui release.
 const RELEASE_METADATA: &str = "tepui-release";
-/// Nobody calls a release by more bytes.
+/// Longer release names are ignored.
 const MAX_RELEASE_BYTES: usize = 64;
 
-/// What a link is to the machine of one leadership; its end tells the machine.
+/// A link's connection to the state machine of one leader term. Dropping it reports the disconnect
+/// to the state machine.
 #[derive(Debug)]
 struct AgentSession {
     connection: ConnectionId,
@@ -215,12 +219,12 @@ struct AgentSession {
     relay: Arc<AgentRelay>,
     usages: Arc<AgentReports>,
     release: Option<Arc<str>>,
-    /// Once it is registered.
+    /// Set once the agent has registered.
     agent_id: OnceLock<AgentId>,
 }
 
 impl AgentSession {
-    /// From now on readers can be led to the agent.
+    /// Records the agent's ID, so that client requests can be relayed to the agent.
     fn on_registered(&self, id: &str) {
         let id = self.agent_id.get_or_init(|| id.into());
         self.relay.on_agent_connected(id, self.connection);
@@ -228,7 +232,7 @@ impl AgentSession {
             .on_agent_connected(id, self.connection, self.release.clone());
     }
 
-    /// What the agent has measured is for readers, and goes no further.
+    /// Stores a resource usage report for API clients. The state machine does not receive it.
     fn record_usage(&self, usage: Usage) {
         if let Some(id) = self.agent_id.get() {
             self.usages.record_usage(id, self.connection, usage);
@@ -316,7 +320,7 @@ impl AgentLinkService {
             is_closed: false,
             _reader: AbortOnDrop(reader),
         };
-        // Boxed, for it is handed on with each batch.
+        // Boxed, because the state is moved on every batch.
         let batches = futures_util::stream::unfold(Box::new(writer), |mut writer| async move {
             Some((writer.next_batch().await?, writer))
         });
@@ -330,7 +334,8 @@ impl AgentLinkService {
         authenticate(&self.app, Realm::Agents, &request)?;
         let (response, consumed) = RelayedResponse::read_head(request.into_inner()).await?;
         self.app.agent_relay.deliver_response(response)?;
-        // Until then the agent goes on sending.
+        // Keep the call open until the client has read the response, because the agent is still
+        // sending.
         match consumed.await {
             Ok(()) => Ok(Response::new(Answered {})),
             Err(_) => Err(Status::cancelled("the client stopped reading the response")),
@@ -338,18 +343,18 @@ impl AgentLinkService {
     }
 }
 
-/// What the two halves of a link share.
+/// State shared by the read and write halves of a link.
 #[derive(Debug, Default)]
 struct SharedLinkState {
     session: Mutex<Option<Arc<AgentSession>>>,
-    /// Told once, when the reading half has ended.
+    /// Notified once, when the read half ends.
     reader_closed: Notify,
-    /// What of the agent's could not be read, if that is why it has.
+    /// The error that ended the read half, if the agent sent an invalid message.
     read_error: OnceLock<String>,
 }
 
 impl SharedLinkState {
-    /// The session is replaced as a whole, so a panic elsewhere leaves it intact.
+    /// Returns the current session. It is always replaced whole, so lock poisoning is ignored.
     fn session(&self) -> Option<Arc<AgentSession>> {
         let session = self.session.lock();
         session.unwrap_or_else(PoisonError::into_inner).clone()
@@ -358,13 +363,13 @@ impl SharedLinkState {
     fn set_session(&self, session: Option<Arc<AgentSession>>) {
         let mut slot = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         let old = std::mem::replace(&mut *slot, session);
-        // Its end tells the machine: not with the lock.
+        // Dropping a session notifies the state machine, so release the lock first.
         drop(slot);
         drop(old);
     }
 }
 
-/// Held by the reading half.
+/// Held by the read half. Notifies the write half when dropped.
 struct ReaderClosedGuard(Arc<SharedLinkState>);
 
 impl Drop for ReaderClosedGuard {
@@ -373,8 +378,9 @@ impl Drop for ReaderClosedGuard {
     }
 }
 
-/// Hands the agent's frames to the machine, while there is one. Ends with the agent's half of
-/// the stream, or with one that cannot be read: the agent is told, or it would send it again.
+/// Forwards the agent's messages to the state machine while the link has a session. Returns when
+/// the agent closes its half of the stream or sends an invalid message. The error is reported to
+/// the agent, which would otherwise resend the message.
 async fn read_agent_messages(
     mut frames: grpc_framing::MessageReader,
     principal: Option<Principal>,
@@ -396,8 +402,9 @@ async fn read_agent_messages(
             }
             continue;
         }
-        // Without a session it belongs to a leadership that is over, or comes before its time: an agent says who
-        // it is when it is invited, and a follower keeps nothing of what agents say.
+        // Without a session the message is dropped: it belongs to an earlier term or was sent too
+        // early. An agent identifies itself once it is invited, and a follower keeps no agent
+        // messages.
         if let Some(session) = shared.session() {
             let input = || MasterInput::AgentMessage {
                 connection: session.connection,
@@ -409,40 +416,41 @@ async fn read_agent_messages(
     }
 }
 
-/// The writing half of a link.
+/// The write half of a link.
 struct LinkWriter {
     app: Arc<AppContext>,
     pacer: Arc<LinkPacer>,
-    /// Of the agent.
+    /// The agent's Tepui release.
     release: Option<Arc<str>>,
-    /// The agent may still think that it has one: it is told at once that this master does not
-    /// lead.
+    /// Whether the agent may believe that it still has a session. If so, it is told immediately
+    /// that this master is not the leader.
     had_session: bool,
     leadership: watch::Receiver<LeadershipStatus>,
     term_fence: watch::Receiver<Option<link::Fence>>,
-    /// For the reading half.
+    /// State shared with the read half.
     shared: Arc<SharedLinkState>,
-    /// Messages of the machine and the term that it leads.
+    /// The session's messages from the state machine, and the leader term that they belong to.
     active_stream: Option<(StreamReceiver, u64)>,
-    /// Held from the invitation to its answer, and not beyond the moment named.
+    /// The permit and deadline of a pending invitation. It is released when the agent is registered
+    /// or rejected, or at the deadline.
     invitation: Option<(OwnedSemaphorePermit, Instant)>,
-    /// What an idle link was told last.
+    /// The leader information last sent while the link was idle.
     announced_leader: Option<Leader>,
-    /// The last word was said.
+    /// Whether the final message has been produced.
     is_closed: bool,
     _reader: AbortOnDrop,
 }
 
-/// What happened to a link that has a session.
+/// An event on a link that has a session.
 enum LinkEvent {
     Message(Option<MessageBody>),
-    /// The invitation was not answered in time.
     InvitationTimedOut,
     ReaderClosed,
 }
 
 impl LinkWriter {
-    /// The next messages for the agent, as many as wait; `None` at the end of the link.
+    /// Waits for messages to the agent and returns those that are ready as one encoded batch.
+    /// Returns `None` when the link ends.
     async fn next_batch(&mut self) -> Option<Vec<u8>> {
         let mut batch = Vec::new();
         while !self.is_closed
@@ -461,21 +469,22 @@ impl LinkWriter {
         (!batch.is_empty()).then_some(batch)
     }
 
-    /// Whether the machine has said more already.
+    /// Returns whether another message from the state machine is already queued.
     fn has_queued_message(&self) -> bool {
         self.active_stream
             .as_ref()
             .is_some_and(|(it, _)| it.has_more())
     }
 
-    /// With a session: what the machine says. The outer `None` ends the link, the inner one
-    /// stands for nothing to send.
+    /// Waits for the state machine's next message on a link with a session. Returns `None` to end
+    /// the link, or `Some(None)` if there is nothing to send.
     async fn next_session_message(&mut self) -> Option<Option<Box<MasterMessage>>> {
         let (messages, term) = self.active_stream.as_mut()?;
         let deadline = self.invitation.as_ref().map(|(_, at)| *at);
         let invitation_timeout = async {
             match deadline {
-                // Apart, and made only then: each agent has this future for as long as it is silent.
+                // Box the timer and create it only when needed: this future exists for every agent
+                // while its link is quiet.
                 Some(at) => Box::pin(sleep_until(at)).await,
                 None => std::future::pending().await,
             }
@@ -502,18 +511,19 @@ impl LinkWriter {
                 Some(Some(message))
             }
             LinkEvent::ReaderClosed => self.close_with_read_error().map(Some),
-            // The machine has done with this link, the agent may open another one.
+            // The state machine closed the link. The agent may open a new one.
             LinkEvent::Message(Some(_)) => None,
             LinkEvent::Message(None) => {
                 let term_ended = self.term_fence.borrow().as_ref().map(|it| it.term) != Some(*term);
                 self.active_stream = None;
                 match self.invitation.take() {
-                    // No place of the leadership that comes next.
+                    // Do not return the permit into the next term.
                     Some((permit, _)) if term_ended => permit.forget(),
                     _ => {}
                 }
                 self.shared.set_session(None);
-                // Closed by the shell: the leadership is over, or the reader is too slow.
+                // The I/O shell closed the stream. The link goes idle if the term ended; otherwise
+                // the agent was reading too slowly and the link ends.
                 term_ended.then_some(None)
             }
             LinkEvent::InvitationTimedOut => {
@@ -523,8 +533,8 @@ impl LinkWriter {
         }
     }
 
-    /// The last word on a link whose reading half has ended: why, if the agent can do something
-    /// about it.
+    /// Closes the link after its read half has ended. Returns a final rejection message if the
+    /// cause was a read error that the agent can act on.
     fn close_with_read_error(&mut self) -> Option<Box<MasterMessage>> {
         self.is_closed = true;
         let message = self.shared.read_error.get()?.clone();
@@ -538,10 +548,11 @@ impl LinkWriter {
         }))
     }
 
-    /// Without a session: tells who leads, or begins a session when this master does.
+    /// Waits on a link without a session. Announces the leader, or starts a session if this master
+    /// is the leader.
     async fn next_idle_message(&mut self) -> Option<Option<Box<MasterMessage>>> {
-        // The first word comes at once: an agent does not wait for one as it does with masters
-        // of older releases.
+        // Send the first message immediately, so that the agent does not wait as it must with
+        // masters of older releases.
         if self.announced_leader.is_none() || self.had_session {
             let leader = self.leader_info();
             return Some(Some(self.announce_leader(leader)));
@@ -552,20 +563,21 @@ impl LinkWriter {
                 if let Some(fence) = fence {
                     return Some(self.invite(fence, permit));
                 }
-                // Of the leadership before. Another may lead by now.
+                // The permit is left over from the previous term. Another master may be the leader
+                // by now.
                 permit.forget();
             }
             () = self.pacer.wait_for_announcement() => {}
             () = self.shared.reader_closed.notified() => return self.close_with_read_error().map(Some),
         }
         let leader = self.leader_info();
-        // That nobody is known to lead helps no agent.
+        // An announcement without a leader is of no use to the agent.
         let has_changed =
             self.announced_leader.as_ref() != Some(&leader) && !leader.address.is_empty();
         Some(has_changed.then(|| self.announce_leader(leader)))
     }
 
-    /// Who leads, if it is another master.
+    /// Builds a leader announcement. Its address is empty unless another master is the leader.
     fn leader_info(&self) -> Leader {
         let leadership = self.leadership.borrow();
         Leader {
@@ -585,7 +597,8 @@ impl LinkWriter {
         })
     }
 
-    /// Begins a session; nothing when the leadership has ended meanwhile.
+    /// Starts a session and returns the invitation, or `None` if the leader term has ended
+    /// meanwhile.
     fn invite(
         &mut self,
         fence: link::Fence,
@@ -604,8 +617,8 @@ impl LinkWriter {
             release: self.release.clone(),
             agent_id: OnceLock::new(),
         };
-        // The end of a leadership closes the streams that there are: this one may have come
-        // too late for it.
+        // The end of a term closes only the streams that exist at that moment, and this one may
+        // have been opened just afterward.
         if self.term_fence.borrow().as_ref() != Some(&fence) {
             return None;
         }
@@ -627,7 +640,7 @@ impl LinkWriter {
     }
 }
 
-/// Ends the reading half with the writing half.
+/// Aborts a stream's reader task when the write half that owns this guard is dropped.
 pub(crate) struct AbortOnDrop(pub(crate) tokio::task::JoinHandle<()>);
 
 impl Drop for AbortOnDrop {

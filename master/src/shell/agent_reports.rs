@@ -1,5 +1,8 @@
-//! What agents tell readers alone: their release of Tepui, and what they measured last. No machine decides by it, no log
-//! has it, and it is gone with the leadership. Agents tell a new leader at once.
+//! Information that agents report only for display: their Tepui release and their latest resource
+//! usage.
+//!
+//! It does not affect the state machine, is not replicated, and is lost with the leadership. Agents
+//! report it to a new leader immediately.
 
 use imbl::OrdMap;
 use std::sync::{
@@ -9,12 +12,11 @@ use std::sync::{
 use tepui_master_machine::{input::ConnectionId, model::AgentId};
 use tepui_server::proto::tepui::agent::v1::{Measured, Usage};
 
-/// Containers of an agent that are remembered: more than run on any.
+/// Maximum number of containers stored per agent; more than any agent runs in practice.
 const MAX_CONTAINERS: usize = 10_000;
-/// Bytes of a megabyte.
 const BYTES_PER_MEGABYTE: f64 = 1_048_576.0;
 
-/// Processors, and megabytes.
+/// Measured resource usage: CPUs, and memory and disk in megabytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct MeasuredUsage {
     pub(crate) cpus: Option<f64>,
@@ -25,7 +27,7 @@ pub(crate) struct MeasuredUsage {
 impl MeasuredUsage {
     fn new(measured: Option<Measured>) -> MeasuredUsage {
         let measured = measured.unwrap_or_default();
-        // Tenths, and hundredths of a processor: a list with less news is sent less often.
+        // Round to 0.1 MB and 0.01 CPUs, so that lists change, and are resent, less often.
         let megabytes = |bytes: u64| (bytes as f64 / BYTES_PER_MEGABYTE * 10.0).round() / 10.0;
         let cpus = measured.cpus.filter(|it| it.is_finite() && *it >= 0.0);
         MeasuredUsage {
@@ -35,7 +37,7 @@ impl MeasuredUsage {
         }
     }
 
-    /// Adds those of something else; what was measured nowhere stays unknown.
+    /// Adds `other` to this usage. A value that is unknown in both stays unknown.
     pub(crate) fn add(&mut self, other: MeasuredUsage) {
         let sum = |one: Option<f64>, other: Option<f64>| match (one, other) {
             (Some(one), Some(other)) => Some(one + other),
@@ -47,14 +49,14 @@ impl MeasuredUsage {
     }
 }
 
-/// Of one agent.
+/// One usage sample of an agent and its containers.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct AgentUsage {
-    /// Seconds since the epoch, by the agent's clock.
+    /// Seconds since the Unix epoch, by the agent's clock.
     pub(crate) measured_at: f64,
-    /// Of the whole machine.
+    /// Usage of the whole host.
     pub(crate) host: MeasuredUsage,
-    /// By container, in the order of their ids.
+    /// Usage per container, sorted by container ID.
     containers: Vec<(Box<str>, MeasuredUsage)>,
 }
 
@@ -72,7 +74,7 @@ impl AgentUsage {
         }
     }
 
-    /// Of a container, if it was running then.
+    /// Returns the usage of a container, if it was running when the sample was taken.
     pub(crate) fn container_usage(&self, container: &str) -> Option<MeasuredUsage> {
         let position = self
             .containers
@@ -81,42 +83,42 @@ impl AgentUsage {
     }
 }
 
-/// What an agent has told, and on which link.
+/// The latest information from an agent, and the link that it arrived on.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentReport {
     link: ConnectionId,
-    /// Of Tepui, if it said so.
+    /// The agent's Tepui release, if it reported one.
     pub(crate) release: Option<Arc<str>>,
-    /// What it measured last.
+    /// The latest usage sample.
     pub(crate) usage: Option<Arc<AgentUsage>>,
 }
 
 impl PartialEq for AgentReport {
-    /// Whether readers are told the same; of a usage, whether it is the very same one.
+    /// Compares the fields that clients see. Usage samples are compared by pointer.
     fn eq(&self, other: &AgentReport) -> bool {
         let usage = |it: &AgentReport| it.usage.as_ref().map(Arc::as_ptr);
         usage(self) == usage(other) && self.release == other.release
     }
 }
 
-/// Copies share what is the same.
+/// A persistent map, so clones share their unchanged entries.
 pub(crate) type ReportsByAgent = OrdMap<AgentId, AgentReport>;
 
-/// The newest of all agents that are connected.
+/// The latest reports of all connected agents.
 #[derive(Debug, Default)]
 pub(crate) struct AgentReports {
     agents: Mutex<ReportsByAgent>,
-    /// Rises with each that comes or goes.
+    /// Incremented whenever a report is added, updated or removed.
     version: AtomicU64,
 }
 
 impl AgentReports {
     fn lock(&self) -> MutexGuard<'_, ReportsByAgent> {
-        // Whole entries only are in the map.
+        // Ignores poisoning: a panic cannot leave a partial entry in the map.
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An agent of this release has registered on a link.
+    /// Records that an agent with this release has registered on `link`.
     pub(crate) fn on_agent_connected(
         &self,
         agent: &AgentId,
@@ -133,13 +135,13 @@ impl AgentReports {
             usage: None,
         };
         let old = agents.insert(agent.clone(), report);
-        // Not with the lock: it may be large.
+        // The old report may be large, so drop it outside the lock.
         drop(agents);
         drop(old);
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// It has said there what it measured.
+    /// Stores a usage sample, unless `link` is no longer the agent's current link.
     pub(crate) fn record_usage(&self, agent: &AgentId, link: ConnectionId, usage: Usage) {
         let usage = Arc::new(AgentUsage::new(usage));
         let mut agents = self.lock();
@@ -153,7 +155,8 @@ impl AgentReports {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// The link has ended; the agent may have another one by now.
+    /// Removes an agent's report when its link closes, unless it has already reconnected on another
+    /// one.
     pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, link: ConnectionId) {
         let mut agents = self.lock();
         if agents.get(agent).is_some_and(|it| it.link == link) {
@@ -162,12 +165,12 @@ impl AgentReports {
         }
     }
 
-    /// Changes with all that is told.
+    /// Returns a counter that changes whenever any report does.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Of all agents that are connected.
+    /// Returns the reports of all connected agents.
     pub(crate) fn snapshot(&self) -> ReportsByAgent {
         self.lock().clone()
     }
@@ -206,7 +209,7 @@ mod tests {
         assert_eq!(report_of(&agent), Some((Some("0.1.0".into()), None)));
         let measured = [("b", 0.123_456), ("a", f32::NAN)];
         reports.record_usage(&agent, first, usage(&measured));
-        // It registers again, for a resource that is new.
+        // Registering again on the same link, as for a new resource, keeps the sample.
         reports.on_agent_connected(&agent, first, Some("0.1.0".into()));
         let agent_usage = report_of(&agent).unwrap().1.unwrap();
         assert_eq!(agent_usage.container_usage("b").unwrap().cpus, Some(0.12));

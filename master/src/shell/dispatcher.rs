@@ -1,7 +1,7 @@
-//! Who receives what the machine sends: open streams and requests that wait.
+//! Routes the state machine's outgoing messages to open streams and pending requests.
 //!
-//! The machine's thread delivers, so nothing here may wait: a stream whose reader is slow
-//! is closed, and nobody else notices.
+//! Delivery runs on the state machine thread, so nothing here may block. A stream with a slow
+//! reader is closed, and other clients are unaffected.
 
 use crate::shell::mailbox::{MailboxReceiver, MailboxSendError, MailboxSender, mailbox};
 use std::{
@@ -19,40 +19,40 @@ use tepui_master_machine::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-/// Messages that may wait for a slow reader before it is disconnected: some 15 MB of
-/// updates. A framework that answers a thousand offers one by one before it reads on is
-/// behind by ten thousand updates, and must not be taken for one that has stopped. It gets no
-/// offers meanwhile, or it would fall behind ever further.
+/// Maximum number of messages queued for a stream before its reader is disconnected: about 15 MB of
+/// status updates. A framework that responds to a thousand offers one by one before it reads again
+/// is ten thousand updates behind, and must not be mistaken for a stalled one. It gets no offers
+/// meanwhile, or it would fall further behind.
 pub(crate) const STREAM_QUEUE_CAPACITY: usize = 32_768;
 
-/// The answer of a request.
+/// The state machine's response to a request.
 #[derive(Debug, Clone)]
 pub(crate) struct MachineResponse {
     pub(crate) status: ResponseStatus,
-    /// Empty when there is nothing to say.
+    /// Empty if there are no details.
     pub(crate) message: String,
 }
 
-/// The answer to EXPLAIN, or the refusal.
+/// The response to EXPLAIN, or its rejection.
 pub(crate) type ExplainResult = Result<Box<Explanation>, MachineResponse>;
 
-/// Messages waiting for a scheduler at which it counts as behind: more than the answers to a
-/// large ACCEPT, and little memory.
+/// Queue length at which a scheduler counts as lagging. It exceeds the number of messages that a
+/// large ACCEPT causes, yet takes little memory.
 const LAG_HIGH_WATERMARK: usize = 1024;
 
-/// Messages waiting at which it has caught up.
+/// Queue length at which a lagging scheduler has caught up.
 const LAG_LOW_WATERMARK: usize = LAG_HIGH_WATERMARK / 4;
 
-/// The writing end of a stream.
+/// The sending half of a scheduler or agent stream.
 #[derive(Debug)]
 struct StreamSender {
     sender: MailboxSender<MessageBody>,
-    /// Whether the machine was told that the reader is behind. Written with the registry
-    /// locked.
+    /// Whether the reader has been reported to the state machine as lagging. Written only with the
+    /// dispatcher locked.
     is_lagging: Arc<AtomicBool>,
 }
 
-/// The reading end of a stream.
+/// The receiving half of a scheduler or agent stream.
 #[derive(Debug)]
 pub(crate) struct StreamReceiver {
     receiver: MailboxReceiver<MessageBody>,
@@ -62,12 +62,12 @@ pub(crate) struct StreamReceiver {
 }
 
 impl StreamReceiver {
-    /// Whether a message waits.
+    /// Returns whether a message is queued.
     pub(crate) fn has_more(&self) -> bool {
         self.receiver.len() > 0
     }
 
-    /// The next message, in order; `None` when the stream was closed.
+    /// Receives the next message, or `None` once the stream is closed and drained.
     pub(crate) async fn recv(&mut self) -> Option<MessageBody> {
         loop {
             let message = self.receiver.recv().await;
@@ -86,16 +86,16 @@ impl StreamReceiver {
     }
 }
 
-/// Events that may wait for a slow watch of the state service, and what they may hold back in
-/// bytes, one event excepted; beyond it the watch ends and its client begins anew.
+/// Limits on the events queued for a state service watch, by count and by bytes. A single event may
+/// exceed the byte limit. On overflow the watch is closed and its client has to watch again.
 pub(crate) const WATCH_QUEUE_CAPACITY: usize = 4096;
 const MAX_WATCH_BACKLOG_BYTES: usize = 8 << 20;
 
-/// What both ends of a watch know.
+/// Backlog accounting shared by both halves of a watch.
 #[derive(Debug, Default)]
 struct WatchBacklog {
     bytes: AtomicUsize,
-    /// The reader was too slow.
+    /// Set if the watch is closed because its reader was too slow.
     overflowed: AtomicBool,
 }
 
@@ -106,7 +106,7 @@ struct WatchSender {
 }
 
 impl WatchSender {
-    /// False when there is no room.
+    /// Queues an event. Returns `false` if the backlog is full or the reader is gone.
     fn send(&self, event: StateEvent) -> bool {
         let (event_bytes, backlog_bytes) = (
             event.queued_bytes(),
@@ -128,15 +128,15 @@ impl WatchSender {
     }
 }
 
-/// What arrives on a watch.
+/// An item received on a watch.
 #[derive(Debug)]
 pub(crate) enum WatchItem {
     Event(StateEvent),
-    /// The last one: why.
+    /// The final item, with the reason for closing.
     Close(ResponseStatus, Arc<str>),
 }
 
-/// The reading end of a watch.
+/// The receiving half of a watch.
 #[derive(Debug)]
 pub(crate) struct WatchReceiver {
     receiver: mpsc::Receiver<WatchItem>,
@@ -144,7 +144,8 @@ pub(crate) struct WatchReceiver {
 }
 
 impl WatchReceiver {
-    /// The next one, in order; at the end whether the reader was too slow.
+    /// Receives the next item. Once the watch is closed, the error says whether the reader was too
+    /// slow.
     pub(crate) async fn recv(&mut self) -> Result<WatchItem, bool> {
         match self.receiver.recv().await {
             Some(item) => {
@@ -160,7 +161,7 @@ impl WatchReceiver {
     }
 }
 
-/// Who waits for an answer.
+/// The reply channel of a request that has no response yet.
 #[derive(Debug)]
 enum PendingRequest {
     Plain(oneshot::Sender<MachineResponse>),
@@ -175,23 +176,23 @@ struct DispatcherState {
     requests: HashMap<RequestId, PendingRequest>,
 }
 
-/// How the reader of a scheduler's stream does.
+/// Progress of a scheduler in reading its stream, reported for backpressure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReaderProgress {
     Lagging,
     CaughtUp,
-    /// It came to a [`Message::Turn`].
+    /// The reader has reached a [`MessageBody::CatchUpMarker`].
     ReachedMarker,
 }
 
-/// Told of it.
+/// Callback that receives [`ReaderProgress`] reports.
 type ProgressCallback = Box<dyn Fn(ConnectionId, ReaderProgress) + Send + Sync>;
 
-/// The registry of receivers.
+/// Registry of open streams, watches and pending requests.
 pub(crate) struct Dispatcher {
     inner: Mutex<DispatcherState>,
     next_id: AtomicU64,
-    /// Called with the registry locked, so that what it says of one stream is in order.
+    /// Called with the dispatcher locked, so that the reports for one stream stay in order.
     on_progress: ProgressCallback,
 }
 
@@ -202,8 +203,8 @@ impl fmt::Debug for Dispatcher {
 }
 
 impl Dispatcher {
-    /// An empty registry; `pace` is called when the reader of a scheduler's stream falls
-    /// behind and when it has caught up, and must neither wait nor use the registry.
+    /// Creates an empty dispatcher. `on_progress` is called when a scheduler starts lagging,
+    /// catches up or reaches a catch-up marker. It must not block or call into the dispatcher.
     pub(crate) fn new(
         on_progress: impl Fn(ConnectionId, ReaderProgress) + Send + Sync + 'static,
     ) -> Arc<Self> {
@@ -214,7 +215,7 @@ impl Dispatcher {
         })
     }
 
-    /// Whole entries only are in the maps, so a panic elsewhere leaves them intact.
+    /// Ignores poisoning: a panic cannot leave a partial entry in the maps.
     fn lock(&self) -> MutexGuard<'_, DispatcherState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -223,12 +224,12 @@ impl Dispatcher {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// An id for a connection that sends inputs and receives nothing.
+    /// Allocates an ID for a connection that sends inputs but receives no messages.
     pub(crate) fn new_connection_id(&self) -> ConnectionId {
         ConnectionId(self.allocate_id())
     }
 
-    /// Opens a stream: its id and what will arrive on it.
+    /// Opens a stream and returns its ID and receiver.
     pub(crate) fn open_stream(self: &Arc<Self>) -> (ConnectionId, StreamReceiver) {
         let id = self.new_connection_id();
         let (sender, receiver) = mailbox(STREAM_QUEUE_CAPACITY);
@@ -247,19 +248,19 @@ impl Dispatcher {
         (id, messages)
     }
 
-    /// The stream's reader is gone.
+    /// Removes a stream whose reader is gone.
     pub(crate) fn remove_stream(&self, id: ConnectionId) {
         self.lock().streams.remove(&id);
     }
 
-    /// Whether the stream is open.
+    /// Returns whether the stream is open.
     #[cfg(test)]
     pub(crate) fn is_open(&self, id: ConnectionId) -> bool {
         self.lock().streams.contains_key(&id)
     }
 
-    /// Registers a request: its id and where its answer will arrive. A request that is
-    /// dropped unanswered (the leadership ended) reads as an error at the receiver.
+    /// Registers a request and returns its ID and the receiver for its response. The receiver gets
+    /// an error if the request is dropped without a response, as when leadership is lost.
     pub(crate) fn register_request(&self) -> (RequestId, oneshot::Receiver<MachineResponse>) {
         let id = RequestId(self.allocate_id());
         let (sender, receiver) = oneshot::channel();
@@ -269,7 +270,7 @@ impl Dispatcher {
         (id, receiver)
     }
 
-    /// As [`Destinations::request`], for the state service.
+    /// Like [`Dispatcher::register_request`], for a state service request.
     pub(crate) fn register_state_request(&self) -> (RequestId, oneshot::Receiver<StateResponse>) {
         let id = RequestId(self.allocate_id());
         let (sender, receiver) = oneshot::channel();
@@ -279,7 +280,7 @@ impl Dispatcher {
         (id, receiver)
     }
 
-    /// As [`Destinations::request`], for EXPLAIN.
+    /// Like [`Dispatcher::register_request`], for an EXPLAIN request.
     pub(crate) fn register_explain_request(&self) -> (RequestId, oneshot::Receiver<ExplainResult>) {
         let id = RequestId(self.allocate_id());
         let (sender, receiver) = oneshot::channel();
@@ -288,7 +289,7 @@ impl Dispatcher {
         (id, receiver)
     }
 
-    /// Opens a watch of the state service: its id and what will arrive on it.
+    /// Opens a state service watch and returns its ID and receiver.
     pub(crate) fn open_watch(&self) -> (ConnectionId, WatchReceiver) {
         let id = self.new_connection_id();
         let (sender, receiver) = mpsc::channel(WATCH_QUEUE_CAPACITY);
@@ -301,23 +302,23 @@ impl Dispatcher {
         (id, WatchReceiver { receiver, backlog })
     }
 
-    /// The watch's reader is gone.
+    /// Removes a watch whose reader is gone.
     pub(crate) fn remove_watch(&self, id: ConnectionId) {
         self.lock().watches.remove(&id);
     }
 
-    /// Closes every watch: the machine that knew of them is gone.
+    /// Closes all watches. Called when the state machine that tracked them is replaced.
     pub(crate) fn close_watches(&self) {
         self.lock().watches.clear();
     }
 
-    /// Nobody waits for this answer any more; a receiver that is left gets an error.
+    /// Removes a pending request. Its receiver, if still alive, gets an error.
     pub(crate) fn cancel_request(&self, id: RequestId) {
         self.lock().requests.remove(&id);
     }
 
-    /// Delivers messages in order; returns the streams that were closed because their
-    /// reader is too slow.
+    /// Delivers messages in order. Returns the streams and watches that were closed because their
+    /// readers are too slow.
     pub(crate) fn deliver(&self, messages: Vec<OutboxMessage>) -> Vec<Destination> {
         let mut slow_readers = Vec::new();
         if messages.is_empty() {
@@ -327,7 +328,7 @@ impl Dispatcher {
         for OutboxMessage { to, message, .. } in messages {
             match to {
                 Destination::Reply(id) => {
-                    // The client may have gone; the effect stays.
+                    // The client may have disconnected; the request has taken effect regardless.
                     match (inner.requests.remove(&id), message) {
                         (
                             Some(PendingRequest::Plain(sender)),
@@ -364,7 +365,8 @@ impl Dispatcher {
                     }
                     MessageBody::Close { status, reason } => {
                         if let Some(watch) = inner.watches.remove(&id) {
-                            // Without room its reader finds the end, if not the reason.
+                            // If the queue is full, the reader sees the watch end but not the
+                            // reason.
                             let _ = watch.sender.try_send(WatchItem::Close(status, reason));
                         }
                     }
@@ -395,14 +397,15 @@ impl Dispatcher {
         slow_readers
     }
 
-    /// Closes one stream at once.
+    /// Closes one stream or watch immediately.
     pub(crate) fn close(&self, id: ConnectionId) {
         let mut inner = self.lock();
         inner.streams.remove(&id);
         inner.watches.remove(&id);
     }
 
-    /// The leadership ended: every stream closes and every request fails.
+    /// Closes all streams and watches and fails all pending requests. Called when leadership is
+    /// lost.
     pub(crate) fn close_all(&self) {
         let mut inner = self.lock();
         inner.streams.clear();
@@ -438,7 +441,7 @@ mod tests {
         );
         assert!(quick_stream.receiver.recv().await.is_some());
         assert!(!dispatcher.is_open(slow));
-        // What was queued can still be read, then the stream ends.
+        // Messages that were already queued can still be read, then the stream ends.
         for _ in 0..STREAM_QUEUE_CAPACITY {
             assert!(slow_stream.receiver.recv().await.is_some());
         }

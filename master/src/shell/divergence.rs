@@ -23,7 +23,7 @@ use std::{
 use tepui_replication::FatalReplicaError;
 use tepui_state::ApplyError;
 
-/// File in the store's directory.
+/// Name of the marker file in the store directory.
 const MARKER_FILE: &str = "DIVERGED";
 
 /// Metrics of the recovery.
@@ -42,7 +42,8 @@ impl DivergenceMetrics {
         Duration::from_secs(self.replacements.load(Ordering::Relaxed).min(60))
     }
 
-    /// A snapshot is in place. It counts if the state had diverged, not if it was damaged.
+    /// Records that a snapshot was installed. It counts as a replacement only if the state had
+    /// diverged, not if it was corrupted.
     pub(crate) fn snapshot_installed(&self) {
         let was_diverged = self.is_diverged.swap(false, Ordering::Relaxed);
         self.replacements
@@ -91,7 +92,7 @@ pub(crate) const MANUAL_RECOVERY: &str = "If no other master has a valid state, 
 pub(crate) fn take_marker(peers: &PeerContext) -> Option<u64> {
     let path = peers.store_dir.join(MARKER_FILE);
     let marker = std::fs::read_to_string(&path).ok()?;
-    // If it stays, the next start fetches a snapshot that it does not need.
+    // If removal fails, the next start merely fetches an unnecessary snapshot.
     let _ = std::fs::remove_file(path);
     let (index, replacements) = marker.split_once(' ')?;
     let counter = &peers.divergence.replacements;

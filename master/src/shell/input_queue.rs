@@ -1,8 +1,8 @@
-//! Where inputs wait for the machine.
+//! Input queue of the state machine thread.
 //!
-//! What the cluster's safety hangs on (commits, elections) comes first, then connections in
-//! [`Rota`]'s order. Producers are async tasks that wait for room in their own queue; the one
-//! consumer is the machine's thread.
+//! Control messages (commits, elections) have priority, because the cluster's safety depends on
+//! them. Connections are then served in [`FairQueue`] order. Producers are async tasks, each
+//! subject to backpressure from its own queue. The single consumer is the state machine thread.
 
 use std::{
     collections::VecDeque,
@@ -17,20 +17,21 @@ use tokio::sync::Semaphore;
 
 pub(crate) use tepui_master_machine::fair_queue::ConnectionClass;
 
-/// Inputs of one connection that may wait. A client that pipelines more waits at its
-/// socket; agents send bursts of status updates, one ACCEPT's worth each.
+/// Maximum number of queued inputs per connection. A client that pipelines more is blocked at its
+/// socket. Agents send status updates in bursts of one ACCEPT's worth of tasks.
 const CONNECTION_QUEUE_CAPACITY: usize = 64;
 
-/// Told to the machine's thread by the rest of the shell, before any input.
+/// A message from the I/O shell to the state machine thread. It takes priority over all inputs.
 #[derive(Debug)]
 pub(crate) enum ControlMessage<C> {
-    /// Of the replica: elections and commits.
+    /// An event from the Raft replica, such as an election or a commit.
     Replica(C),
-    /// End the thread.
+    /// Stops the thread.
     Stop,
 }
 
-/// What the consumer waits for: waking it is a call to the kernel, and it mostly does not wait.
+/// What the consumer is blocked on. Tracked to avoid needless wakeups: each costs a system call,
+/// and the consumer is usually running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WaitingFor {
     Nothing,
@@ -42,28 +43,28 @@ enum WaitingFor {
 struct InputQueueState<C> {
     waiting_for: WaitingFor,
     control: VecDeque<ControlMessage<C>>,
-    /// Each queue has a place for so many more; closed with the queue.
+    /// One queue per connection, each with a semaphore that counts its free slots.
     connections: FairQueue<Arc<Semaphore>>,
 }
 
-/// The intake; see the module's documentation.
+/// Control messages and per-connection inputs waiting for the state machine thread.
 #[derive(Debug)]
 pub(crate) struct InputQueue<C> {
     inner: Mutex<InputQueueState<C>>,
     wakeup: Condvar,
 }
 
-/// What the consumer got.
+/// The result of taking from the [`InputQueue`].
 #[derive(Debug)]
 pub(crate) enum Dequeued<C> {
     ControlMessage(ControlMessage<C>),
-    /// Inputs of one connection's turn, in order.
+    /// The inputs of one connection's turn, in order.
     Inputs {
-        /// Who is to blame for them.
+        /// The connection that sent the inputs. It is closed if one of them causes a panic.
         source: ConnectionId,
         inputs: Vec<MasterInput>,
     },
-    /// Nothing until the deadline.
+    /// Nothing arrived before the deadline.
     Timeout,
 }
 
@@ -79,12 +80,12 @@ impl<C> InputQueue<C> {
         })
     }
 
-    /// The queues hold whole inputs only, so a panic elsewhere leaves them intact.
+    /// Ignores poisoning: a panic cannot leave a partial input in the queues.
     fn lock(&self) -> MutexGuard<'_, InputQueueState<C>> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the consumer something that goes before every input.
+    /// Queues a control message ahead of all inputs.
     pub(crate) fn send_control(&self, control: ControlMessage<C>) {
         let mut inner = self.lock();
         inner.control.push_back(control);
@@ -94,7 +95,7 @@ impl<C> InputQueue<C> {
         }
     }
 
-    /// A producer for one connection.
+    /// Registers a connection and returns its sender.
     pub(crate) fn connect(
         self: &Arc<Self>,
         source: ConnectionId,
@@ -122,13 +123,13 @@ impl<C> InputQueue<C> {
         }
     }
 
-    /// Queues what the shell itself has to say about a connection that is still open,
-    /// without waiting.
+    /// Queues an input that the I/O shell generates about an open connection. Bypasses backpressure
+    /// and never blocks.
     pub(crate) fn push_internal(&self, source: ConnectionId, input: MasterInput) {
         self.push(source, input);
     }
 
-    /// Takes out what a connection still wanted: it is to blame for a panic.
+    /// Removes and returns the queued inputs of a connection that caused a panic.
     pub(crate) fn discard(&self, source: ConnectionId) -> Vec<MasterInput> {
         let discarded = self.lock().connections.discard(source);
         discarded.map_or_else(Vec::new, |it| {
@@ -137,7 +138,8 @@ impl<C> InputQueue<C> {
         })
     }
 
-    /// The next thing to do, waiting until `deadline` at most (for ever when `None`).
+    /// Returns the next control message or batch of inputs. Blocks until `deadline`, or
+    /// indefinitely if it is `None`.
     pub(crate) fn take(&self, deadline: Option<Instant>) -> Dequeued<C> {
         let mut inner = self.lock();
         loop {
@@ -154,7 +156,7 @@ impl<C> InputQueue<C> {
         }
     }
 
-    /// Waits until woken, by chance too; `None` when the deadline has come.
+    /// Blocks until woken, possibly spuriously. Returns `None` if the deadline has already passed.
     fn wait<'a>(
         &'a self,
         mut inner: MutexGuard<'a, InputQueueState<C>>,
@@ -181,7 +183,7 @@ impl<C> InputQueue<C> {
         Some(guard)
     }
 
-    /// As [`Intake::take`] without waiting.
+    /// Non-blocking version of [`InputQueue::take`].
     pub(crate) fn try_take(&self) -> Option<Dequeued<C>> {
         let mut inner = self.lock();
         if let Some(control) = inner.control.pop_front() {
@@ -190,12 +192,13 @@ impl<C> InputQueue<C> {
         inner.connections.next_turn().map(Dequeued::from_turn)
     }
 
-    /// Inputs that wait.
+    /// Returns the number of queued inputs.
     pub(crate) fn queued_inputs(&self) -> usize {
         self.lock().connections.len()
     }
 
-    /// Only what the replica has to say, until `deadline`: used while no step may run.
+    /// Like [`InputQueue::take`], but returns only control messages. Used while the state machine
+    /// is paused.
     pub(crate) fn take_control(&self, deadline: Option<Instant>) -> Option<ControlMessage<C>> {
         let mut inner = self.lock();
         loop {
@@ -208,7 +211,7 @@ impl<C> InputQueue<C> {
 }
 
 impl<C> Dequeued<C> {
-    /// Its places are free again.
+    /// Converts a turn and releases the queue slots of its inputs.
     fn from_turn(turn: QueueTurn<Arc<Semaphore>>) -> Dequeued<C> {
         turn.permits.add_permits(turn.freed_slots);
         Dequeued::Inputs {
@@ -218,7 +221,7 @@ impl<C> Dequeued<C> {
     }
 }
 
-/// The producing end of one connection's queue.
+/// The sending half of one connection's queue.
 #[derive(Debug)]
 pub(crate) struct InputSender<C> {
     queue: Arc<InputQueue<C>>,
@@ -227,18 +230,18 @@ pub(crate) struct InputSender<C> {
 }
 
 impl<C> InputSender<C> {
-    /// The connection.
+    /// Returns the ID of the connection.
     pub(crate) fn source(&self) -> ConnectionId {
         self.source
     }
 
-    /// Queues an input; waits while the queue is full.
+    /// Queues an input, waiting while the queue is full.
     pub(crate) async fn send(&self, input: MasterInput) {
         self.send_with(|| input).await;
     }
 
-    /// As [`Producer::send`] for an input that is made when there is room: whoever waits holds
-    /// less.
+    /// Like [`InputSender::send`], but builds the input only once a slot is free, so that a blocked
+    /// sender holds less memory.
     pub(crate) async fn send_with(&self, input: impl FnOnce() -> MasterInput) {
         // The semaphore is never closed.
         if let Ok(permit) = self.permits.acquire().await {
@@ -247,10 +250,11 @@ impl<C> InputSender<C> {
         }
     }
 
-    /// Queues the last input of a connection, without waiting: there is one of them.
+    /// Queues the final input of a connection without waiting. A connection has only one, so the
+    /// queue stays bounded.
     pub(crate) fn send_last(&self, input: MasterInput) {
-        // The permit that its removal gives back is one too many, which does no harm to
-        // a queue that gets nothing more.
+        // Dequeuing this input releases a permit that was never acquired. That is harmless, because
+        // nothing more is sent on this queue.
         self.queue.push(self.source, input);
     }
 }
@@ -267,7 +271,7 @@ mod tests {
     use std::{future::Future, task::Poll, time::Duration};
     use tepui_master_machine::fair_queue::QUANTUM;
 
-    /// Connection and number of inputs of a turn.
+    /// Returns the connection ID and the number of inputs of a turn.
     fn source_and_count(dequeued: Dequeued<u32>) -> (u64, usize) {
         match dequeued {
             Dequeued::Inputs { source, inputs } => (source.0, inputs.len()),

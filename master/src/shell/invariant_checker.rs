@@ -1,8 +1,8 @@
-//! Looks at the machine's tables while it works, so that a contradiction is known before a client
-//! suffers of it.
+//! Background invariant check of the running state machine, to detect inconsistent state before it
+//! affects a client.
 //!
-//! Tests check all tables after every step. Here it is one agent after the other, with what it runs
-//! and was offered of: never more than a thousandth of the thread's time.
+//! Tests check all invariants after every step. In production, one agent is checked at a time, with
+//! its tasks and offers, using at most 0.1 % of the thread's time.
 
 use crate::shell::machine_thread::panic_message;
 use std::{
@@ -11,14 +11,14 @@ use std::{
 };
 use tepui_master_machine::{Machine, model::AgentId};
 
-/// The shortest time between two looks.
+/// Minimum interval between two checks.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// So many times as long as a look took it is waited for the next one.
+/// The interval until the next check is at least this multiple of the last check's duration.
 const IDLE_TO_CHECK_RATIO: u32 = 1_000;
-/// After a contradiction: who reads the log has understood.
+/// Minimum interval after a violation, so that the error does not flood the log.
 const INTERVAL_AFTER_VIOLATION: Duration = Duration::from_secs(60);
 
-/// Whose turn is next, and when.
+/// Checks the invariants of the agents round robin, at a limited rate.
 #[derive(Debug)]
 pub(crate) struct InvariantChecker {
     last_agent: Option<AgentId>,
@@ -33,7 +33,8 @@ impl InvariantChecker {
         }
     }
 
-    /// Checks the next agent, if it is time. False when something is wrong, which is logged.
+    /// Checks the next agent if a check is due. Logs an error and returns `false` if an invariant
+    /// is violated.
     pub(crate) fn check_next_agent(&mut self, machine: &Machine) -> bool {
         let started_at = Instant::now();
         if started_at < self.next_check_at {
@@ -76,7 +77,7 @@ mod tests {
     };
     use tepui_state::ClusterState;
 
-    /// Two agents with 2 cpus each; tasks on `b` use 3.
+    /// Returns a state machine with two agents of 2 CPUs each, where a task on agent `b` uses 3.
     fn machine_with_overcommitted_agent() -> Machine {
         let cpus = |count| {
             let parsed = Resources::parse(&format!("cpus:{count}"), "*");

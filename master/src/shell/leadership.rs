@@ -1,47 +1,49 @@
-//! Who leads, as this master knows it: what followers tell clients, agents and ZooKeeper.
+//! This master's knowledge of the current leader, which followers pass on to clients, agents and
+//! ZooKeeper.
 //!
-//! One [`Board`] is written by the replica and by the peers' links; everybody else holds a
-//! `watch::Receiver` of [`Leadership`].
+//! The replica and the peer links write to one [`LeadershipPublisher`]. All other components hold a
+//! `watch::Receiver` of [`LeadershipStatus`].
 
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Who leads, as this master knows it.
+/// The current leader and members, as far as this master knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LeadershipStatus {
-    /// The newest Raft term seen.
+    /// The highest Raft term seen.
     pub(crate) term: u64,
-    /// This master leads (its machine may not be born yet).
+    /// Whether this master is the leader. Its state machine may not have been recovered yet.
     pub(crate) is_leader: bool,
-    /// Client address (host:port of the 5050 port) of the leader, when known; also when `here`.
+    /// Client address of the leader (`host:port` of the API, 5050 by default), if known. Also set
+    /// if this master is the leader.
     pub(crate) leader: Option<String>,
-    /// Client addresses of every member, this one included, in order of member id.
+    /// Client addresses of all members, including this one, ordered by member ID.
     pub(crate) masters: Vec<String>,
 }
 
 impl LeadershipStatus {
-    /// The leader, when it is another master.
+    /// Returns the leader's address if the leader is another master.
     pub(crate) fn remote_leader(&self) -> Option<&str> {
         self.leader.as_deref().filter(|_| !self.is_leader)
     }
 }
 
-/// Where it is written.
+/// The sending half of the [`LeadershipStatus`] watch channel.
 #[derive(Debug, Clone)]
 pub(crate) struct LeadershipPublisher(Arc<watch::Sender<LeadershipStatus>>);
 
 impl LeadershipPublisher {
-    /// Nobody leads yet.
+    /// Creates a publisher with no known leader.
     pub(crate) fn new() -> LeadershipPublisher {
         LeadershipPublisher(Arc::new(watch::Sender::new(LeadershipStatus::default())))
     }
 
-    /// For a reader.
+    /// Returns a receiver of status changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<LeadershipStatus> {
         self.0.subscribe()
     }
 
-    /// Changes it; readers wake only when something did change.
+    /// Modifies the status, and notifies subscribers only if it changed.
     pub(crate) fn update(&self, change: impl FnOnce(&mut LeadershipStatus)) {
         self.0.send_if_modified(|current| {
             let before = current.clone();

@@ -1,9 +1,9 @@
-//! The machine's own thread: inputs in, log entries and messages out.
+//! The state machine thread: consumes inputs, and produces log entries and messages.
 //!
-//! What is done when is decided by [`Reign`], as in the simulator. Here are the thread's clock, what
-//! it waits for, and a net below each step: of a panic only the connection that caused it hears,
-//! and its principal, who is held off for a while. A master that does not lead has no machine: its
-//! thread waits.
+//! [`LeaderTerm`] decides what happens when, as it does in the simulator. This module adds the
+//! clock, the blocking waits and panic isolation. A panic in a step affects only the connection
+//! that caused it, and its principal, which is blocked temporarily. A follower has no state
+//! machine, so its thread is idle.
 
 use crate::shell::{
     dispatcher::Dispatcher,
@@ -46,82 +46,81 @@ use tepui_server::{
 use tepui_state::ClusterState;
 use tokio::sync::watch;
 
-/// What the replica tells the machine's thread.
+/// An event from the Raft replica to the state machine thread.
 #[derive(Debug)]
 pub(crate) enum ReplicaEvent {
-    /// This master leads, and everything up to now is in the committed state.
+    /// This master became the leader, and the committed state includes all earlier entries.
     Elected { term: u64 },
-    /// It does not lead this term any more.
+    /// This master lost the leadership of this term.
     Deposed { term: u64 },
-    /// The entry with this sequence number of this term is committed.
+    /// The entry with this term and sequence number is committed.
     Committed { term: u64, sequence: u64 },
-    /// A confirmation of leadership came back.
+    /// A quorum confirmed the leadership for this read-index round.
     LeadershipConfirmed { term: u64, round: ReadIndexRound },
-    /// The committed state that was asked for.
+    /// The committed state, in response to [`ReplicaHandle::request_committed_state`].
     CommittedState { term: u64, state: Box<ClusterState> },
 }
 
-/// Declined offers are counted no more often: every framework is looked at.
+/// Minimum interval between two counts of offer filters, since each count scans all frameworks.
 const FILTER_COUNT_INTERVAL: Duration = Duration::from_secs(1);
-/// Ticks that may panic one after the other.
+/// Number of consecutive tick panics at which the process aborts.
 const MAX_CONSECUTIVE_TICK_PANICS: u32 = 3;
-/// Inputs that caused a panic and are kept: one that comes again and again must not fill
-/// the disk.
+/// Maximum number of panic dump files, so that a recurring panic cannot fill the disk.
 const MAX_PANIC_DUMPS: usize = 100;
-/// How long the principal of a connection that caused a panic is refused.
+/// How long a principal is blocked after one of its connections caused a panic.
 const PANIC_BLOCK_DURATION: Duration = Duration::from_secs(30);
 
-/// What others may know of the thread.
+/// State that the state machine thread shares with other threads.
 #[derive(Debug, Default)]
 pub(crate) struct MachineThreadShared {
     is_leading: AtomicBool,
-    /// Signs what the machine that serves says to agents; nothing without one.
+    /// The fencing token for messages to agents. `None` while no state machine is serving.
     fence: watch::Sender<Option<link::Fence>>,
     status: Mutex<MachineStatus>,
     blocked_principals: Mutex<Vec<(Option<String>, SystemInstant)>>,
     timers: Mutex<MachineTimers>,
 }
 
-/// How long things take.
+/// Latency metrics of the state machine thread.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MachineTimers {
-    /// From the proposal of an entry until it is committed.
+    /// Time from proposing an entry to its commit.
     pub(crate) commits: Timer,
-    /// Steps that ran a cycle of allocation.
+    /// Duration of the steps that ran an allocation cycle.
     pub(crate) allocations: Timer,
-    /// How long after they were due they began.
+    /// Delay between the due time of an allocation cycle and its start.
     pub(crate) allocation_delays: Timer,
 }
 
-/// The parts of [`Shared`] that change together.
+/// The fields of [`MachineThreadShared`] that are updated together.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MachineStatus {
-    /// As SUBSCRIBED shows it, with the id of the term.
+    /// The `MasterInfo` sent in SUBSCRIBED, with the master ID of this term.
     pub(crate) master_info: wire::MasterInfo,
-    /// Seconds since the epoch at which the term began.
+    /// Start of the term, in seconds since the Unix epoch.
     pub(crate) elected_time: f64,
-    /// Of the machine, sampled after a drain.
+    /// The state machine's counters, sampled after each flush.
     pub(crate) counters: Option<MasterCounters>,
-    /// Declined offers that are remembered, by role.
+    /// Number of offer filters per role.
     pub(crate) filter_counts: Arc<BTreeMap<Role, u64>>,
-    /// Panics that were survived.
+    /// Number of panics caught.
     pub(crate) panics: u64,
-    /// Looks at the machine's tables that found a contradiction.
+    /// Number of background invariant checks that failed.
     pub(crate) invariant_violations: u64,
 }
 
 impl MachineThreadShared {
-    /// Changes when a machine begins to serve and when it ends: its fence.
+    /// Subscribes to the fencing token, which changes when a state machine starts or stops serving.
     pub(crate) fn subscribe_fence(&self) -> watch::Receiver<Option<link::Fence>> {
         self.fence.subscribe()
     }
 
-    /// Whether this master leads and serves.
+    /// Returns whether this master is the leader and serves requests.
     pub(crate) fn is_leading(&self) -> bool {
         self.is_leading.load(Ordering::Acquire)
     }
 
-    /// A copy of the status.
+    /// Returns a copy of the status.
     pub(crate) fn status(&self) -> MachineStatus {
         self.status
             .lock()
@@ -129,12 +128,12 @@ impl MachineThreadShared {
             .clone()
     }
 
-    /// A copy of the timers.
+    /// Returns a copy of the timers.
     pub(crate) fn timers(&self) -> MachineTimers {
         self.lock_timers().clone()
     }
 
-    /// Locked for one sample or one copy.
+    /// The lock is held only to record one sample or to make one copy.
     fn lock_timers(&self) -> MutexGuard<'_, MachineTimers> {
         self.timers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -143,8 +142,8 @@ impl MachineThreadShared {
         change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Whether this principal is refused because it caused a panic a short while ago.
-    /// Without principals nobody can be told apart, and nobody is refused.
+    /// Returns whether the principal is blocked because it recently caused a panic. Unauthenticated
+    /// clients cannot be told apart, so they are never blocked.
     pub(crate) fn is_principal_blocked(&self, principal: Option<&str>) -> bool {
         let Some(principal) = principal else {
             return false;
@@ -160,26 +159,26 @@ impl MachineThreadShared {
     }
 }
 
-/// Everything that the thread needs to begin.
+/// Dependencies of the state machine thread.
 pub(crate) struct MachineThreadDeps {
     pub(crate) config: MachineConfig,
-    /// Who may do what, for the machines that are born later.
+    /// The reloadable ACLs. Each new state machine starts with the current version.
     pub(crate) authorizer: Reloadable<Authorizer>,
     pub(crate) input_queue: Arc<InputQueue<ReplicaEvent>>,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) view: ViewHandle,
     pub(crate) replica: ReplicaHandle,
     pub(crate) shared: Arc<MachineThreadShared>,
-    /// Where inputs that caused a panic are written.
+    /// Directory for dumps of inputs that caused a panic.
     pub(crate) panic_dump_dir: PathBuf,
 }
 
-/// Seconds since the epoch.
+/// Returns the wall-clock time in seconds since the Unix epoch.
 pub(crate) fn wall_now() -> WallTime {
     WallTime(system::now())
 }
 
-/// The clock of the machine: nanoseconds since the thread began.
+/// The state machine's monotonic clock: nanoseconds since the thread started.
 #[derive(Debug, Clone, Copy)]
 struct MonotonicClock {
     started_at: SystemInstant,
@@ -195,7 +194,7 @@ impl MonotonicClock {
     }
 }
 
-/// The thread's main function; returns when told to stop.
+/// Runs the state machine thread until it receives [`ControlMessage::Stop`].
 pub(crate) fn run(deps: MachineThreadDeps) {
     let clock = MonotonicClock {
         started_at: SystemInstant::now(),
@@ -220,7 +219,7 @@ pub(crate) fn run(deps: MachineThreadDeps) {
 }
 
 impl MachineThreadDeps {
-    /// What a machine is born with now.
+    /// Returns the configuration for a new state machine, with the current ACLs.
     fn current_config(&self) -> MachineConfig {
         MachineConfig {
             authorizer: self.authorizer.current(),
@@ -232,16 +231,16 @@ impl MachineThreadDeps {
 struct MachineThread {
     deps: MachineThreadDeps,
     clock: MonotonicClock,
-    /// Ticks that panicked, one after the other.
     consecutive_tick_panics: u32,
-    /// When declined offers may be counted again, and whether that is due then.
+    /// The earliest time at which offer filters may be counted again, and whether a count is
+    /// pending.
     filter_count_schedule: (Instant, bool),
     invariant_checker: InvariantChecker,
 }
 
 impl MachineThread {
-    /// Without a machine: waits for an election and drops what clients send, whose
-    /// connections were closed when the leadership ended. True to stop.
+    /// Waits for an election, and meanwhile rejects client inputs, whose connections were closed
+    /// when leadership ended. Returns `true` if the thread must stop.
     fn run_follower_iteration(&mut self, slot: &mut Option<LeaderTerm>) -> bool {
         match self.deps.input_queue.take(None) {
             Dequeued::ControlMessage(ControlMessage::Stop) => return true,
@@ -258,13 +257,14 @@ impl MachineThread {
         false
     }
 
-    /// With a machine: one wait, one entry. True to stop.
+    /// Waits for inputs, steps the state machine and flushes at most one log entry. Returns `true`
+    /// if the thread must stop.
     fn run_leader_iteration(&mut self, slot: &mut Option<LeaderTerm>) -> bool {
         let Some(leader_term) = slot else {
             return false;
         };
         let paused = leader_term.is_paused();
-        // They are counted with the next entry.
+        // If a flush is being delayed, the filters are counted after it and need no deadline.
         let should_count_filters =
             self.filter_count_schedule.1 && !leader_term.can_delay_flush(self.clock.now());
         let count_filters_at = should_count_filters.then_some(self.filter_count_schedule.0);
@@ -325,7 +325,7 @@ impl MachineThread {
             self.consecutive_tick_panics + 1
         };
         if self.consecutive_tick_panics >= MAX_CONSECUTIVE_TICK_PANICS {
-            // Nobody is to blame, and a machine born again fails again.
+            // No connection caused this panic, and a recovered state machine would hit it again.
             let failed = self.consecutive_tick_panics;
             tracing::error!(
                 failed,
@@ -335,18 +335,18 @@ impl MachineThread {
         }
     }
 
-    /// True when the leadership ended.
+    /// Handles an event from the replica. Returns `true` if the current leader term ended.
     fn handle_replica_event(&mut self, slot: &mut Option<LeaderTerm>, event: ReplicaEvent) -> bool {
         let is_current_term = |term| slot.as_ref().is_some_and(|it| it.term() == term);
         match event {
             ReplicaEvent::Elected { term } => {
-                // A leadership that follows on another without a word in between.
+                // A new term may start without a `Deposed` event for the previous one.
                 self.end_term(slot);
                 *slot = Some(self.begin_term(term));
                 return true;
             }
             ReplicaEvent::Deposed { term } => {
-                // One that comes late says nothing about the next leadership.
+                // A late event for an earlier term must not end the current one.
                 let ended = is_current_term(term);
                 if ended {
                     self.end_term(slot);
@@ -371,7 +371,7 @@ impl MachineThread {
             }
             ReplicaEvent::CommittedState { state, .. } => {
                 if let Some(leader_term) = slot {
-                    // Watches are begun again by their clients.
+                    // The recovered state machine has no watches; their clients watch again.
                     self.deps.dispatcher.close_watches();
                     let config = self.deps.current_config();
                     leader_term.recover_from_panic(*state, self.clock.now(), wall_now(), config);
@@ -388,7 +388,7 @@ impl MachineThread {
         let (now, wall) = (self.clock.now(), wall_now());
         let term_start = TermStart {
             term,
-            // Copied here: the raft thread has peers to answer.
+            // Cloned on this thread, so that the Raft thread stays responsive to its peers.
             state: *self.deps.replica.committed_state(),
             master_id: uuid::Uuid::new_v4().to_string(),
             seed: rand::random(),
@@ -423,14 +423,14 @@ impl MachineThread {
         }
         self.filter_count_schedule.1 = false;
         self.deps.shared.is_leading.store(false, Ordering::Release);
-        // Before the streams close: who finds its own closed sees why.
+        // Clear the fence first, so that a task that finds its stream closed can tell why.
         self.deps.shared.fence.send_replace(None);
         self.deps.view.send(ViewMessage::LeadershipLost);
         self.deps.dispatcher.close_all();
     }
 
-    /// Steps through inputs of one connection. False when one of them panicked: the machine is over
-    /// then.
+    /// Steps the state machine through the inputs of one connection. Returns `false` if a step
+    /// panicked, after which the state machine must be recovered.
     fn step_all(
         &self,
         leader_term: &mut LeaderTerm,
@@ -440,7 +440,7 @@ impl MachineThread {
         let mut inputs = inputs.into_iter();
         while let Some(input) = inputs.next() {
             let (now, wall) = (self.clock.now(), wall_now());
-            // Kept for the case of a panic; inputs share their payloads.
+            // Cloned for the panic handler. This is cheap, because clones share their payloads.
             let input_copy = input.clone();
             let allocation_runs = leader_term
                 .machine()
@@ -449,7 +449,7 @@ impl MachineThread {
             let result = catch_unwind(AssertUnwindSafe(|| leader_term.step(now, wall, input)));
             if let Err(panic) = result {
                 self.handle_step_panic(leader_term, source, &input_copy, panic.as_ref());
-                // Those behind it in the same turn are of the connection to blame.
+                // The remaining inputs of this turn come from the offending connection.
                 for input in inputs {
                     self.reject_input(source, &input);
                 }
@@ -472,7 +472,8 @@ impl MachineThread {
         true
     }
 
-    /// After a panic: ends what hangs on its connection, and holds its principal off.
+    /// Handles a panic in a step: dumps the input, closes its connection, fails the connection's
+    /// requests and blocks its principal.
     fn handle_step_panic(
         &self,
         leader_term: &mut LeaderTerm,
@@ -500,7 +501,7 @@ impl MachineThread {
         self.deps.shared.with_status(|status| status.panics += 1);
     }
 
-    /// Ends what hangs on an input that will not be stepped.
+    /// Rejects an input without processing it: closes its connection and fails its pending request.
     fn reject_input(&self, source: ConnectionId, input: &MasterInput) {
         let dispatcher = &self.deps.dispatcher;
         dispatcher.close(source);
@@ -538,7 +539,7 @@ impl MachineThread {
         }
     }
 
-    /// Does what a leadership wants done, in its order.
+    /// Executes the actions of a flush, in the order that [`FlushActions`] requires.
     fn execute_flush_actions(&self, leader_term: &mut LeaderTerm, flush: FlushActions) {
         for update in flush.view_updates {
             if let ViewUpdate::Entry { proposed_at, .. } = &update {
@@ -553,7 +554,7 @@ impl MachineThread {
             reason,
         } in flush.denied
         {
-            // Where its framework came from is noted with its subscription.
+            // The framework's address is in the audit record of its subscription.
             let client = ClientIdentity {
                 principal,
                 address: None,
@@ -578,7 +579,8 @@ impl MachineThread {
 
     fn deliver(&self, leader_term: &mut LeaderTerm, messages: Vec<OutboxMessage>) {
         for slow in self.deps.dispatcher.deliver(messages) {
-            // Its connection may hang in a write for a while: the machine is told now.
+            // The connection may be blocked in a write for some time, so notify the state machine
+            // now.
             let (connection, input) = match slow {
                 Destination::Scheduler(connection) => (
                     connection,
@@ -611,7 +613,7 @@ impl MachineThread {
             true => (now + FILTER_COUNT_INTERVAL, false),
             false => (self.filter_count_schedule.0, true),
         };
-        // After a panic nothing is expected of them.
+        // Invariants are not expected to hold after a panic.
         let invariants_hold = leader_term.has_panicked()
             || self
                 .invariant_checker

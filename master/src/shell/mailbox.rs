@@ -1,8 +1,7 @@
-//! A bounded queue between the machine's thread and the task that writes a stream.
+//! A bounded channel from the state machine thread to the task that writes a stream.
 //!
-//! A master has one for each agent, and nearly all of them are empty nearly always: an empty one
-//! holds no memory beyond itself, where the channels of the runtime keep room for dozens of
-//! messages from the start.
+//! A master has one per agent, and almost all are empty almost all the time. An empty mailbox holds
+//! no buffer, whereas a tokio channel preallocates space for dozens of messages.
 
 use std::{
     collections::VecDeque,
@@ -11,12 +10,12 @@ use std::{
     task::{Poll, Waker},
 };
 
-/// Why a message was not taken.
+/// The reason why a message could not be queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MailboxSendError {
-    /// As many wait as may.
+    /// The mailbox is at capacity.
     Full,
-    /// Nobody reads any more.
+    /// The receiver was dropped.
     Closed,
 }
 
@@ -24,7 +23,7 @@ pub(crate) enum MailboxSendError {
 struct MailboxState<T> {
     messages: VecDeque<T>,
     receiver_waker: Option<Waker>,
-    /// One of the ends is gone.
+    /// Whether the sender or the receiver was dropped.
     closed: bool,
 }
 
@@ -35,13 +34,13 @@ struct Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Whole messages only are in the queue, so a panic elsewhere leaves it intact.
+    /// Ignores poisoning: a panic cannot leave a partial message in the queue.
     fn lock(&self) -> MutexGuard<'_, MailboxState<T>> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A mailbox for `capacity` messages: the ends to write and to read.
+/// Creates a mailbox for up to `capacity` messages and returns both halves.
 pub(crate) fn mailbox<T>(capacity: usize) -> (MailboxSender<T>, MailboxReceiver<T>) {
     let inner = Mutex::new(MailboxState {
         messages: VecDeque::new(),
@@ -52,15 +51,15 @@ pub(crate) fn mailbox<T>(capacity: usize) -> (MailboxSender<T>, MailboxReceiver<
     (MailboxSender(shared.clone()), MailboxReceiver(shared))
 }
 
-/// The writing end. Messages that wait when it is dropped can still be read.
+/// The sending half. Queued messages can still be received after it is dropped.
 #[derive(Debug)]
 pub(crate) struct MailboxSender<T>(Arc<Mailbox<T>>);
 
 impl<T> MailboxSender<T> {
-    /// Queues a message without waiting.
+    /// Queues a message without blocking.
     ///
     /// # Errors
-    /// There is no room, or nobody reads.
+    /// Fails if the mailbox is full or the receiver was dropped.
     pub(crate) fn try_send(&self, message: T) -> Result<(), MailboxSendError> {
         let mut inner = self.0.lock();
         if inner.closed {
@@ -78,7 +77,7 @@ impl<T> MailboxSender<T> {
         Ok(())
     }
 
-    /// Messages that wait.
+    /// Returns the number of queued messages.
     pub(crate) fn len(&self) -> usize {
         self.0.lock().messages.len()
     }
@@ -96,13 +95,13 @@ impl<T> Drop for MailboxSender<T> {
     }
 }
 
-/// The reading end.
+/// The receiving half.
 #[derive(Debug)]
 pub(crate) struct MailboxReceiver<T>(Arc<Mailbox<T>>);
 
 impl<T> MailboxReceiver<T> {
-    /// The next message, in order; `None` when there will be no more. Nothing is lost when the
-    /// future is dropped.
+    /// Receives the next message, or `None` once the sender is dropped and the queue is empty.
+    /// Cancel safe.
     pub(crate) async fn recv(&mut self) -> Option<T> {
         poll_fn(|context| {
             let mut inner = self.0.lock();
@@ -121,7 +120,7 @@ impl<T> MailboxReceiver<T> {
         .await
     }
 
-    /// Messages that wait.
+    /// Returns the number of queued messages.
     pub(crate) fn len(&self) -> usize {
         self.0.lock().messages.len()
     }

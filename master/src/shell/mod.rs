@@ -1,4 +1,5 @@
-//! The master's shell: threads, sockets, clocks and disks around the pure machine.
+//! The master's I/O shell: the threads, sockets, clocks and disk access around the pure state
+//! machine.
 
 mod agent_frames;
 pub(crate) mod agent_links;

@@ -1,5 +1,5 @@
-//! Events for operators who subscribe: made from committed operations and view changes,
-//! once for all of them, and encoded once for each content type.
+//! Events for operator API subscribers. They are derived from committed operations and view changes
+//! once for all subscribers, and encoded once per content type.
 
 use crate::{
     render::{agents, frameworks, tasks, v1},
@@ -29,15 +29,16 @@ use tepui_server::proto::{media::ContentType, recordio};
 use tepui_state::TaskRecord;
 use tokio::sync::mpsc;
 
-/// Whose an event is: who may not see that does not hear of it.
+/// The object that an event is about. A subscriber receives the event only if it is authorized to
+/// view that object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 enum EventScope {
-    /// The cluster's.
+    /// A cluster-wide event, visible to all subscribers.
     #[default]
     Cluster,
-    /// A framework's, whose tasks run as this user.
+    /// An event about a framework, with the framework's user.
     Framework(String),
-    /// A task's, of such a framework.
+    /// An event about a task, with the user of its framework and its own user, if it sets one.
     Task {
         framework: String,
         task: Option<String>,
@@ -60,7 +61,7 @@ impl EventScope {
     }
 }
 
-/// An event with its encodings.
+/// An event with its lazily cached JSON and protobuf encodings.
 #[derive(Debug)]
 pub(crate) struct EncodedEvent {
     pub(crate) event: Event,
@@ -70,7 +71,7 @@ pub(crate) struct EncodedEvent {
 }
 
 impl EncodedEvent {
-    /// For everybody.
+    /// Creates an event that is visible to all subscribers.
     pub(crate) fn new(event: Event) -> EncodedEvent {
         EncodedEvent::with_scope(EventScope::Cluster, event)
     }
@@ -84,7 +85,7 @@ impl EncodedEvent {
         }
     }
 
-    /// What somebody may see of it.
+    /// Returns the event as the subscriber may see it, or `None` if the ACLs hide it entirely.
     pub(crate) fn filter_for(
         self: Arc<EncodedEvent>,
         approver: &Approver,
@@ -112,7 +113,7 @@ impl EncodedEvent {
         }
     }
 
-    /// As one record.
+    /// Returns the event encoded as one RecordIO record.
     pub(crate) fn to_recordio(&self, content_type: ContentType) -> Bytes {
         match content_type {
             ContentType::Json => self
@@ -127,23 +128,23 @@ impl EncodedEvent {
     }
 }
 
-/// What a subscriber gets.
+/// An item sent to a subscriber.
 #[derive(Debug)]
 pub(crate) enum SubscriptionItem {
-    /// The state at the beginning.
+    /// The state at the start of the subscription.
     Snapshot(Arc<View>),
-    /// What happened later.
+    /// An event after the snapshot.
     Event(Arc<EncodedEvent>),
 }
 
-/// The end of a subscriber's queue at the view thread.
+/// The sending half of a subscriber's queue, held by the view thread.
 pub(crate) type SubscriberSender = mpsc::Sender<SubscriptionItem>;
 
-/// Every subscriber, and what they have been told of.
+/// The operator API subscribers, and the agents and frameworks that they already know about.
 #[derive(Debug)]
 pub(crate) struct OperatorEventFeed {
     subscribers: Vec<SubscriberSender>,
-    /// Subscribers at a time; the oldest goes when there is one more.
+    /// Maximum number of subscribers. Beyond it, the oldest is disconnected.
     max_subscribers: usize,
     known_agents: BTreeSet<AgentId>,
     known_frameworks: BTreeSet<FrameworkId>,
@@ -159,11 +160,12 @@ impl OperatorEventFeed {
         }
     }
 
-    /// Adds a subscriber, who begins with `view`.
+    /// Adds a subscriber and sends it `view` as its initial snapshot.
     pub(crate) fn subscribe(&mut self, subscriber: SubscriberSender, view: &Arc<View>) {
         self.subscribers.retain(|it| !it.is_closed());
         if self.subscribers.is_empty() {
-            // Nobody was told anything: what is known begins with this view.
+            // Known agents and frameworks are not tracked without subscribers, so reset them from
+            // this view.
             self.known_agents = view
                 .registered_agents()
                 .map(|(id, ..)| id.clone())
@@ -185,17 +187,18 @@ impl OperatorEventFeed {
         }
     }
 
-    /// Nobody subscribes.
+    /// Returns whether there are no subscribers.
     pub(crate) fn is_empty(&self) -> bool {
         self.subscribers.is_empty()
     }
 
-    /// Everybody has to subscribe again.
+    /// Disconnects all subscribers.
     pub(crate) fn clear(&mut self) {
         self.subscribers.clear();
     }
 
-    /// Tells everybody what an entry and the changes with it brought; `view` has them.
+    /// Sends all subscribers the events for an entry's operations and view changes, which must
+    /// already be applied to `view`.
     pub(crate) fn publish(
         &mut self,
         view: &View,
@@ -207,7 +210,7 @@ impl OperatorEventFeed {
         }
         for event in self.derive_events(view, operations, changes) {
             let encoded = Arc::new(event);
-            // One who does not read fast enough is dropped: its stream ends.
+            // A subscriber whose queue is full is dropped, which ends its stream.
             self.subscribers.retain(|subscriber| {
                 subscriber
                     .try_send(SubscriptionItem::Event(encoded.clone()))
@@ -216,7 +219,7 @@ impl OperatorEventFeed {
         }
     }
 
-    /// What operations and changes mean to operators, in order.
+    /// Converts operations and view changes to operator events, in order.
     fn derive_events(
         &mut self,
         view: &View,
@@ -224,7 +227,7 @@ impl OperatorEventFeed {
         changes: &[ViewChange],
     ) -> Vec<EncodedEvent> {
         let mut events = Vec::new();
-        // A new row and a new connection are one piece of news.
+        // A framework whose record and connection both changed gets only one event.
         let mut reported_frameworks = BTreeSet::new();
         for kind in operations.iter().filter_map(|it| it.kind.as_ref()) {
             self.collect_operation_events(view, kind, &mut reported_frameworks, &mut events);
@@ -258,7 +261,8 @@ impl OperatorEventFeed {
             Kind::PutFramework(put) => {
                 if let Some(record) = &put.framework {
                     let id = FrameworkId::from(record.framework_id.as_str());
-                    // A new one is told of when it is connected, as the log says first.
+                    // A new framework is reported by the view change that marks it connected, which
+                    // follows this operation.
                     if self.known_frameworks.contains(&id) && reported_frameworks.insert(id.clone())
                     {
                         events.extend(framework_added_or_updated(view, &id, false));
@@ -267,10 +271,10 @@ impl OperatorEventFeed {
             }
             Kind::RemoveFramework(removed) => {
                 let id = FrameworkId::from(removed.framework_id.as_str());
-                // Its tasks ended with it, by no operation of their own.
+                // Removing a framework ends its tasks without an operation per task.
                 let reason = Some(wire::task_status::Reason::FrameworkRemoved as i32);
                 for task in view.state().completed_tasks(&id) {
-                    // Others have ended before, by operations of their own.
+                    // Skip tasks that ended earlier: their own operations were already reported.
                     let ended_by_removal = |it: &tepui_state::TaskStatusView<'_>| {
                         it.reason == reason && it.timestamp == removed.wall_time
                     };
@@ -353,7 +357,7 @@ impl OperatorEventFeed {
     }
 }
 
-/// An event of a type, without content.
+/// Returns an event of the given type with no payload.
 pub(crate) fn empty_event(kind: event::Type) -> Event {
     Event {
         r#type: Some(kind as i32),
@@ -413,7 +417,8 @@ mod tests {
     use super::*;
     use tepui_state::ClusterState;
 
-    /// Applies operations and changes as the view thread does; the types of the events.
+    /// Applies operations and changes as the view thread does, and returns the types of the
+    /// resulting events.
     fn apply(
         feed: &mut OperatorEventFeed,
         view: &mut View,
@@ -504,7 +509,7 @@ mod tests {
             [FrameworkUpdated]
         );
         assert_eq!(apply(vec![put_framework()], &[]), [FrameworkUpdated]);
-        // The task that ran is told of, the one that had ended is not.
+        // The running task gets an update; the one that had already finished does not.
         let remove = Kind::RemoveFramework(log::RemoveFramework {
             framework_id: "F".into(),
             wall_time: 1.0,

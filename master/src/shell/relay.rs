@@ -1,5 +1,5 @@
-//! Readers of what agents have: their requests go out over the agent's link, the answers come back over
-//! connections of their own, as fast as they are read.
+//! Relays HTTP reads to agents. A request goes out over the agent link. The agent streams the
+//! response back on a separate connection, with backpressure from the client.
 
 use crate::shell::dispatcher::Dispatcher;
 use axum::body::Body;
@@ -29,23 +29,23 @@ use tokio::{
 };
 use tonic::{Status, Streaming};
 
-/// Answers on their way at the same time.
+/// Maximum number of relayed requests in flight.
 const MAX_CONCURRENT_REQUESTS: usize = 256;
-/// The head of an answer arrives within this time: readers may ask to wait for news for half of it.
+/// Timeout for the head of a response. Clients may long-poll for up to half of it.
 const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The first part of an answer follows its connection at once.
+/// Timeout for the first part of a response, which the agent sends right after connecting.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Whole entries only are in the maps.
+    // Ignores poisoning: a panic cannot leave a partial entry in the maps.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Requests under way.
+/// Tracks agent links and the requests relayed over them.
 #[derive(Debug)]
 pub(crate) struct AgentRelay {
     links: Mutex<HashMap<AgentId, ConnectionId>>,
-    /// By token.
+    /// Requests that wait for a response, by token.
     pending: Mutex<HashMap<String, oneshot::Sender<RelayedResponse>>>,
     permits: Arc<Semaphore>,
 }
@@ -61,12 +61,12 @@ impl Default for AgentRelay {
 }
 
 impl AgentRelay {
-    /// An agent has registered on this link.
+    /// Records the link on which an agent has registered.
     pub(crate) fn on_agent_connected(&self, agent: &AgentId, connection: ConnectionId) {
         lock(&self.links).insert(agent.clone(), connection);
     }
 
-    /// The link has ended; the agent may have another one by now.
+    /// Removes a closed link, unless the agent has already reconnected on another one.
     pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, connection: ConnectionId) {
         let mut links = lock(&self.links);
         if links.get(agent) == Some(&connection) {
@@ -74,10 +74,12 @@ impl AgentRelay {
         }
     }
 
-    /// Asks an agent; `fetch` needs no token.
+    /// Sends a request to an agent and waits for the head of the response. The token in `fetch` is
+    /// filled in here.
     ///
     /// # Errors
-    /// 404 for one that is not connected; 503 when too many are asked, 504 when it does not answer.
+    /// Returns 404 if the agent is not connected, 503 if too many requests are in flight, and 504
+    /// on timeout.
     pub(crate) async fn request(
         &self,
         dispatcher: &Dispatcher,
@@ -105,7 +107,7 @@ impl AgentRelay {
             fence: None,
             kind: Some(master_message::Kind::Fetch(Fetch { token, ..fetch })),
         };
-        // Nothing is decided by it: it waits for no commit.
+        // The request changes no state, so it is sent without waiting for a commit.
         dispatcher.deliver(vec![OutboxMessage {
             to: Destination::Agent(connection),
             message: MessageBody::ToAgent(Box::new(message)),
@@ -123,10 +125,10 @@ impl AgentRelay {
         }
     }
 
-    /// Gives an answer to who has asked.
+    /// Passes an agent's response to the request with the same token.
     ///
     /// # Errors
-    /// Nobody waits for it.
+    /// Returns `NOT_FOUND` if no such request is pending.
     pub(crate) fn deliver_response(&self, response: RelayedResponse) -> Result<(), Status> {
         let sender = lock(&self.pending).remove(&response.head.token);
         let delivered = sender.and_then(|it| it.send(response).ok());
@@ -134,7 +136,7 @@ impl AgentRelay {
     }
 }
 
-/// Nobody waits any more.
+/// Removes a pending request when it completes or is canceled.
 struct PendingRequestGuard<'a>(&'a AgentRelay, String);
 
 impl Drop for PendingRequestGuard<'_> {
@@ -143,22 +145,23 @@ impl Drop for PendingRequestGuard<'_> {
     }
 }
 
-/// An answer that has begun.
+/// An agent's response whose head has been received.
 #[derive(Debug)]
 pub(crate) struct RelayedResponse {
     pub(crate) head: AnswerHead,
     parts: Streaming<AnswerPart>,
-    /// Told at the end; dropped when it is read no further.
+    /// Signaled when the body has been read completely; dropped if the client stops early.
     done: oneshot::Sender<()>,
-    /// Among those that are under way.
+    /// Counts this response against [`MAX_CONCURRENT_REQUESTS`].
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl RelayedResponse {
-    /// Reads the head; what is returned beside it says when the whole was read.
+    /// Reads the head of a response. The returned receiver completes once the whole body has been
+    /// read.
     ///
     /// # Errors
-    /// Something else came first, or nothing.
+    /// Fails if the first part is not a head or does not arrive in time.
     pub(crate) async fn read_head(
         mut parts: Streaming<AnswerPart>,
     ) -> Result<(RelayedResponse, oneshot::Receiver<()>), Status> {
@@ -181,7 +184,7 @@ impl RelayedResponse {
         Ok((response, done_receiver))
     }
 
-    /// What follows the head.
+    /// Returns the response body as a stream.
     pub(crate) fn into_body(self) -> Body {
         Body::from_stream(self.into_parts())
     }
@@ -192,12 +195,12 @@ impl RelayedResponse {
             loop {
                 let data = match response.parts.next().await {
                     Some(Ok(part)) => part.kind,
-                    // A body that breaks off must not look as if it had ended.
+                    // Propagate the error, so that a truncated body does not look complete.
                     Some(Err(status)) => {
                         return Some((Err(io::Error::other(status.message().to_owned())), None));
                     }
                     None => {
-                        // The agent may have gone at the same time.
+                        // The agent may have disconnected in the meantime.
                         let _ = response.done.send(());
                         return None;
                     }

@@ -1,7 +1,8 @@
-//! The replica of this master: bytes in and out of the log, and the committed state.
+//! Connects the master to its Raft replica: proposes entries and maintains the committed state.
 //!
-//! `Committed` lives here, moved only by committed entries and never rolled back. A machine
-//! is born from a clone of it; its dirty rows are written behind the log.
+//! [`CommittedState`] lives here. Only committed entries advance it, and it is never rolled back.
+//! Each leader term recovers its state machine from a clone of it. Its dirty records are written to
+//! disk asynchronously, after the log.
 
 use crate::{
     config::MasterSettings,
@@ -34,11 +35,11 @@ use tepui_replication::{
 use tepui_server::proto::tepui::raft::v1::Member;
 use tepui_state::{ClusterState, EncodedEntry};
 
-/// Bytes of disk without which a master does not begin: what opening a store writes, and a little.
+/// Minimum free disk space for starting: what opening a store writes, plus a margin.
 const MIN_FREE_DISK_BYTES: u64 = 2 << 20;
 
-/// The committed state, shared by the raft thread, which moves it, and the machine's thread,
-/// which clones it at a birth. Locked for one entry or one clone at a time.
+/// The committed state. The Raft thread applies entries to it, and the state machine thread clones
+/// it to recover a state machine. The lock is held for one entry or one clone at a time.
 #[derive(Debug, Clone)]
 struct SharedCommittedState(Arc<Mutex<CommittedState>>);
 
@@ -51,22 +52,23 @@ impl SharedCommittedState {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A copy for a machine or a view, which write no rows.
+    /// Returns a clone for a state machine or a view, neither of which persists records.
     fn clone_state(&self) -> Box<ClusterState> {
         Box::new(self.lock().state.clone())
     }
 }
 
-/// A large state takes its time, which the raft thread and the machine's have not.
+/// Drops a value on a new thread. Freeing a large state would stall the Raft or state machine
+/// thread.
 fn drop_in_background<T: Send + 'static>(old: Option<T>) {
     if let Some(old) = old {
         let thread = std::thread::Builder::new().name("drop".into());
-        // Without a thread it is dropped here and now.
+        // If the thread cannot be spawned, the value is dropped here.
         let _ = thread.spawn(move || drop(old));
     }
 }
 
-/// The machine's end of the replica.
+/// The state machine thread's handle to the replica.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplicaHandle {
     handle: RaftHandle,
@@ -75,12 +77,13 @@ pub(crate) struct ReplicaHandle {
 }
 
 impl ReplicaHandle {
-    /// What this master has written to its log since it started.
+    /// Returns statistics on this master's log writes since it started.
     pub(crate) fn log_write_stats(&self) -> tepui_replication::LogWriteStats {
         self.handle.log_write_stats()
     }
 
-    /// Elections that began here, and leaderships that ended here, by cause.
+    /// Returns how many elections this master started and how many of its leader terms ended, by
+    /// cause.
     pub(crate) fn election_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.handle.leader_election_counts().into_iter();
         counts.map(|(cause, count)| (cause.name(), count))
@@ -91,11 +94,11 @@ impl ReplicaHandle {
         self.committed.lock().state.cluster_version()
     }
 
-    /// The state as this master has it, leader or not.
+    /// Returns a clone of this master's committed state, on leaders and followers alike.
     pub(crate) fn committed_state(&self) -> Box<ClusterState> {
         self.committed.clone_state()
     }
-    /// Appends an entry; its fate arrives as [`ReplicaEvent`].
+    /// Proposes a log entry. The outcome arrives as a [`ReplicaEvent`].
     pub(crate) fn propose(&self, term: u64, sequence: u64, entry: Bytes) {
         match self.handle.propose(term, entry) {
             Ok(position) => assert_eq!(
@@ -104,8 +107,8 @@ impl ReplicaHandle {
                 "proposal position differs between the log and the state machine thread"
             ),
             Err(error) => {
-                // What the machine decided is not in the log: the leadership is over, and
-                // nothing of it has left.
+                // The state machine is now ahead of the log, so the term must end. No effect of
+                // this entry has been sent.
                 tracing::error!(%error, "a log proposal was rejected; giving up leadership");
                 let deposed = ReplicaEvent::Deposed { term };
                 self.input_queue
@@ -115,12 +118,13 @@ impl ReplicaHandle {
         }
     }
 
-    /// Confirms that this master still leads.
+    /// Starts a read-index round to confirm that this master is still the leader.
     pub(crate) fn confirm_leadership(&self, term: u64, round: ReadIndexRound) {
         self.handle.confirm_leadership(term, round.0);
     }
 
-    /// Asks for the committed state, with every entry up to now that is committed.
+    /// Sends the state machine thread a clone of the committed state, including all entries
+    /// committed so far.
     pub(crate) fn request_committed_state(&self, term: u64) {
         let state = self.committed.clone_state();
         let event = ReplicaEvent::CommittedState { term, state };
@@ -128,25 +132,26 @@ impl ReplicaHandle {
             .send_control(ControlMessage::Replica(event));
     }
 
-    /// The state of the machine after the newest entry that was proposed: the committed state is
-    /// to hold the same rows once it has come to that entry.
+    /// Passes on the state machine's state as of the last proposed entry. Once that entry is
+    /// applied, the committed state adopts these records, so that both share their memory.
     pub(crate) fn share_records(&self, term: u64, sequence: u64, state: Box<ClusterState>) {
         let old = self.committed.lock().share_records((term, sequence), state);
         drop_in_background(old);
     }
 }
 
-/// What the raft thread calls.
+/// Callbacks that the Raft thread invokes.
 struct MasterReplicaListener {
     committed: SharedCommittedState,
     input_queue: Arc<InputQueue<ReplicaEvent>>,
     leader_term: u64,
-    /// This master. A lone one leads before the replica's start has returned.
+    /// This master's node ID. Stored here because a single master becomes the leader before
+    /// [`Replica::start`] returns.
     node_id: NodeId,
-    /// Of the store. It is ahead of the state's after `tepui master recover`.
+    /// The store's incarnation. It is ahead of the state's after `tepui master recover`.
     incarnation: u64,
     peers: Arc<PeerContext>,
-    /// Of what happens; none where that cannot be kept.
+    /// Derives the event history from committed entries. `None` if the history could not be opened.
     event_collector: Option<EventCollector>,
 }
 
@@ -239,7 +244,8 @@ impl ReplicaListener for MasterReplicaListener {
     ) -> Result<(), BoxError> {
         let prepared = prepared.and_then(|it| it.downcast::<ClusterState>().ok());
         let state = prepared.ok_or("the snapshot was installed without a loaded state")?;
-        // What a machine of before may still share is older than these rows.
+        // This also discards any records shared by an earlier state machine, which predate the
+        // snapshot.
         let old = std::mem::replace(&mut *self.committed.lock(), CommittedState::new(*state));
         drop_in_background(Some(old));
         if let Some(event_collector) = &mut self.event_collector {
@@ -257,12 +263,13 @@ impl ReplicaListener for MasterReplicaListener {
         };
         let queued = peers.queue(to).push(item);
         if is_snapshot_notice {
-            // One that was not taken is reported by who looks after tickets: until then the peer
-            // gets nothing, so that must not be lost in a full queue.
+            // Record the notice even if it was dropped, so that the membership loop reports the
+            // failure on timeout. Raft sends the peer nothing until then, so that report must not
+            // get lost in a full queue.
             service::record_snapshot_notice_sent(peers, to);
         }
         if !queued && let Some(local_member) = peers.local_member.get() {
-            // Repeated with the end of the link.
+            // If this report is lost, it is repeated when the link ends.
             let _ = local_member.handle.report_unreachable(to);
         }
     }
@@ -300,7 +307,7 @@ impl ReplicaListener for MasterReplicaListener {
     }
 }
 
-/// Who is a member now, and who is none any more.
+/// Records history events for the masters that were added or removed.
 fn record_membership_events(
     event_collector: &mut EventCollector,
     before: &RaftMembership,
@@ -320,8 +327,8 @@ fn record_membership_events(
     }
 }
 
-/// `--peers` and `--join` mean nothing once there is state. Whoever names nobody that is in it is
-/// likely to expect another cluster.
+/// Warns if `--peers` or `--join` names a master that is not a member. Both flags are ignored once
+/// a store exists, so the operator probably expects a different cluster.
 fn warn_about_unknown_peers(
     settings: &MasterSettings,
     identity: &StoreIdentity,
@@ -352,10 +359,10 @@ fn warn_about_unknown_peers(
     }
 }
 
-/// Refuses to begin on a full disk, where the library that writes to it ends the process without
-/// a word.
+/// Fails if the disk is nearly full, because RocksDB would then abort the process without an error
+/// message.
 pub(crate) fn check_free_disk_space(work_dir: &Path) -> Result<()> {
-    // A file system that does not say is one that does not fill up.
+    // Assume that a file system without statistics does not fill up.
     let Ok(stats) = rustix::fs::statvfs(work_dir) else {
         return Ok(());
     };
@@ -371,18 +378,19 @@ pub(crate) fn check_free_disk_space(work_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Opens the store and starts the replica. Returns it with the machine's end, and the thread that writes down
-/// what happens, which ends behind it.
+/// Opens the store and starts the replica. Returns the replica, the state machine thread's handle
+/// to it, and the event history writer thread, which exits after the replica has stopped.
 ///
 /// # Errors
-/// The store is in use, damaged, or another cluster's.
+/// Fails if the store is locked, corrupted or belongs to another cluster.
 pub(crate) fn start(
     settings: &MasterSettings,
     input_queue: Arc<InputQueue<ReplicaEvent>>,
     peers: Arc<PeerContext>,
     history: &Arc<EventHistory>,
 ) -> Result<(Replica, ReplicaHandle, Option<JoinHandle<()>>)> {
-    // What is stored wins; a store without it is made nowhere but in `peers::form`.
+    // A placeholder: the stored identity takes precedence, and only `peers::bootstrap` creates
+    // stores.
     let identity = StoreIdentity::for_first_member(uuid::Uuid::new_v4(), uuid::Uuid::new_v4());
     let mut options = ReplicaOptions::new(&peers.store_dir, identity);
     options.seed = rand::random();
@@ -424,7 +432,7 @@ pub(crate) fn start(
         match history.open(&settings.work_dir, &cluster, retention, applied, is_formed) {
             Ok((event_collector, writer)) => (Some(event_collector), Some(writer)),
             Err(error) => {
-                // The cluster goes on without it.
+                // The cluster can run without the event history.
                 tracing::error!(%error, "cannot open the event history: no events are recorded");
                 (None, None)
             }
@@ -446,7 +454,7 @@ pub(crate) fn start(
         identity,
         handle: handle.clone(),
     };
-    // Set once: a master is opened once.
+    // Cannot fail: the replica is started only once.
     let _ = peers.local_member.set(local_member);
     peers.publish_leadership();
     let handle = ReplicaHandle {

@@ -1,8 +1,9 @@
-//! Which queue a call waits in: that of its subscription, whatever connection it came on.
+//! Scheduler sessions: routes each call to the input queue of its subscription, whichever
+//! connection it arrived on.
 //!
-//! So a scheduler that sends calls on many connections at once delays itself alone, and
-//! is itself what is closed when one of its calls makes the machine panic. Calls that name
-//! no open subscription share one queue: the machine will refuse them.
+//! A scheduler that sends calls on many connections at once thus delays only itself, and its own
+//! subscription is closed if one of its calls makes the state machine panic. Calls that name no
+//! open subscription share one queue, and the state machine rejects them.
 
 use crate::shell::{input_queue::InputSender, machine_thread::ReplicaEvent};
 use std::{
@@ -20,46 +21,47 @@ use tepui_master_machine::{
     },
 };
 
-/// A subscription, as those who make its calls know it.
+/// A scheduler's subscription, as seen by the handlers of its calls.
 #[derive(Debug)]
 pub(crate) struct SchedulerSession {
     pub(crate) input_sender: Arc<InputSender<ReplicaEvent>>,
-    /// Who subscribed, if anybody authenticated.
+    /// The principal that subscribed, if it was authenticated.
     principal: Option<Principal>,
-    /// Whose it is, once its framework has been told.
+    /// Set once SUBSCRIBED has been sent to the framework.
     framework_id: OnceLock<FrameworkId>,
-    /// Bytes of its framework's description.
+    /// Encoded size of the framework's `FrameworkInfo` and offer constraints.
     framework_bytes: AtomicUsize,
 }
 
-/// Bytes of a description that cost as much as one more role.
+/// For rate limiting, this many bytes of a framework's description cost as much as one role.
 const BYTES_PER_ROLE: usize = 500;
 
-/// Bytes by which a framework is described.
+/// Returns the encoded size of a framework's `FrameworkInfo` and offer constraints.
 pub(crate) fn framework_size(subscribe: &Subscribe) -> usize {
     subscribe.framework_info.payload.len() + subscribe.offer_constraints_payload.len()
 }
 
-/// What it costs to write a framework down, in roles.
+/// Returns the cost of storing a framework, in roles, for rate limiting.
 pub(crate) fn subscribe_cost(subscribe: &Subscribe) -> usize {
     let roles = subscribe.framework_info.roles.len();
     roles.max(framework_size(subscribe) / BYTES_PER_ROLE)
 }
 
 impl SchedulerSession {
-    /// Whether the call is one of its framework, by who subscribed it: while the subscription is open, the
-    /// machine would admit it.
+    /// Returns whether the call has the framework ID and principal of this subscription. If so, the
+    /// state machine admits it as long as the subscription is open.
     pub(crate) fn is_own_call(&self, call: &SchedulerCall) -> bool {
         self.framework_id.get() == Some(&call.framework_id) && self.principal == call.principal
     }
 
-    /// Whether the call names another framework than the one that is known to have subscribed.
+    /// Returns whether the subscribed framework is known and the call names a different one.
     pub(crate) fn is_for_other_framework(&self, call: &SchedulerCall) -> bool {
         let subscribed_id = self.framework_id.get();
         subscribed_id.is_some_and(|it| *it != call.framework_id)
     }
 
-    /// What a call costs that has the framework written down anew, in roles; nothing for others.
+    /// Returns the cost, in roles, of a call that rewrites the framework's record, and 0 for any
+    /// other call.
     pub(crate) fn call_cost(&self, call: &Call) -> usize {
         match call {
             Call::UpdateFramework(update) => {
@@ -67,7 +69,8 @@ impl SchedulerSession {
                     .store(framework_size(update), Ordering::Relaxed);
                 subscribe_cost(update)
             }
-            // Its row is written anew, however many roles it names: that matters where it is long.
+            // These calls rewrite the whole record however many roles they name, so the cost
+            // depends on its size.
             Call::Suppress { .. } | Call::Revive { .. } => {
                 self.framework_bytes.load(Ordering::Relaxed) / BYTES_PER_ROLE
             }
@@ -75,14 +78,14 @@ impl SchedulerSession {
         }
     }
 
-    /// The framework has been told that it is subscribed.
+    /// Records the framework ID that was sent in SUBSCRIBED.
     pub(crate) fn set_framework_id(&self, framework_id: &FrameworkId) {
-        // It is told once.
+        // SUBSCRIBED is sent only once per session.
         let _ = self.framework_id.set(framework_id.clone());
     }
 }
 
-/// Subscriptions by `Mesos-Stream-Id`.
+/// Open scheduler sessions by `Mesos-Stream-Id`.
 #[derive(Debug)]
 pub(crate) struct SchedulerSessions {
     by_stream_id: Mutex<HashMap<Arc<str>, Arc<SchedulerSession>>>,
@@ -90,7 +93,8 @@ pub(crate) struct SchedulerSessions {
 }
 
 impl SchedulerSessions {
-    /// Nobody is subscribed. `strangers` is the queue of those who never were.
+    /// Creates an empty registry. `fallback_sender` queues the calls that name no open
+    /// subscription.
     pub(crate) fn new(fallback_sender: InputSender<ReplicaEvent>) -> SchedulerSessions {
         SchedulerSessions {
             by_stream_id: Mutex::default(),
@@ -98,14 +102,15 @@ impl SchedulerSessions {
         }
     }
 
-    /// Whole entries only are in the map, so a panic elsewhere leaves it intact.
+    /// Ignores poisoning: a panic cannot leave a partial entry in the map.
     fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<SchedulerSession>>> {
         self.by_stream_id
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A subscription begins, of a framework that is not known yet. Its description has this [length](bytes).
+    /// Opens a session whose framework ID is not known yet. `framework_bytes` is the result of
+    /// [`framework_size`].
     pub(crate) fn open(
         &self,
         stream_id: Arc<str>,
@@ -121,12 +126,12 @@ impl SchedulerSessions {
         session
     }
 
-    /// A subscription ended.
+    /// Removes the session of a subscription that has ended.
     pub(crate) fn close(&self, stream_id: &str) {
         self.lock().remove(stream_id);
     }
 
-    /// The subscription that a call names, or what stands for none.
+    /// Returns the session with this stream ID, or the shared fallback session if there is none.
     pub(crate) fn get_or_fallback(&self, stream_id: Option<&str>) -> Arc<SchedulerSession> {
         let session = stream_id.and_then(|it| self.lock().get(it).cloned());
         session.unwrap_or_else(|| self.fallback.clone())

@@ -1,22 +1,23 @@
-//! The queue of the view's thread, which sleeps while nobody waits for anything in it.
+//! Queue of the view thread, which is woken only when a client is waiting for a message.
 //!
-//! A leader shows some thousand entries a second, mostly to nobody. To wake a thread for each costs both
-//! ends more than the entry itself.
+//! A leader publishes several thousand entries per second, usually with no reader. Waking the
+//! thread for each would cost both sides more than the entry itself.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// So many messages are taken up in any case: what they hold is not to grow for ever.
+/// Queue length at which the receiver is woken regardless, to limit the memory that the messages
+/// hold.
 const WAKEUP_THRESHOLD: usize = 256;
 
 #[derive(Debug)]
 struct ViewQueueState<T> {
     messages: Vec<T>,
-    /// Somebody waits for one of them, or they are many.
+    /// Set when a queued message is urgent or the queue has reached [`WAKEUP_THRESHOLD`].
     should_wake: bool,
-    /// The reader waits for each message.
+    /// Whether the receiver wants to be woken for every message.
     wake_on_any: bool,
     is_receiver_asleep: bool,
-    /// The reader is gone.
+    /// Whether the receiver was dropped.
     is_closed: bool,
 }
 
@@ -27,13 +28,13 @@ struct ViewQueue<T> {
 }
 
 impl<T> ViewQueue<T> {
-    /// Whole messages only are in the queue, so a panic elsewhere leaves it intact.
+    /// Ignores poisoning: a panic cannot leave a partial message in the queue.
     fn lock(&self) -> MutexGuard<'_, ViewQueueState<T>> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Both ends of an empty queue.
+/// Creates an empty queue and returns both halves.
 pub(crate) fn queue<T>() -> (ViewQueueSender<T>, ViewQueueReceiver<T>) {
     let inner = Mutex::new(ViewQueueState {
         messages: Vec::new(),
@@ -47,12 +48,13 @@ pub(crate) fn queue<T>() -> (ViewQueueSender<T>, ViewQueueReceiver<T>) {
     (ViewQueueSender(shared.clone()), ViewQueueReceiver(shared))
 }
 
-/// The end of those who write.
+/// The sending half.
 #[derive(Debug)]
 pub(crate) struct ViewQueueSender<T>(Arc<ViewQueue<T>>);
 
 impl<T> ViewQueueSender<T> {
-    /// Queues a message that somebody waits for, or one that can lie. Without a reader it is dropped.
+    /// Queues a message. An urgent one wakes the receiver; others may be deferred. The message is
+    /// dropped if the receiver is gone.
     pub(crate) fn push(&self, message: T, is_urgent: bool) {
         let mut inner = self.0.lock();
         if inner.is_closed {
@@ -69,12 +71,13 @@ impl<T> ViewQueueSender<T> {
     }
 }
 
-/// The end of the thread.
+/// The receiving half, owned by the view thread.
 #[derive(Debug)]
 pub(crate) struct ViewQueueReceiver<T>(Arc<ViewQueue<T>>);
 
 impl<T> ViewQueueReceiver<T> {
-    /// Waits until somebody waits for a message, or `is_watched` and there is any; all that have come, in order.
+    /// Blocks until a message is urgent or the threshold is reached, or with `wake_on_any` until
+    /// there is any message. Returns all queued messages in order.
     pub(crate) fn take(&self, wake_on_any: bool) -> Vec<T> {
         let mut inner = self.0.lock();
         inner.wake_on_any = wake_on_any;
@@ -106,7 +109,7 @@ mod tests {
     #[test]
     fn deferred_messages_are_delivered_with_the_next_urgent_one() {
         let (sender, receiver) = queue();
-        // Until the reader has said otherwise it waits for anything.
+        // Before the first `take`, any message wakes the receiver.
         sender.push(0, false);
         assert_eq!(receiver.take(false), [0]);
         let receive_thread = std::thread::spawn(move || (receiver.take(false), receiver));

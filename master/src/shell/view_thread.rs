@@ -1,8 +1,9 @@
-//! The thread that keeps the view, answers reads and feeds operator subscriptions.
+//! The view thread: maintains the read view, serves snapshots of it and feeds operator API
+//! subscriptions.
 //!
-//! Updates and reads share one queue, so that a read which begins after a write was
-//! answered sees it. A read gets a snapshot ([`View`] is cheap to clone: rows are shared)
-//! and does its work elsewhere; reads that wait together share one.
+//! Updates and reads share one queue, so a read that starts after a write was acknowledged sees
+//! that write. A read gets a snapshot and does its work on another thread. [`View`] is cheap to
+//! clone, because clones share their records. Reads that are queued together share one snapshot.
 
 use crate::{
     shell::{
@@ -17,23 +18,23 @@ use tepui_master_machine::{group_commit::ViewUpdate, output::ViewChange};
 use tepui_state::{ClusterState, decode_entry};
 use tokio::sync::oneshot;
 
-/// What the view thread is told.
+/// A message to the view thread.
 #[derive(Debug)]
 pub(crate) enum ViewMessage {
-    /// What a leadership shows.
+    /// An update from the current leader term.
     Update(ViewUpdate),
-    /// A read.
+    /// Requests a snapshot for a read.
     Snapshot(oneshot::Sender<Arc<View>>),
-    /// An operator subscribes: a snapshot, and every later event.
+    /// Adds an operator subscriber, which gets a snapshot and all later events.
     Subscribe(SubscriberSender),
-    /// The leadership ended.
+    /// This master is no longer the leader.
     LeadershipLost,
-    /// End the thread.
+    /// Stops the thread.
     Stop,
 }
 
 impl ViewMessage {
-    /// Whether somebody waits for it who does not read already.
+    /// Returns whether the message must wake the thread even if there are no subscribers.
     fn is_urgent(&self) -> bool {
         !matches!(
             self,
@@ -42,12 +43,12 @@ impl ViewMessage {
     }
 }
 
-/// The handle of the thread. Unbounded: the producers are the machine's thread, which is
-/// held back by the log, and requests, which are bounded by the connections.
+/// Handle to the view thread. Its queue is unbounded, because the producers are limited: the state
+/// machine thread by the log, and requests by the connection limit.
 #[derive(Debug, Clone)]
 pub(crate) struct ViewHandle(Arc<ViewSender>);
 
-/// Its end is that of the thread.
+/// Stops the view thread when dropped.
 #[derive(Debug)]
 struct ViewSender(ViewQueueSender<ViewMessage>);
 
@@ -58,10 +59,10 @@ impl Drop for ViewSender {
 }
 
 impl ViewHandle {
-    /// Starts the thread. `subscribers` is how many operators may subscribe at a time.
+    /// Starts the view thread, which allows up to `max_subscribers` operator subscriptions.
     ///
     /// # Errors
-    /// When the system has no thread to give.
+    /// Fails if the thread cannot be spawned.
     pub(crate) fn start(max_subscribers: usize) -> std::io::Result<(ViewHandle, JoinHandle<()>)> {
         let (sender, receiver) = queue();
         let thread = std::thread::Builder::new()
@@ -75,8 +76,8 @@ impl ViewHandle {
         self.0.0.push(message, is_urgent);
     }
 
-    /// A snapshot that has everything which was committed before this call; `None` when
-    /// this master does not lead.
+    /// Returns a snapshot that includes everything committed before this call, or `None` if this
+    /// master is not the leader.
     pub(crate) async fn snapshot(&self) -> Option<Arc<View>> {
         let (reply, snapshot) = oneshot::channel();
         self.send(ViewMessage::Snapshot(reply));
@@ -84,26 +85,28 @@ impl ViewHandle {
     }
 }
 
-/// Bytes of entries that a view may be behind, at most: more than a second has, so that it need not apply them. The
-/// log's tail holds the same bytes.
+/// Maximum size of the entries that the view leaves unapplied. It exceeds one second's worth, so
+/// the next shared state usually makes applying them unnecessary. The log tail references the same
+/// buffers.
 const MAX_UNAPPLIED_BYTES: usize = 32 << 20;
 
-/// The view, and committed entries that nobody has looked at yet. A busy leader shares all of its rows with
-/// readers every second, and what is still waiting then need not be applied at all.
+/// The view, plus committed entries that are applied only when a read needs them. A busy leader
+/// shares its whole state with the view every second, and the entries still pending then are never
+/// applied.
 #[derive(Default)]
 struct LazyView {
     view: Option<View>,
-    /// Of a machine that was born again. It takes over who is connected with the next change, and
-    /// readers do not see it without.
+    /// The view of a state machine recovered after a panic. It replaces `view` with the next
+    /// update, which restores the connection states, so readers never see it without them.
     recovered_view: Option<View>,
     unapplied_entries: Vec<Bytes>,
     unapplied_bytes: usize,
-    /// The view as readers have it.
+    /// The snapshot that readers share until the next update.
     cached_snapshot: Option<Arc<View>>,
 }
 
 impl LazyView {
-    /// Everything begins with this state.
+    /// Discards everything and starts over from `state`.
     fn reset(&mut self, state: ClusterState) {
         *self = LazyView {
             view: Some(View::new(state)),
@@ -122,7 +125,7 @@ impl LazyView {
             self.clear_unapplied_entries();
             self.view = Some(recovered_view);
         }
-        // Who subscribes is told of each entry, with the rows as they are behind it.
+        // Subscribers get events for each entry, derived from the state right after that entry.
         let has_subscribers = !feed.is_empty();
         self.unapplied_bytes += entry.as_ref().map_or(0, Bytes::len);
         self.unapplied_entries.extend(entry.clone());
@@ -134,16 +137,16 @@ impl LazyView {
             view.apply_change(change);
         }
         if has_subscribers {
-            // One that cannot be read was told of when it was applied.
+            // A decoding error was already logged when the entry was applied.
             let entry = entry.and_then(|it| decode_entry(&it).ok());
             feed.publish(view, &entry.unwrap_or_default().operations, changes);
         }
     }
 
-    /// The rows as they are now, in the place of what is held.
+    /// Replaces the view's records with the up-to-date `state`, and skips the pending entries.
     fn adopt_state(&mut self, state: ClusterState) {
         self.clear_unapplied_entries();
-        // An older snapshot would keep the rows that were held until now.
+        // The cached snapshot would keep the replaced records in memory.
         self.cached_snapshot = None;
         if let Some(view) = &mut self.view {
             view.adopt_state(state);
@@ -167,7 +170,7 @@ impl LazyView {
         self.unapplied_bytes = 0;
     }
 
-    /// A copy for readers; nothing while nobody leads.
+    /// Returns an up-to-date snapshot, or `None` if this master is not the leader.
     fn snapshot(&mut self) -> Option<&Arc<View>> {
         self.apply_pending_entries();
         let view = self.view.as_ref()?;
@@ -193,7 +196,7 @@ fn run(messages: &ViewQueueReceiver<ViewMessage>, max_subscribers: usize) {
                 }
                 ViewMessage::Update(ViewUpdate::Reset { state, .. }) => {
                     lazy_view.reset(*state);
-                    // Another term: they subscribe again.
+                    // A new term has started, so subscribers must subscribe again.
                     feed.clear();
                 }
                 ViewMessage::Update(ViewUpdate::Entry { entry, changes, .. }) => {
@@ -223,7 +226,7 @@ fn run(messages: &ViewQueueReceiver<ViewMessage>, max_subscribers: usize) {
         }
         if let Some(snapshot) = lazy_view.snapshot() {
             for reply in pending_reads {
-                // The reader may have gone.
+                // The client may have disconnected.
                 let _ = reply.send(snapshot.clone());
             }
         }

@@ -1,4 +1,5 @@
-//! `--zk`: masters are published where old clients look for them, and a path is one cluster's.
+//! ZooKeeper integration (`--zk`): publishes the masters where Mesos clients look for them, and
+//! ensures that only one cluster uses a path.
 
 use crate::{api::context::AppContext, config::ZooKeeperSettings};
 use anyhow::{Result, anyhow};
@@ -9,17 +10,19 @@ use tepui_server::{
 };
 use tokio::{sync::watch, time::timeout};
 
-/// How long founders that were named wait for ZooKeeper: they need it for nothing.
+/// Timeout for ZooKeeper when `--peers` is set. Such a cluster can be bootstrapped without
+/// ZooKeeper.
 const CLAIM_TIMEOUT_WITH_PEERS: Duration = Duration::from_secs(3);
-/// How long a master alone waits at a time. Others started like it would be clusters of their
-/// own, so it founds none before it has asked.
+/// Timeout of one attempt by a standalone master. Other masters with the same flags would each form
+/// their own cluster, so it does not bootstrap until ZooKeeper responds.
 const CLAIM_TIMEOUT_STANDALONE: Duration = Duration::from_secs(20);
 
-/// Claims the path for the cluster that `own` is about to found with `founders`, as `--peers` has
-/// them.
+/// Claims the `--zk` path for the cluster that this master is about to bootstrap with
+/// `initial_peers`, the value of `--peers`.
 ///
 /// # Errors
-/// [`Claimed`] when it is another cluster's; anything else may be better next time.
+/// Returns [`PathClaimedError`] if the path belongs to another cluster. Any other error can be
+/// retried.
 pub(crate) async fn claim_zookeeper_path(
     settings: &ZooKeeperSettings,
     local_info: &Member,
@@ -54,10 +57,11 @@ pub(crate) async fn claim_zookeeper_path(
     }
 }
 
-/// Whether [`claim`] would be refused now; a ZooKeeper that does not answer says nothing.
+/// Checks whether [`claim_zookeeper_path`] would be rejected now. Succeeds if ZooKeeper does not
+/// respond.
 ///
 /// # Errors
-/// The path is another cluster's.
+/// Fails if the path belongs to another cluster.
 pub(crate) async fn check_zookeeper_path(
     settings: &ZooKeeperSettings,
     store_id: &str,
@@ -76,7 +80,7 @@ pub(crate) async fn check_zookeeper_path(
     result.map_err(|error| add_remedy(error, &claim))
 }
 
-/// Says what to do about a path that is another cluster's.
+/// Extends the error for a path that belongs to another cluster with the remedies.
 fn add_remedy(mut claimed: PathClaimedError, claim: &PathClaim) -> PathClaimedError {
     let (own, other) = (&claim.raft_address, &claimed.raft_address);
     let mut message = format!(
@@ -107,8 +111,8 @@ fn add_remedy(mut claimed: PathClaimedError, claim: &PathClaim) -> PathClaimedEr
     claimed
 }
 
-/// Where other masters will look for this one. The port between masters is on loopback as long as
-/// there is one alone, whatever address it has for others.
+/// Returns the Raft address that other masters would use for this one. A standalone master binds
+/// the Raft port to loopback, in which case the host of its client address is substituted.
 fn external_raft_address(local_info: &Member) -> String {
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
     let is_loopback = |host: &str| {
@@ -127,8 +131,8 @@ fn external_raft_address(local_info: &Member) -> String {
     .unwrap_or_else(|| local_info.raft_address.clone())
 }
 
-/// Publishes this master while it is one of a cluster; returns when it is stopped, after it was
-/// taken back. That ZooKeeper is away disturbs nobody else.
+/// Publishes this master in ZooKeeper while it is a cluster member. On shutdown, withdraws the
+/// announcement and returns. A ZooKeeper outage affects nothing else.
 pub(crate) async fn run(app: Arc<AppContext>, settings: ZooKeeperSettings) {
     let (announcement_sender, announcement) = watch::channel(None);
     let (conflict_sender, mut problem) = watch::channel(None);
@@ -166,16 +170,16 @@ pub(crate) async fn run(app: Arc<AppContext>, settings: ZooKeeperSettings) {
         }
     }
     drop(announcement_sender);
-    // A panic was logged; there is nothing left to take back then.
+    // If the task panicked, that was logged, and there is nothing left to withdraw.
     let _ = publisher_task.await;
 }
 
-/// What this master says of itself; nothing before it is one of a cluster.
+/// Returns this master's announcement, or `None` until it is a cluster member.
 fn build_announcement(app: &AppContext, leader_term: Option<u64>) -> Option<MasterAnnouncement> {
     let identity = &app.peers.local_member.get()?.identity;
     let mut info = app.master_info();
     if info.id.is_empty() {
-        // It has never led. Clients want one.
+        // This master has never been the leader, so it has no master ID, but clients require one.
         info.id.clone_from(&identity.store_id);
     }
     Some(MasterAnnouncement {
@@ -188,8 +192,8 @@ fn build_announcement(app: &AppContext, leader_term: Option<u64>) -> Option<Mast
     })
 }
 
-/// A master that is a cluster of its own ends where another cluster is published. Several that
-/// were made one on purpose serve on, unpublished.
+/// Handles another cluster being published at the `--zk` path. A standalone master stops. A
+/// multi-master cluster was formed on purpose, so it keeps serving without being published.
 fn handle_path_conflict(app: &AppContext, problem: &str) {
     if app.peers.members.borrow().ids().len() > 1 {
         return;

@@ -1,8 +1,9 @@
-//! What one who asks may see: a [`View`] through the access rules.
+//! Authorization of reads: a [`View`] filtered by the ACLs.
 //!
-//! Endpoints get a [`Seen`], whose lists leave out what is not permitted. Whoever takes the
-//! [whole](Seen::whole) view instead says why. Permissions are decided once for each user and role, and
-//! not at all without rules: there may be hundreds of thousands of tasks.
+//! Endpoints get an [`AuthorizedView`], whose lists omit the objects that the client may not view.
+//! Code that uses the [unfiltered](AuthorizedView::unfiltered) view instead must say why. There may
+//! be hundreds of thousands of tasks, so decisions are cached per user and role, and skipped
+//! entirely without ACLs.
 
 use super::View;
 use std::{cell::RefCell, collections::BTreeMap, sync::Arc};
@@ -16,19 +17,19 @@ use tepui_master_machine::{
 use tepui_server::{acl_file::resource_roles, proto::wire as raw};
 use tepui_state::TaskRecord;
 
-/// The permissions of one reader.
+/// The permissions of one client, like `ObjectApprovers` in Mesos.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Approver {
-    /// None for who sees everything.
+    /// `None` if the ACLs allow all reads.
     read_access: Option<ReadAccess>,
     write_access: Option<WriteAccess>,
 }
 
-/// As whom a reader would change something.
+/// The identity that the client would have in a write request.
 #[derive(Debug, Clone)]
 struct WriteAccess {
     authorizer: Arc<Authorizer>,
-    /// Nothing for who is not admitted.
+    /// The outer `None` means that the client fails authentication for writes.
     principal: Option<Option<Principal>>,
 }
 
@@ -36,12 +37,12 @@ struct WriteAccess {
 struct ReadAccess {
     authorizer: Arc<Authorizer>,
     principal: Option<Principal>,
-    /// What was decided already, by user or role.
+    /// Cached decisions, by action and then by user or role.
     decision_cache: RefCell<BTreeMap<Action, BTreeMap<String, bool>>>,
 }
 
 impl Approver {
-    /// Of who authenticated, if anybody.
+    /// Creates the approver for `principal`, which is `None` for an unauthenticated client.
     pub(crate) fn new(authorizer: Arc<Authorizer>, principal: Option<Principal>) -> Approver {
         Approver {
             read_access: (!authorizer.allows_all_reads()).then(|| ReadAccess {
@@ -53,7 +54,8 @@ impl Approver {
         }
     }
 
-    /// With who he is to those who ask when something is to be changed; nothing for who is not admitted then.
+    /// Sets the client's principal for write requests. The outer `None` means that it fails
+    /// authentication for writes.
     #[must_use]
     pub(crate) fn with_write_principal(
         mut self,
@@ -67,7 +69,8 @@ impl Approver {
         self
     }
 
-    /// Whether he may not do something to an object. Where it is not known who he is, that is left to be refused.
+    /// Returns whether the client is known to be denied `action` on `object`. Without a write
+    /// principal this returns `false`, and the write request itself is left to be rejected.
     pub(crate) fn is_write_denied(&self, action: Action, object: Option<&str>) -> bool {
         self.write_access.as_ref().is_some_and(|it| {
             let principal = it.principal.as_ref().map(Option::as_ref);
@@ -76,12 +79,12 @@ impl Approver {
         })
     }
 
-    /// Who sees something of his own; `None` for all who see everything.
+    /// Returns the principal whose reads are filtered, or `None` if the ACLs allow all reads.
     pub(crate) fn restricted_principal(&self) -> Option<&Option<Principal>> {
         self.read_access.as_ref().map(|it| &it.principal)
     }
 
-    /// Whether all of something may be seen.
+    /// Returns whether `action` is allowed on all objects.
     pub(crate) fn is_allowed(&self, action: Action) -> bool {
         self.read_access.as_ref().is_none_or(|it| {
             it.authorizer
@@ -89,7 +92,7 @@ impl Approver {
         })
     }
 
-    /// Whether what belongs to a user, or is a role's, may be seen.
+    /// Returns whether `action` is allowed on `object`, a user or a role. The decision is cached.
     fn is_allowed_for(&self, action: Action, object: &str) -> bool {
         let Some(access) = &self.read_access else {
             return true;
@@ -107,32 +110,32 @@ impl Approver {
         permitted
     }
 
-    /// Whether a role may be seen.
+    /// Returns whether the client may view a role.
     pub(crate) fn can_view_role(&self, role: &str) -> bool {
         self.is_allowed_for(Action::ViewRoles, role)
     }
 
-    /// Whether a role's quota may be seen.
+    /// Returns whether the client may view a role's quota.
     pub(crate) fn can_view_quota(&self, role: &str) -> bool {
         self.is_allowed_for(Action::GetQuotas, role)
     }
 
-    /// Whether a framework may be seen whose tasks run as this user.
+    /// Returns whether the client may view frameworks that run as `user`.
     pub(crate) fn can_view_framework(&self, user: &str) -> bool {
         self.is_allowed_for(Action::ViewFrameworks, effective_user(user))
     }
 
-    /// Whether a task may be seen that runs as this user.
+    /// Returns whether the client may view tasks that run as `user`.
     pub(crate) fn can_view_task(&self, user: &str) -> bool {
         self.is_allowed_for(Action::ViewTasks, effective_user(user))
     }
 
-    /// The same for an executor.
+    /// Returns whether the client may view executors that run as `user`.
     fn can_view_executor(&self, user: &str) -> bool {
         self.is_allowed_for(Action::ViewExecutors, effective_user(user))
     }
 
-    /// Leaves out what is reserved or allocated to roles that may not be seen.
+    /// Removes the resources that are reserved or allocated to roles that the client may not view.
     pub(crate) fn filter_resources(&self, resources: &mut Vec<wire::Resource>) {
         if self.read_access.is_some() {
             resources.retain(|it| resource_roles(it).all(|it| self.can_view_role(it)));
@@ -140,7 +143,7 @@ impl Approver {
     }
 }
 
-/// Numbers of fields on the way to users, which are found without decoding the rest.
+/// Protobuf field numbers for extracting the user without decoding the whole message.
 mod field {
     /// `FrameworkInfo.user`.
     pub(super) const FRAMEWORK_USER: u32 = 1;
@@ -157,7 +160,7 @@ fn string_field(message: &[u8], field: u32) -> Option<String> {
     Some(String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// Whom a task is run as, where it says so itself.
+/// Returns the user set in an encoded `TaskInfo`, by its command or else by its executor's.
 pub(crate) fn user_of_task(info: &[u8]) -> Option<String> {
     user_of_command(info).or_else(|| {
         let executor = raw::fields(info, field::EXECUTOR).last()?;
@@ -165,48 +168,50 @@ pub(crate) fn user_of_task(info: &[u8]) -> Option<String> {
     })
 }
 
-/// Whether a task names its executor itself: of a group the executor is told apart.
+/// Returns whether an encoded `TaskInfo` has an `executor`. Tasks of a task group do not: their
+/// executor is specified separately.
 pub(crate) fn has_executor_info(info: &[u8]) -> bool {
     raw::fields(info, field::EXECUTOR).last().is_some()
 }
 
-/// The same for what has a command: a task or an executor.
+/// Returns `command.user` of an encoded `TaskInfo` or `ExecutorInfo`.
 pub(crate) fn user_of_command(info: &[u8]) -> Option<String> {
     let command = raw::fields(info, field::COMMAND).last()?;
     string_field(command, field::COMMAND_USER)
 }
 
-/// Whom a framework's tasks run as when they do not say it.
+/// Returns the framework's user, which is the default for its tasks.
 pub(crate) fn user_of_framework(record: &log::Framework) -> String {
     string_field(&record.info_payload, field::FRAMEWORK_USER).unwrap_or_default()
 }
 
-/// A view as somebody may see it.
+/// A view filtered by the permissions of one client.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthorizedView {
     view: Arc<View>,
-    /// Of whom.
+    /// The client's permissions.
     pub(crate) approver: Approver,
 }
 
 impl AuthorizedView {
-    /// What `sight` leaves of a view.
+    /// Filters `view` through `approver`.
     pub(crate) fn new(view: Arc<View>, approver: Approver) -> AuthorizedView {
         AuthorizedView { view, approver }
     }
 
-    /// Everything: for sums that are nobody's, and for what belongs to an object that is seen.
+    /// Returns the unfiltered view. Use it only for cluster-wide totals and for details of an
+    /// object that the client may view.
     pub(crate) fn unfiltered(&self) -> &View {
         &self.view
     }
 
-    /// Frameworks that are not completed.
+    /// Returns the visible frameworks that are not completed.
     pub(crate) fn frameworks(&self) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
         let all = self.view.state().frameworks();
         all.filter(|(_, record)| self.is_framework_visible(record))
     }
 
-    /// Those that are.
+    /// Returns the visible completed frameworks.
     pub(crate) fn completed_frameworks(
         &self,
     ) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
@@ -214,13 +219,13 @@ impl AuthorizedView {
         all.filter(|(_, record)| self.is_framework_visible(record))
     }
 
-    /// Whether a framework is seen.
+    /// Returns whether the client may view a framework.
     pub(crate) fn is_framework_visible(&self, record: &log::Framework) -> bool {
         self.approver.read_access.is_none()
             || self.approver.can_view_framework(&user_of_framework(record))
     }
 
-    /// Tasks of a framework that are not completed, unreachable ones among them.
+    /// Returns the visible tasks of a framework that are not completed, including unreachable ones.
     pub(crate) fn tasks(
         &self,
         id: &FrameworkId,
@@ -232,7 +237,7 @@ impl AuthorizedView {
             .filter(move |record| is_visible(record))
     }
 
-    /// Those that are completed, as far as they are remembered.
+    /// Returns the visible completed tasks of a framework that are still retained.
     pub(crate) fn completed_tasks(
         &self,
         id: &FrameworkId,
@@ -243,7 +248,7 @@ impl AuthorizedView {
         all.filter(move |record| is_visible(record))
     }
 
-    /// Executors of a framework.
+    /// Returns the visible executors of a framework.
     pub(crate) fn executors(
         &self,
         id: &FrameworkId,
@@ -264,7 +269,8 @@ impl AuthorizedView {
         })
     }
 
-    /// Which tasks of a framework are seen; users are read where that matters alone.
+    /// Returns a predicate for the visible tasks of a framework. It decodes users only if reads are
+    /// restricted.
     fn task_filter(&self, framework: &log::Framework) -> impl Fn(&TaskRecord) -> bool {
         let framework_user = self
             .approver

@@ -1,9 +1,9 @@
-//! What readers see: the committed rows together with what dies with the term.
+//! The read view: the committed state plus the volatile state of the current leader term.
 //!
-//! The view thread owns one [`View`] and applies every entry's operations and view changes
-//! in the order of the log; answers are made from clones, which share the rows, so that a
-//! slow reader delays nobody. [`totals`] sums resources, which neither rows nor machine
-//! keep for readers; [`sight`] leaves out what a reader may not see.
+//! The view thread owns one [`View`] and applies operations and view changes to it in log order.
+//! Responses are built from clones, which share the records, so a slow reader delays no other
+//! client. [`totals`] computes resource sums, which neither the records nor the state machine
+//! maintain for readers. [`authorization`] filters out what a reader may not see.
 
 pub(crate) mod authorization;
 pub(crate) mod totals;
@@ -23,23 +23,23 @@ use tepui_master_machine::{
 };
 use tepui_state::{AgentRecord, ClusterState};
 
-/// Connection of a framework in this term.
+/// Connection state of a framework in this term.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct FrameworkConnection {
     pub(crate) connected: bool,
     pub(crate) active: bool,
-    /// What is counted of it.
+    /// Per-framework metrics.
     pub(crate) metrics: Option<Arc<FrameworkMetrics>>,
 }
 
-/// Connection of an agent in this term.
+/// Connection state of an agent in this term.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct AgentConnection {
     pub(crate) connected: bool,
     pub(crate) active: bool,
 }
 
-/// An answer to an inverse offer, for `/maintenance/status`.
+/// A framework's response to an inverse offer, for `/maintenance/status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InverseOfferResponse {
     Unknown,
@@ -47,26 +47,28 @@ pub(crate) enum InverseOfferResponse {
     Declined,
 }
 
-/// Everything that readers can ask about. A copy shares what neither side changes, however many agents there are.
+/// All state that read endpoints can query. Clones share unchanged data, so cloning is cheap
+/// however many agents there are.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     state: ClusterState,
     agents: OrdMap<AgentId, AgentConnection>,
     frameworks: OrdMap<FrameworkId, FrameworkConnection>,
     offers: OrdMap<OfferId, Arc<Offer>>,
-    // Pairs and not sets in maps: there is an offer for nearly every agent of an idle cluster.
+    // Sets of pairs instead of maps of sets, which would need a set per agent: an idle cluster has
+    // an offer for almost every agent.
     offers_by_agent: OrdSet<(AgentId, OfferId)>,
     offers_by_framework: OrdSet<(FrameworkId, OfferId)>,
-    /// What agents oversubscribe, beyond the totals of their rows.
+    /// Oversubscribed resources of each agent, in addition to the total in its record.
     oversubscribed: OrdMap<AgentId, Arc<Resources>>,
     inverse_offers: BTreeMap<OfferId, Arc<wire::InverseOffer>>,
     inverse_offer_responses: BTreeMap<(AgentId, FrameworkId), InverseOfferResponse>,
 }
 
 impl View {
-    /// The view at the birth of a machine: nobody is connected, nothing is offered.
+    /// Creates the view at the start of a term, with no connections and no offers.
     pub(crate) fn new(mut state: ClusterState) -> View {
-        // Committed is the one that is compared with other masters'.
+        // Only the committed state is compared with other masters', so the view needs no tracking.
         state.stop_tracking();
         View {
             state,
@@ -81,7 +83,7 @@ impl View {
         }
     }
 
-    /// The view of a master that does not lead: who is connected, as far as the log tells.
+    /// Creates a view for stale reads on a follower. Connection states are inferred from the log.
     pub(crate) fn for_follower(state: ClusterState) -> View {
         let mut view = View::new(state);
         let agents = view.admitted_agents();
@@ -111,27 +113,27 @@ impl View {
         view
     }
 
-    /// The committed rows.
+    /// Returns the committed state.
     pub(crate) fn state(&self) -> &ClusterState {
         &self.state
     }
 
-    /// Applies one committed entry, as the log has it.
+    /// Applies one encoded, committed log entry.
     ///
     /// # Errors
-    /// When the rows cannot take it: the replica must stop.
+    /// Fails if the entry cannot be decoded or applied, which is fatal for the replica.
     pub(crate) fn apply_entry(&mut self, entry: &[u8]) -> Result<(), tepui_state::ApplyError> {
         let entry = tepui_state::EncodedEntry::parse(entry)?;
         self.state.apply_encoded(&entry, |_, _, _| {})
     }
 
-    /// Holds the rows of `state`, which are the same, in place of its own.
+    /// Replaces the view's records with the equivalent ones of `state`, to share their memory.
     pub(crate) fn adopt_state(&mut self, mut state: ClusterState) {
         state.stop_tracking();
         self.state = state;
     }
 
-    /// Applies a change of what dies with the term.
+    /// Applies a change to the volatile state of the term.
     pub(crate) fn apply_change(&mut self, change: &ViewChange) {
         match change {
             ViewChange::OfferAdded(offer) => {
@@ -227,12 +229,12 @@ impl View {
         }
     }
 
-    /// Connection of an agent; `None` when it was not connected in this term.
+    /// Returns the connection state of an agent, or `None` if it has not connected in this term.
     pub(crate) fn agent_connection(&self, id: &AgentId) -> Option<AgentConnection> {
         self.agents.get(id).copied()
     }
 
-    /// All that may be offered of an agent: the total of its row, and what it oversubscribes.
+    /// Returns an agent's total resources, including oversubscribed ones.
     pub(crate) fn total_resources(&self, id: &AgentId, record: &AgentRecord) -> Resources {
         let mut total = record.resources();
         if let Some(oversubscribed) = self.oversubscribed.get(id) {
@@ -241,17 +243,17 @@ impl View {
         total
     }
 
-    /// Connection of a framework.
+    /// Returns the connection state of a framework.
     pub(crate) fn framework_connection(&self, id: &FrameworkId) -> FrameworkConnection {
         self.frameworks.get(id).cloned().unwrap_or_default()
     }
 
-    /// Whether the framework is known from an earlier term and has not come back.
+    /// Returns whether the framework is known from an earlier term and has not resubscribed.
     pub(crate) fn is_recovered(&self, id: &FrameworkId) -> bool {
         !self.frameworks.contains_key(id)
     }
 
-    /// Outstanding offers of an agent.
+    /// Returns the outstanding offers of an agent.
     pub(crate) fn offers_of_agent(
         &self,
         id: &AgentId,
@@ -259,7 +261,7 @@ impl View {
         self.offers_in_index(&self.offers_by_agent, id)
     }
 
-    /// Outstanding offers of a framework.
+    /// Returns the outstanding offers of a framework.
     pub(crate) fn offers_of_framework(
         &self,
         id: &FrameworkId,
@@ -279,12 +281,12 @@ impl View {
             .filter_map(|(_, id)| self.offers.get(id))
     }
 
-    /// All outstanding offers.
+    /// Returns all outstanding offers.
     pub(crate) fn offers(&self) -> impl ExactSizeIterator<Item = &Arc<Offer>> {
         self.offers.values()
     }
 
-    /// Offers that are not as in `before`: how each was, and how it is.
+    /// Returns the offers that differ from `before`, as pairs of old and new value.
     pub(crate) fn changed_offers<'a>(
         &'a self,
         before: &'a View,
@@ -296,7 +298,7 @@ impl View {
         })
     }
 
-    /// What frameworks answered about an agent.
+    /// Returns the frameworks' responses to inverse offers for an agent.
     pub(crate) fn inverse_offer_responses<'a>(
         &'a self,
         id: &'a AgentId,
@@ -307,7 +309,7 @@ impl View {
             .map(|((_, framework), response)| (framework, *response))
     }
 
-    /// Admitted agents that were connected in this term.
+    /// Returns the admitted agents that have connected in this term.
     pub(crate) fn registered_agents(
         &self,
     ) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>, AgentConnection)> {
@@ -315,7 +317,7 @@ impl View {
             .filter_map(|(id, record)| Some((id, record, self.agent_connection(id)?)))
     }
 
-    /// Admitted agents that have not come back in this term.
+    /// Returns the admitted agents that have not reregistered in this term.
     pub(crate) fn recovered_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>)> {
         self.admitted_agents()
             .filter(|(id, _)| !self.agents.contains_key(*id))

@@ -1,4 +1,4 @@
-//! Sums of resources by agent, framework and role, for one answer.
+//! Resource totals per agent, framework and role, computed for each response.
 
 use super::View;
 use std::collections::BTreeMap;
@@ -13,18 +13,20 @@ use tepui_state::TaskRecord;
 /// Used and offered resources.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ResourceTotals {
-    /// By tasks and executors.
+    /// Resources used by tasks and executors.
     pub(crate) used: Resources,
-    /// In outstanding offers.
+    /// Resources in outstanding offers.
     pub(crate) offered: Resources,
 }
 
-/// Resources of rows that the log holds are valid: they were checked before they went in.
+/// Decodes the resources of a stored record. They were validated before entering the log, so no
+/// error is expected.
 pub(crate) fn decode_resources(wire: &[wire::Resource]) -> Resources {
     Resources::from_wire(wire).unwrap_or_default()
 }
 
-/// Reads the resources of tasks, once for those that follow each other and have the same.
+/// Caches the last decoded task resources, so that consecutive tasks with the same resources are
+/// decoded once.
 #[derive(Debug, Default)]
 pub(crate) struct TaskResourcesCache<'a> {
     last: Option<(&'a [u8], Resources)>,
@@ -39,7 +41,8 @@ impl<'a> TaskResourcesCache<'a> {
     }
 }
 
-/// Amounts by name, as `/roles` shows them: of ranges and sets how many members they have.
+/// Returns the quantities per resource name as `/roles` shows them: ranges and sets count by their
+/// number of elements.
 fn quantities_by_name(resources: &Resources) -> Quantities {
     let mut quantities = resources.quantities();
     for resource in resources.iter() {
@@ -54,12 +57,12 @@ fn quantities_by_name(resources: &Resources) -> Quantities {
     quantities
 }
 
-/// Whether a task holds resources on its agent.
+/// Returns whether a task holds resources on its agent.
 pub(crate) fn holds_resources(task: &TaskRecord) -> bool {
     !task.unreachable && !tepui_state::is_terminal(task.state)
 }
 
-/// What tasks and executors on an agent use, and what is offered of it.
+/// Returns the used and offered resources of an agent.
 pub(crate) fn agent_totals(view: &View, id: &AgentId) -> ResourceTotals {
     let (mut totals, mut cache) = (ResourceTotals::default(), TaskResourcesCache::default());
     for (_, _, task) in view.state().tasks_of_agent(id) {
@@ -76,7 +79,7 @@ pub(crate) fn agent_totals(view: &View, id: &AgentId) -> ResourceTotals {
     totals
 }
 
-/// What a framework uses and is offered.
+/// Returns the used and offered resources of a framework.
 pub(crate) fn framework_totals(view: &View, id: &FrameworkId) -> ResourceTotals {
     let (mut totals, mut cache) = (ResourceTotals::default(), TaskResourcesCache::default());
     for (_, task) in view.state().tasks_of_framework(id) {
@@ -93,29 +96,29 @@ pub(crate) fn framework_totals(view: &View, id: &FrameworkId) -> ResourceTotals 
     totals
 }
 
-/// Amounts of one role and its subtree.
+/// Resource quantities of one role, including its descendants.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RoleTotals {
     pub(crate) allocated: Quantities,
     pub(crate) offered: Quantities,
     pub(crate) reserved: Quantities,
-    /// Reservations of the role that nothing uses, which count as consumed quota.
+    /// Reserved resources that are not allocated. They count as consumed quota.
     pub(crate) reserved_unallocated: Quantities,
-    /// What frameworks use and are offered in the role itself, without its subtree.
+    /// Resources allocated or offered to the role itself, excluding its descendants.
     pub(crate) direct_usage: Quantities,
-    /// Frameworks that subscribe to the role or use it.
+    /// Frameworks that are subscribed to the role or have resources allocated to it.
     pub(crate) frameworks: Vec<FrameworkId>,
 }
 
 impl RoleTotals {
-    /// Allocated and offered together.
+    /// Returns the sum of allocated and offered resources.
     pub(crate) fn in_use(&self) -> Quantities {
         let mut totals = self.allocated.clone();
         totals.add(&self.offered);
         totals
     }
 
-    /// What counts against the quota: allocations, and reservations that are not used.
+    /// Returns the consumed quota: allocations plus unallocated reservations.
     pub(crate) fn consumed(&self) -> Quantities {
         let mut totals = self.allocated.clone();
         totals.add(&self.reserved_unallocated);
@@ -123,8 +126,8 @@ impl RoleTotals {
     }
 }
 
-/// Every known role: subscribed, used, reserved, weighted or with quota, and the
-/// ancestors of these.
+/// Returns the totals of every known role: those with a subscriber, an allocation, a reservation, a
+/// weight or a quota, and their ancestors.
 pub(crate) fn role_totals(view: &View) -> BTreeMap<Role, RoleTotals> {
     let mut roles: BTreeMap<Role, RoleTotals> = BTreeMap::new();
     let state = view.state();
@@ -171,7 +174,7 @@ pub(crate) fn role_totals(view: &View) -> BTreeMap<Role, RoleTotals> {
     for role_usage in roles.values_mut() {
         role_usage.direct_usage = role_usage.in_use();
     }
-    // A role's figures include its subtree, and ancestors exist when a descendant does.
+    // Add each role's totals to its ancestors, creating their entries if necessary.
     let direct_totals: Vec<(Role, RoleTotals)> =
         roles.iter().map(|(r, u)| (r.clone(), u.clone())).collect();
     for (role, role_usage) in direct_totals {

@@ -1,22 +1,22 @@
-//! What an operation turns into what.
+//! Resource conversions performed by offer operations.
 
 use super::{Error, Resources};
 use crate::truncate;
 
-/// An operation's effect on a pool: `consumed` leaves it, `converted` enters it.
+/// The effect of an operation on a resource pool: `consumed` is replaced by `converted`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conversion {
-    /// What must be there before.
+    /// The resources that must be present and are removed.
     pub consumed: Resources,
-    /// What is there afterwards.
+    /// The resources that are added.
     pub converted: Resources,
 }
 
 impl Resources {
-    /// Replaces what a conversion consumes with what it makes of it.
+    /// Replaces the conversion's consumed resources with its converted resources.
     ///
     /// # Errors
-    /// Something to be consumed is not there; nothing has changed.
+    /// Fails without changing `self` if it does not contain the consumed resources.
     pub fn apply(&mut self, conversion: &Conversion) -> Result<(), Error> {
         if self.try_sub(&conversion.consumed) {
             self.add(&conversion.converted);
@@ -29,10 +29,10 @@ impl Resources {
         })
     }
 
-    /// [`Resources::apply`] for several in order, all or none.
+    /// Applies several conversions in order, atomically.
     ///
     /// # Errors
-    /// As [`Resources::apply`]; nothing has changed.
+    /// Same as [`Resources::apply`]; `self` is unchanged on failure.
     pub fn apply_all<'a>(
         &mut self,
         conversions: impl IntoIterator<Item = &'a Conversion>,

@@ -1,48 +1,48 @@
-//! Where a piece of disk is, and which volume was made of it.
+//! Disk sources and persistent volumes.
 
 use crate::{PersistenceId, Principal, wire};
 use std::sync::Arc;
 
-/// A volume that outlives its tasks.
+/// The identity of a persistent volume, which outlives the tasks that use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persistence {
-    /// Its id, unique per role on the agent.
+    /// The persistence ID, unique per role on the agent.
     pub id: PersistenceId,
-    /// Who made it.
+    /// The principal that created the volume.
     pub principal: Option<Principal>,
 }
 
-/// What kind of disk it is.
+/// The type of a disk source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DiskKind {
-    /// A kind this version does not know.
+    /// A type unknown to this version.
     Unknown,
-    /// A directory on a shared disk; can be divided.
+    /// A directory on a shared disk. Divisible.
     Path,
-    /// A mounted disk; only as a whole.
+    /// A dedicated mounted disk. Indivisible.
     Mount,
-    /// A block device; only as a whole.
+    /// A block device. Indivisible.
     Block,
-    /// A disk before it is made into one of the others; only as a whole once it has an id.
+    /// Storage that has not been converted to another type yet. Indivisible once it has an ID.
     Raw,
 }
 
-/// The auxiliary disk that a resource is part of. Kept as received.
+/// The auxiliary disk that a resource belongs to, stored as received.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DiskSource(wire::resource::disk_info::Source);
 
 impl DiskSource {
-    /// From the message of the wire.
+    /// Converts from the protobuf message.
     pub fn from_wire(source: &wire::resource::disk_info::Source) -> DiskSource {
         DiskSource(source.clone())
     }
 
-    /// The message of the wire.
+    /// Returns the protobuf message.
     pub fn wire(&self) -> &wire::resource::disk_info::Source {
         &self.0
     }
 
-    /// What kind of disk it is.
+    /// Returns the source type.
     pub fn kind(&self) -> DiskKind {
         use wire::resource::disk_info::source::Type;
         match Type::try_from(self.0.r#type) {
@@ -54,23 +54,24 @@ impl DiskSource {
         }
     }
 
-    /// Where it is mounted or which directory it is; relative to the agent's work directory.
+    /// Returns the mount point or directory. A relative path is relative to the agent's work
+    /// directory.
     pub fn root(&self) -> Option<&str> {
         let path = self.0.path.as_ref().and_then(|it| it.root.as_deref());
         path.or_else(|| self.0.mount.as_ref().and_then(|it| it.root.as_deref()))
     }
 
-    /// The provider's name for it.
+    /// Returns the ID assigned by the resource provider.
     pub fn id(&self) -> Option<&str> {
         self.0.id.as_deref()
     }
 
-    /// The provider's profile it was made by.
+    /// Returns the disk profile that the source was created with.
     pub fn profile(&self) -> Option<&str> {
         self.0.profile.as_deref()
     }
 
-    /// Whether amounts of it can be split and merged.
+    /// Returns whether resources on this disk can be split and merged.
     pub fn is_divisible(&self) -> bool {
         match self.kind() {
             DiskKind::Path => true,
@@ -80,25 +81,26 @@ impl DiskSource {
     }
 }
 
-// The message holds no floating point.
+// The message has no floating-point fields.
 impl Eq for DiskSource {}
 
-/// What is special about a piece of disk.
+/// The disk-specific metadata of a resource.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DiskInfo {
     /// Set for a persistent volume.
     pub persistence: Option<Persistence>,
-    /// Where a container sees the volume. Says how the resource is used, not which it is.
+    /// Where the volume is mounted in a container. This describes usage and is not part of the
+    /// resource's identity.
     pub volume: Option<wire::Volume>,
-    /// The auxiliary disk; none for the agent's root disk.
+    /// The auxiliary disk; `None` for the agent's root disk.
     pub source: Option<DiskSource>,
 }
 
-// The messages in it hold no floating point.
+// The nested messages have no floating-point fields.
 impl Eq for DiskInfo {}
 
 impl DiskInfo {
-    /// From the message of the wire.
+    /// Converts from the protobuf message.
     pub fn from_wire(disk: &wire::resource::DiskInfo) -> DiskInfo {
         DiskInfo {
             persistence: disk.persistence.as_ref().map(|it| Persistence {
@@ -110,7 +112,7 @@ impl DiskInfo {
         }
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::resource::DiskInfo {
         let persistence = self.persistence.as_ref();
         wire::resource::DiskInfo {
@@ -123,9 +125,10 @@ impl DiskInfo {
         }
     }
 
-    /// Whether the two are the same piece of disk: same source, same persistent volume. Where a
-    /// container sees it does not matter, since each task may say that anew, and neither does
-    /// who made the volume (Mesos compares the volume's id alone).
+    /// Returns whether both have the same source and persistence ID.
+    ///
+    /// The mount settings are ignored because each task may choose its own. The creator's principal
+    /// is ignored because Mesos compares only the ID.
     pub fn is_same(&self, other: &DiskInfo) -> bool {
         self.source == other.source && self.persistence_id() == other.persistence_id()
     }
@@ -134,14 +137,15 @@ impl DiskInfo {
         self.persistence.as_ref().map(|it| &it.id)
     }
 
-    /// Whether amounts of it can be split and merged: not a persistent volume, and not on a disk
-    /// that is given away as a whole.
+    /// Returns whether the resource can be split and merged, that is, it is neither a persistent
+    /// volume nor on an indivisible disk.
     pub fn is_divisible(&self) -> bool {
         self.persistence.is_none() && self.source.as_ref().is_none_or(DiskSource::is_divisible)
     }
 }
 
-/// As [`DiskInfo::is_same`], for what may be absent and is mostly shared.
+/// Applies [`DiskInfo::is_same`] to optional values, with a fast path for the common case of a
+/// shared `Arc`.
 pub(crate) fn is_same_disk(left: &Option<Arc<DiskInfo>>, right: &Option<Arc<DiskInfo>>) -> bool {
     match (left, right) {
         (None, None) => true,

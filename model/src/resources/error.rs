@@ -1,8 +1,8 @@
-//! Why resources are refused.
+//! Resource parsing and validation errors.
 
-/// Why resources of an input are refused. Each text names the resource.
+/// The reason resources in an input are rejected. Messages name the offending resource.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-#[allow(missing_docs)] // The texts say what each is; the fields are what they print.
+#[allow(missing_docs)] // The messages document the variants and their fields.
 pub enum Error {
     #[error("a resource has an empty name")]
     EmptyName,

@@ -1,26 +1,27 @@
-//! Finding entries of long lists.
+//! Hash index for long resource lists.
 //!
-//! Lists of resources are short as a rule, and are gone through. An agent with thousands of
-//! reservations has long ones: there entries are found by a hash of what tells kinds apart.
+//! Most resource lists are short and are scanned linearly. An agent with thousands of reservations
+//! has long lists, whose entries are looked up by a hash of the fields that distinguish resource
+//! kinds.
 
 use super::{Resource, ResourceEntry, Resources};
 use std::collections::BTreeSet;
 
-/// Lists longer than this are worth an index, when many entries are looked for.
+/// Bulk operations build an index for lists longer than this.
 pub(super) const INDEX_THRESHOLD: usize = 64;
 
-/// Places of entries by a hash of their kind. Different kinds may have the same hash.
+/// Maps the hash of a resource kind to entry positions. Different kinds may collide.
 #[derive(Debug, Default)]
 pub(super) struct ResourceIndex(BTreeSet<(u64, u32)>);
 
-/// FNV-1a.
+/// Adds `input` and a terminating zero byte to an FNV-1a hash.
 fn fnv1a(hash: u64, input: &str) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     input.bytes().chain([0]).fold(hash, step)
 }
 
-/// Over what tells kinds apart most: name, volume, roles, principals and labels of the
-/// reservations. Labels are the same in any order.
+/// Hashes the most distinguishing fields: the name, the persistence ID, and each reservation's
+/// role, principal and labels. Label order does not affect the hash.
 fn hash_kind(resource: &Resource) -> u64 {
     const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     let mut hash = fnv1a(FNV_OFFSET_BASIS, &resource.name);
@@ -49,7 +50,8 @@ impl ResourceIndex {
         self.0.insert((hash_kind(resource), position as u32));
     }
 
-    /// Places of entries that may be of this kind, rising.
+    /// Returns the positions of entries that may be of the same kind as `resource`, in ascending
+    /// order.
     pub(super) fn candidates(&self, resource: &Resource) -> impl Iterator<Item = usize> + '_ {
         let hash = hash_kind(resource);
         let matches = self.0.range((hash, 0)..=(hash, u32::MAX));
@@ -57,7 +59,7 @@ impl ResourceIndex {
     }
 }
 
-/// A list that is put together entry by entry.
+/// Builds a normalized list entry by entry, using an index once the list is long.
 #[derive(Debug, Default)]
 pub(super) struct ResourcesBuilder {
     list: Resources,
@@ -100,7 +102,7 @@ impl ResourcesBuilder {
 }
 
 impl Resources {
-    /// [`Resources::saturating_sub`] of a long list from a long one.
+    /// Indexed version of [`Resources::saturating_sub`], used when both lists are long.
     pub(super) fn subtract_indexed(&mut self, other: &Resources) {
         let index = ResourceIndex::build(&self.entries);
         for part in &other.entries {
@@ -127,7 +129,7 @@ impl Resources {
             .retain(|it| it.copies > 0 && !it.resource.is_empty());
     }
 
-    /// [`Resources::contains`] of a long list in a long one.
+    /// Indexed version of [`Resources::contains`], used when both lists are long.
     pub(super) fn contains_indexed(&self, other: &Resources) -> bool {
         let (self_index, other_index) = (
             ResourceIndex::build(&self.entries),
@@ -155,7 +157,7 @@ impl Resources {
 mod tests {
     use crate::{Resources, Role, resources::Reservation};
 
-    /// As many lists as numbers, each with the same name reserved for another role.
+    /// Returns cpus and ports reserved for a different role for each number in `from..to`.
     fn reserved(from: u32, to: u32, cpus: u32) -> Resources {
         let reserve_one = |n: u32| {
             let unreserved = Resources::parse(&format!("cpus:{cpus};ports:[{n}-{}]", n + 1), "*");
@@ -178,7 +180,7 @@ mod tests {
         let (all, part) = (reserved(0, 400, 3), reserved(100, 300, 1));
         assert!(all.contains(&part) && !part.contains(&all));
         let rest = all.difference(&part);
-        // The same, entry by entry.
+        // Compute the same difference one entry at a time.
         let mut expected = all.clone();
         for it in part.iter() {
             expected.saturating_sub(&Resources::from(it.clone()));
@@ -195,7 +197,7 @@ mod tests {
 
     #[test]
     fn ten_thousand_reservations_are_not_quadratic() {
-        // Quadratic work would take minutes here.
+        // A quadratic implementation would take minutes here.
         let all: Resources = reserved(0, 5_000, 1).iter().cloned().collect();
         let mut rest = all.clone();
         rest.saturating_sub(&all);

@@ -1,16 +1,16 @@
-//! The algebra of resources: what an agent has, what is offered, used, reserved.
+//! Resource arithmetic for agent totals, offers, allocations and reservations.
 //!
-//! A [`Resource`] is so much of one kind; [`Resources`] is a normalised list of them with sums,
-//! differences and containment by Mesos' rules:
+//! A [`Resource`] is a quantity of one kind. [`Resources`] is a normalized list of them that
+//! supports addition, subtraction and containment by Mesos' rules:
 //!
-//! - two entries are one when they agree in name, type, reservations, disk, revocability,
-//!   provider, allocation and sharing;
-//! - persistent volumes and disks that are given away as a whole (MOUNT, BLOCK, RAW with an id)
-//!   never merge and are only taken away whole;
-//! - shared volumes are counted: the same volume used by two tasks is one entry with two copies,
-//!   which is one volume in every quantity.
+//! - Two entries merge if they have the same name, type, reservations, disk, revocability,
+//!   provider, allocation role and sharing.
+//! - Persistent volumes and indivisible disks (MOUNT, BLOCK, and RAW with an ID) never merge and
+//!   can only be subtracted whole.
+//! - Shared volumes are reference-counted: a volume used by two tasks is one entry with two copies,
+//!   and counts once in every quantity.
 //!
-//! The formats of the wire are in [`ResourceFormat`], the text form in [`Resources::parse`].
+//! See [`ResourceFormat`] for the protobuf formats and [`Resources::parse`] for the text format.
 
 mod conversion;
 mod disk;
@@ -43,56 +43,59 @@ pub use wire_form::{MAX_RANGES_AND_ITEMS, MAX_RESOURCES, ResourceFormat};
 use index::{INDEX_THRESHOLD, ResourcesBuilder};
 use std::{fmt, ops};
 
-/// One entry and how often a shared one is held; one otherwise.
+/// A resource and its copy count, which is always 1 unless the resource is shared.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ResourceEntry {
     resource: Resource,
     copies: u32,
 }
 
-/// A normalised list: what can be merged is merged, nothing is empty, first come stays first.
+/// A normalized list of resources: mergeable entries are merged, no entry is empty, and insertion
+/// order is preserved.
 ///
-/// `==` compares the lists as they stand; [`Resources::is_equivalent`] disregards the order.
+/// `==` is order-sensitive; [`Resources::is_equivalent`] is not.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Resources {
     entries: Vec<ResourceEntry>,
 }
 
 impl Resources {
-    /// Nothing.
+    /// Creates an empty list.
     pub const fn new() -> Resources {
         Resources {
             entries: Vec::new(),
         }
     }
 
-    /// Whether there is nothing.
+    /// Returns whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// The entries in the order of first insertion; a shared one once, however often it is held.
+    /// Iterates over the entries in insertion order. A shared resource appears once, regardless of
+    /// its copy count.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Resource> + Clone {
         self.entries.iter().map(|it| &it.resource)
     }
 
-    /// The entries with the number of copies held (more than one only for shared ones).
+    /// Iterates over the entries with their copy counts. Only shared resources can have more than
+    /// one copy.
     pub fn iter_counted(&self) -> impl ExactSizeIterator<Item = (&Resource, u32)> + Clone {
         self.entries.iter().map(|it| (&it.resource, it.copies))
     }
 
-    /// The entry at a place in the list.
+    /// Returns the entry at `index`.
     pub fn get(&self, index: usize) -> Option<&Resource> {
         self.entries.get(index).map(|it| &it.resource)
     }
 
-    /// The entries at these places, which rise; places behind the end are left out. Any part of a
-    /// normalised list is one.
+    /// Returns the entries at `indices`, which must be ascending. Out-of-range indices are ignored.
+    /// Any subset of a normalized list is itself normalized.
     #[must_use]
     pub fn select(&self, indices: impl IntoIterator<Item = u32>) -> Resources {
         let entries = indices
@@ -150,18 +153,18 @@ impl Resources {
         }
     }
 
-    /// Whether all of `other` is in this.
+    /// Returns whether `self` contains all of `other`.
     pub fn contains(&self, other: &Resources) -> bool {
         if self.entries.len() > INDEX_THRESHOLD && other.entries.len() > INDEX_THRESHOLD {
             return self.contains_indexed(other);
         }
         other.entries.iter().enumerate().all(|(index, it)| {
             if it.resource.is_divisible() {
-                // Both sides are normalised: at most one entry of each kind.
+                // Both lists are normalized, so each has at most one entry of this kind.
                 self.contains_divisible(&it.resource)
             } else {
-                // Equal things may stand several times; each needs a counterpart. An earlier
-                // equal one has already been counted together with this one.
+                // An indivisible resource may appear several times, and each occurrence needs a
+                // match. If an equal entry came earlier, its check already counted this one.
                 let equal = |other: &&ResourceEntry| other.resource.is_identical(&it.resource);
                 other.entries[..index].iter().any(|it| equal(&it))
                     || count_copies(&self.entries, equal) >= count_copies(&other.entries, equal)
@@ -169,7 +172,7 @@ impl Resources {
         })
     }
 
-    /// Whether the one resource is in this.
+    /// Returns whether `self` contains `resource`.
     pub fn contains_resource(&self, resource: &Resource) -> bool {
         resource.is_empty()
             || if resource.is_divisible() {
@@ -184,12 +187,13 @@ impl Resources {
             .any(|it| it.can_merge(resource) && it.value.contains(&resource.value))
     }
 
-    /// Whether the two hold the same, in whatever order.
+    /// Returns whether both lists contain the same resources, ignoring order.
     pub fn is_equivalent(&self, other: &Resources) -> bool {
         self == other || self.contains(other) && other.contains(self)
     }
 
-    /// Takes `other` away if all of it is there; says whether it was. When not, nothing changes.
+    /// Subtracts `other` and returns `true` if `self` contains all of it. Otherwise returns `false`
+    /// and changes nothing.
     #[must_use = "false means that nothing was subtracted"]
     pub fn try_sub(&mut self, other: &Resources) -> bool {
         if !self.contains(other) {
@@ -199,8 +203,8 @@ impl Resources {
         true
     }
 
-    /// Takes away what is there of `other`, and leaves the rest of `other` aside. Things that are
-    /// only given away whole go when they are equal.
+    /// Subtracts the part of `other` that `self` contains and ignores the rest. An indivisible
+    /// resource is only removed by an exact match.
     pub fn saturating_sub(&mut self, other: &Resources) {
         if self.entries.len() > INDEX_THRESHOLD && other.entries.len() > INDEX_THRESHOLD {
             return self.subtract_indexed(other);
@@ -231,7 +235,7 @@ impl Resources {
         }
     }
 
-    /// The sum of both.
+    /// Returns the sum of both lists.
     #[must_use]
     pub fn union(&self, other: &Resources) -> Resources {
         let mut sum = self.clone();
@@ -239,7 +243,7 @@ impl Resources {
         sum
     }
 
-    /// What is left of this without `other`; see [`Resources::saturating_sub`].
+    /// Returns `self` minus `other`; see [`Resources::saturating_sub`].
     #[must_use]
     pub fn difference(&self, other: &Resources) -> Resources {
         let mut remainder = self.clone();
@@ -247,7 +251,7 @@ impl Resources {
         remainder
     }
 
-    /// The entries that satisfy the condition, copies kept.
+    /// Returns the entries that match `predicate`, preserving copy counts.
     #[must_use]
     pub fn filter(&self, predicate: impl Fn(&Resource) -> bool) -> Resources {
         Resources {
@@ -260,7 +264,7 @@ impl Resources {
         }
     }
 
-    /// Every entry changed; the result is normalised anew.
+    /// Applies `transform` to every entry and normalizes the result.
     #[must_use]
     pub fn map(&self, transform: impl Fn(Resource) -> Resource) -> Resources {
         let mut builder = ResourcesBuilder::default();
@@ -271,7 +275,7 @@ impl Resources {
     }
 }
 
-/// How many equal things there are, copies included.
+/// Returns the total copy count of the matching entries.
 fn count_copies(entries: &[ResourceEntry], equal: impl Fn(&&ResourceEntry) -> bool) -> u64 {
     entries
         .iter()
@@ -281,7 +285,7 @@ fn count_copies(entries: &[ResourceEntry], equal: impl Fn(&&ResourceEntry) -> bo
 }
 
 impl ResourceEntry {
-    /// Whether the resource becomes a part or a further copy of this entry.
+    /// Returns whether `resource` can be merged into this entry or counted as another copy of it.
     fn can_absorb(&self, resource: &Resource) -> bool {
         if resource.shared {
             self.resource.is_identical(resource)
@@ -363,7 +367,7 @@ impl ops::Add<&Resources> for &Resources {
     }
 }
 
-/// As [`Resources::saturating_sub`]; use [`Resources::try_sub`] where the rest matters.
+/// Same as [`Resources::saturating_sub`]. Use [`Resources::try_sub`] to detect missing resources.
 impl ops::SubAssign<&Resources> for Resources {
     fn sub_assign(&mut self, other: &Resources) {
         self.saturating_sub(other);
@@ -379,8 +383,8 @@ impl ops::Sub<&Resources> for &Resources {
 }
 
 impl fmt::Display for Resources {
-    /// The text form: `cpus:4; mem(role):1024; ports:[31000-32000]`; `{}` for nothing, as Mesos
-    /// logs it.
+    /// Uses the text format: `cpus:4; mem(role):1024; ports:[31000-32000]`. An empty list is `{}`,
+    /// as in Mesos logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {
             return f.write_str("{}");

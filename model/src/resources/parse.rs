@@ -1,15 +1,17 @@
-//! The text form: `name(role):value;...`, as flags and operators write it.
+//! Parser for the resource text format `name(role):value;...`, used in flags and by operators.
 
 use super::{Error, Ranges, Reservation, Resource, Resources, Scalar, Set, Value};
 use crate::{Role, wire};
 
 impl Resources {
-    /// Reads `cpus:4;mem(role):10;ports:[1-2,5-9];set:{a,b}`. Disk and memory are in MB. What
-    /// names no role is reserved to `default_role`, or unreserved when that is `*`. White space
-    /// does not matter. A JSON array of `Resource` messages is the other form.
+    /// Parses a resource list such as
+    /// `cpus:4;mem(role):10;ports:[1-2,5-9];set:{a,b}`, or a JSON array of `Resource` messages.
+    ///
+    /// Disk and memory are in MB. A resource without a role is reserved for `default_role`, or
+    /// unreserved if that is `*`. Whitespace around tokens is ignored.
     ///
     /// # Errors
-    /// What cannot be read, with what would be right.
+    /// Returns the invalid entry and the expected format.
     pub fn parse(text: &str, default_role: &str) -> Result<Resources, Error> {
         if text.trim_start().starts_with('[') {
             return parse_json(text, default_role);
@@ -17,7 +19,7 @@ impl Resources {
         let mut resources = Resources::new();
         for part in text.split(';') {
             let part = part.trim();
-            // Empty parts are skipped, the one behind a final semicolon included.
+            // Skip empty entries, such as the one after a trailing semicolon.
             if !part.is_empty() {
                 resources.push(parse_resource(part, default_role)?);
             }
@@ -27,7 +29,8 @@ impl Resources {
 }
 
 fn parse_json(text: &str, default_role: &str) -> Result<Resources, Error> {
-    // The codec reads messages; `Request` is one that holds nothing but resources and an agent.
+    // The JSON codec only decodes messages, so wrap the array in `Request`, which has just
+    // resources and an agent ID.
     let message = format!("{{\"resources\":{text}}}");
     let list: wire::Request = tepui_proto::json::decode(message.as_bytes())
         .map_err(|error| Error::Json(error.to_string()))?;
@@ -71,11 +74,11 @@ fn parse_resource(part: &str, default_role: &str) -> Result<Resource, Error> {
     Ok(resource.with_reservation(Reservation::new_static(role)))
 }
 
-/// Why a value in text form is refused.
+/// The reason a value in text format is rejected.
 pub(crate) enum ValueParseError {
-    /// It has not the form of a value.
+    /// The value is malformed.
     Syntax(&'static str),
-    /// It has, but it is no good.
+    /// The value is well-formed but invalid.
     Invalid(Error),
 }
 
@@ -85,7 +88,7 @@ impl From<Error> for ValueParseError {
     }
 }
 
-/// Reads an amount, ranges in brackets or a set in braces.
+/// Parses a scalar, ranges in `[]` or a set in `{}`.
 pub(crate) fn parse_value(name: &str, text: &str) -> Result<Value, ValueParseError> {
     let text = text.trim();
     if let Some(rest) = text.strip_prefix('[') {

@@ -1,23 +1,24 @@
-//! Amounts by name, without regard to reservations or disks.
+//! Scalar quantities by resource name, ignoring reservations and disk metadata.
 
 use super::{Error, resource::intern, scalar::Scalar};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// Amounts by resource name. Names with nothing of them are absent, except where a caller put a
-/// zero in on purpose with [`Quantities::insert`] (a limit of zero).
+/// Scalar quantities by resource name. Zero quantities are omitted unless set explicitly, for
+/// example with [`Quantities::insert`] to express a limit of zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Quantities(pub BTreeMap<Arc<str>, Scalar>);
 
 impl Quantities {
-    /// No amounts.
+    /// Creates an empty map.
     pub fn new() -> Quantities {
         Quantities::default()
     }
 
-    /// From pairs of a wire message; a name that comes twice is added up.
+    /// Builds quantities from the name-value pairs of a protobuf message. Values with the same name
+    /// are summed.
     ///
     /// # Errors
-    /// A name is empty, or an amount is negative, not finite or too large.
+    /// Fails if a name is empty, or a value is negative, not finite or too large.
     pub fn from_pairs<'a>(
         pairs: impl IntoIterator<Item = (&'a str, f64)>,
     ) -> Result<Quantities, Error> {
@@ -32,17 +33,17 @@ impl Quantities {
         Ok(quantities)
     }
 
-    /// The amount; zero when absent.
+    /// Returns the quantity of `name`, or zero if absent.
     pub fn get(&self, name: &str) -> Scalar {
         self.0.get(name).copied().unwrap_or_default()
     }
 
-    /// Sets the amount, zero included.
+    /// Sets the quantity of `name`. Zero is stored explicitly.
     pub fn insert(&mut self, name: &str, amount: Scalar) {
         self.0.insert(intern(name), amount);
     }
 
-    /// Adds one amount.
+    /// Adds `amount` to the quantity of `name`.
     pub fn add_amount(&mut self, name: &Arc<str>, amount: Scalar) {
         if amount.is_zero() {
             return;
@@ -55,14 +56,14 @@ impl Quantities {
         }
     }
 
-    /// Adds all amounts of `other`.
+    /// Adds all quantities of `other`.
     pub fn add(&mut self, other: &Quantities) {
         for (name, amount) in &other.0 {
             self.add_amount(name, *amount);
         }
     }
 
-    /// Takes the amounts of `other` away, down to zero; names that reach zero go.
+    /// Subtracts `other`, saturating at zero. Entries that reach zero are removed.
     pub fn saturating_sub(&mut self, other: &Quantities) {
         for (name, amount) in &other.0 {
             if let Some(it) = self.0.get_mut(name) {
@@ -74,24 +75,24 @@ impl Quantities {
         }
     }
 
-    /// Whether there is at least as much of everything as in `other`.
+    /// Returns whether every quantity is at least the corresponding quantity in `other`.
     pub fn contains(&self, other: &Quantities) -> bool {
         other.0.iter().all(|(name, it)| self.get(name) >= *it)
     }
 
-    /// Whether no name has an amount above zero.
+    /// Returns whether all quantities are zero.
     pub fn is_empty(&self) -> bool {
         self.0.values().all(|it| it.is_zero())
     }
 
-    /// The amounts in the order of their names.
+    /// Iterates over the quantities, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, Scalar)> {
         self.0.iter().map(|(name, it)| (name, *it))
     }
 }
 
 impl fmt::Display for Quantities {
-    /// `cpus:4; mem:1024`.
+    /// Formats as `cpus:4; mem:1024`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (name, amount)) in self.0.iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };

@@ -1,4 +1,4 @@
-//! Parts and sums of resources.
+//! Filters, aggregates and transformations of resource lists.
 
 use super::{
     DiskKind, Error, Quantities, Ranges, Reservation, Resource, ResourceEntry, Resources, Scalar,
@@ -8,7 +8,7 @@ use crate::Role;
 use std::collections::BTreeMap;
 
 impl Resources {
-    /// The sum of all amounts of the name; none when there is no such resource.
+    /// Returns the sum of all scalar resources named `name`, or `None` if there are none.
     pub fn scalar(&self, name: &str) -> Option<Scalar> {
         let mut amounts = self
             .iter()
@@ -19,27 +19,27 @@ impl Resources {
         Some(amounts.sum())
     }
 
-    /// Processors, in thousandths.
+    /// Returns the total CPUs.
     pub fn cpus(&self) -> Option<Scalar> {
         self.scalar("cpus")
     }
 
-    /// Memory in thousandths of a MB.
+    /// Returns the total memory, where one unit is 1 MB.
     pub fn mem(&self) -> Option<Scalar> {
         self.scalar("mem")
     }
 
-    /// Disk in thousandths of a MB.
+    /// Returns the total disk space, where one unit is 1 MB.
     pub fn disk(&self) -> Option<Scalar> {
         self.scalar("disk")
     }
 
-    /// Graphics processors, in thousandths (always whole ones).
+    /// Returns the total GPUs, which is a whole number in validated resources.
     pub fn gpus(&self) -> Option<Scalar> {
         self.scalar("gpus")
     }
 
-    /// The numbers of all ranges of the name, whoever they are reserved to.
+    /// Returns the union of all ranges named `name`, regardless of reservations.
     pub fn ranges(&self, name: &str) -> Ranges {
         let mut merged = Ranges::default();
         for it in self.iter().filter(|it| &*it.name == name) {
@@ -50,12 +50,12 @@ impl Resources {
         merged
     }
 
-    /// The port numbers.
+    /// Returns all ports.
     pub fn ports(&self) -> Ranges {
         self.ranges("ports")
     }
 
-    /// The names, in the order of first insertion, each once.
+    /// Returns the distinct resource names in insertion order.
     pub fn names(&self) -> Vec<&str> {
         let mut names = Vec::new();
         for it in self.iter() {
@@ -66,90 +66,91 @@ impl Resources {
         names
     }
 
-    /// What is not reserved.
+    /// Returns the unreserved resources.
     #[must_use]
     pub fn unreserved(&self) -> Resources {
         self.filter(Resource::is_unreserved)
     }
 
-    /// What is reserved to exactly the role.
+    /// Returns the resources reserved for exactly `role`.
     #[must_use]
     pub fn reserved_to(&self, role: &Role) -> Resources {
         self.filter(|it| it.is_reserved_to(role))
     }
 
-    /// What is reserved, by the role of the innermost reservation.
+    /// Groups the reserved resources by the role of their innermost reservation.
     pub fn reserved(&self) -> BTreeMap<Role, Resources> {
         self.group_by(Resource::reservation_role)
     }
 
-    /// What the role may be offered: unreserved, or reserved to the role or an ancestor of it.
+    /// Returns the resources that may be offered to `role`: unreserved, or reserved for the role or
+    /// one of its ancestors.
     #[must_use]
     pub fn allocatable_to(&self, role: &Role) -> Resources {
         self.filter(|it| it.is_allocatable_to(role))
     }
 
-    /// What may be taken back at any time.
+    /// Returns the revocable resources.
     #[must_use]
     pub fn revocable(&self) -> Resources {
         self.filter(|it| it.revocable)
     }
 
-    /// What is not taken back.
+    /// Returns the non-revocable resources.
     #[must_use]
     pub fn non_revocable(&self) -> Resources {
         self.filter(|it| !it.revocable)
     }
 
-    /// Shared volumes.
+    /// Returns the shared volumes.
     #[must_use]
     pub fn shared(&self) -> Resources {
         self.filter(|it| it.shared)
     }
 
-    /// All but shared volumes.
+    /// Returns everything except shared volumes.
     #[must_use]
     pub fn non_shared(&self) -> Resources {
         self.filter(|it| !it.shared)
     }
 
-    /// Amounts.
+    /// Returns the scalar resources.
     #[must_use]
     pub fn scalars(&self) -> Resources {
         self.filter(|it| matches!(it.value, Value::Scalar(_)))
     }
 
-    /// Ranges and sets.
+    /// Returns the range and set resources.
     #[must_use]
     pub fn non_scalars(&self) -> Resources {
         self.filter(|it| !matches!(it.value, Value::Scalar(_)))
     }
 
-    /// Persistent volumes.
+    /// Returns the persistent volumes.
     #[must_use]
     pub fn persistent_volumes(&self) -> Resources {
         self.filter(Resource::is_persistent_volume)
     }
 
-    /// Whether some resource has more than one reservation.
+    /// Returns whether any resource has more than one reservation.
     pub fn has_refined_reservations(&self) -> bool {
         self.iter().any(Resource::is_refined)
     }
 
-    /// The same, allocated to the role.
+    /// Returns a copy with every resource allocated to `role`.
     #[must_use]
     pub fn allocate(&self, role: &Role) -> Resources {
         self.set_allocation_role(Some(role))
     }
 
-    /// The same, allocated to nobody.
+    /// Returns a copy with the allocation roles cleared.
     #[must_use]
     pub fn unallocate(&self) -> Resources {
         self.set_allocation_role(None)
     }
 
-    /// Intervals and words of all of them. A list of more than [`MAX_PIECES`](super::MAX_PIECES) cannot
-    /// be read back.
+    /// Returns the total number of intervals and set items. A list with more than
+    /// [`MAX_RANGES_AND_ITEMS`](super::MAX_RANGES_AND_ITEMS) cannot be decoded again.
     pub fn range_and_item_count(&self) -> usize {
         let counts = self.iter().map(|it| match &it.value {
             Value::Scalar(_) => 0,
@@ -169,7 +170,7 @@ impl Resources {
         if !roles.all(|it| Some(it) == first) {
             return self.map(set_role);
         }
-        // What differed before differs still: nothing can be merged.
+        // All entries had the same role, so they remain distinct and need no merging.
         let entries = self.entries.iter().map(|it| ResourceEntry {
             resource: set_role(it.resource.clone()),
             copies: it.copies,
@@ -179,7 +180,7 @@ impl Resources {
         }
     }
 
-    /// What is allocated, by role. What is allocated to nobody is left out.
+    /// Groups the resources by allocation role, omitting unallocated ones.
     pub fn allocations(&self) -> BTreeMap<Role, Resources> {
         self.group_by(|it| it.allocation_role.as_ref())
     }
@@ -188,7 +189,7 @@ impl Resources {
         let mut groups: BTreeMap<Role, Resources> = BTreeMap::new();
         for it in &self.entries {
             if let Some(role) = key(&it.resource) {
-                // Entries of a normalised list stay normalised in any part of it.
+                // Any subset of a normalized list is itself normalized.
                 match groups.get_mut(role) {
                     Some(group) => group.entries.push(it.clone()),
                     None => {
@@ -201,7 +202,7 @@ impl Resources {
         groups
     }
 
-    /// The amounts by name; a shared volume counts once.
+    /// Returns the scalar quantities by name. A shared volume counts once.
     pub fn quantities(&self) -> Quantities {
         let mut quantities = Quantities::new();
         for it in self.iter() {
@@ -212,9 +213,11 @@ impl Resources {
         quantities
     }
 
-    /// Amounts cut down so that no name has more than `limits` says; a name that is absent there
-    /// is not limited to begin with when `absent_is_unlimited`, and has nothing otherwise. What
-    /// cannot be divided and does not fit is dropped whole. Ranges and sets stay.
+    /// Shrinks the scalar resources so that no name exceeds its quantity in `limits`.
+    ///
+    /// A name missing from `limits` is unlimited if `absent_is_unlimited`, and limited to zero
+    /// otherwise. An indivisible resource that does not fit is dropped entirely. Ranges and sets
+    /// are unchanged.
     #[must_use]
     pub fn shrink(&self, limits: &Quantities, absent_is_unlimited: bool) -> Resources {
         let mut remaining = limits.clone();
@@ -249,28 +252,28 @@ impl Resources {
         result
     }
 
-    /// [`Resources::shrink`] to the amounts named: a name that is absent has nothing.
+    /// Calls [`Resources::shrink`], dropping scalars that are missing from `quantities`.
     #[must_use]
     pub fn shrink_to(&self, quantities: &Quantities) -> Resources {
         self.shrink(quantities, false)
     }
 
-    /// [`Resources::shrink`] to limits: a name that is absent is not limited.
+    /// Calls [`Resources::shrink`], keeping scalars that are missing from `limits`.
     #[must_use]
     pub fn shrink_to_limits(&self, limits: &Quantities) -> Resources {
         self.shrink(limits, true)
     }
 
-    /// The same, all reserved further.
+    /// Returns a copy with `reservation` pushed onto every resource's reservation stack.
     #[must_use]
     pub fn push_reservation(&self, reservation: &Reservation) -> Resources {
         self.map(|it| it.with_reservation(reservation.clone()))
     }
 
-    /// The same without the innermost reservations.
+    /// Returns a copy with every resource's innermost reservation removed.
     ///
     /// # Errors
-    /// Something is not reserved.
+    /// Fails if any resource is unreserved.
     pub fn pop_reservation(&self) -> Result<Resources, Error> {
         if let Some(it) = self.iter().find(|it| it.is_unreserved()) {
             return Err(Error::Unreserved {
@@ -283,7 +286,7 @@ impl Resources {
         }))
     }
 
-    /// The same without any reservation.
+    /// Returns a copy with all reservations removed.
     #[must_use]
     pub fn to_unreserved(&self) -> Resources {
         self.map(|mut it| {
@@ -292,8 +295,8 @@ impl Resources {
         })
     }
 
-    /// The same as it was before persistent volumes were made of it: no volume, not shared. Disks
-    /// of another source than the root disk keep that source.
+    /// Returns a copy with persistent volumes converted back to plain, non-shared disk resources.
+    /// Disk sources are preserved.
     #[must_use]
     pub fn without_volumes(&self) -> Resources {
         self.map(|mut it| {
@@ -303,7 +306,7 @@ impl Resources {
         })
     }
 
-    /// The sums that summaries print (`/slaves`, `/frameworks`, metrics).
+    /// Returns the totals shown in `/slaves`, `/frameworks` and metrics.
     pub fn summary(&self) -> Summary {
         let mut summary = Summary(
             ["cpus", "gpus", "mem", "disk"]
@@ -325,7 +328,7 @@ impl Resources {
 }
 
 impl Resource {
-    /// Makes a piece of disk of a persistent volume.
+    /// Converts a persistent volume back to a plain disk resource.
     pub(crate) fn strip_volume(&mut self) {
         let Some(disk) = &self.disk else { return };
         if disk.persistence.is_none() {
@@ -341,7 +344,7 @@ impl Resource {
         });
     }
 
-    /// Whether it is a disk that is given away as a whole.
+    /// Returns whether the resource is an indivisible MOUNT, BLOCK or RAW disk.
     pub fn is_whole_disk(&self) -> bool {
         [DiskKind::Mount, DiskKind::Block, DiskKind::Raw]
             .iter()
@@ -350,8 +353,10 @@ impl Resource {
     }
 }
 
-/// Sums by name, as Mesos' summaries print them: cpus, gpus, mem and disk always; other amounts,
-/// ranges and sets when there are any (in the text form, such as `[31000-32000]`); revocable ones
-/// apart, as `<name>_revocable`.
+/// Resource totals by name, as shown in Mesos summaries.
+///
+/// `cpus`, `gpus`, `mem` and `disk` are always present. Other scalars, ranges and sets appear only
+/// if there are any, and are printed in text format, such as `[31000-32000]`. Revocable resources
+/// are listed separately as `<name>_revocable`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary(pub BTreeMap<String, Value>);

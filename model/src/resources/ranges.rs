@@ -1,28 +1,28 @@
-//! Sets of unsigned numbers, kept as sorted, disjoint, non-adjacent intervals.
+//! Sets of unsigned integers, stored as sorted, disjoint, non-adjacent intervals.
 
 use super::Error;
 use crate::wire;
 use std::{cmp, fmt};
 
-/// Most intervals taken from one input; more is an attack or a mistake.
+/// Maximum number of intervals accepted from one input. More indicates an attack or a mistake.
 pub const MAX_RANGES: usize = 10_000;
 
-/// An interval with both ends included; `begin <= end`.
+/// An inclusive interval with `begin <= end`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Range {
-    /// The first number.
+    /// The first value.
     pub begin: u64,
-    /// The last number.
+    /// The last value.
     pub end: u64,
 }
 
 impl Range {
-    /// How many numbers are in it; saturating for the one interval that has 2^64.
+    /// Returns the number of values. Saturates for the full interval, which has 2^64.
     pub fn len(&self) -> u64 {
         (self.end - self.begin).saturating_add(1)
     }
 
-    /// Never: an interval holds at least one number.
+    /// Always returns `false`, because an interval contains at least one value.
     pub fn is_empty(&self) -> bool {
         false
     }
@@ -34,16 +34,17 @@ impl fmt::Debug for Range {
     }
 }
 
-/// A set of numbers, such as the ports of an agent. Sorted; no two intervals touch.
+/// A set of integers, such as an agent's ports. The intervals are sorted and never overlap or
+/// touch.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ranges(Vec<Range>);
 
 impl Ranges {
-    /// Sorts and merges intervals given as (first, last).
+    /// Builds a set by sorting and merging inclusive `(begin, end)` pairs. `name` is the resource
+    /// name used in errors.
     ///
     /// # Errors
-    /// An interval ends before it begins, or there are more than [`MAX_RANGES`]. `name` is the
-    /// resource's name for the text.
+    /// Fails if an interval has `begin > end` or there are more than [`MAX_RANGES`] intervals.
     pub fn new(name: &str, ranges: impl IntoIterator<Item = (u64, u64)>) -> Result<Ranges, Error> {
         let mut intervals = Vec::new();
         for (begin, end) in ranges {
@@ -64,15 +65,15 @@ impl Ranges {
         Ok(Ranges(normalize(intervals)))
     }
 
-    /// From the message of the wire.
+    /// Converts from the protobuf message.
     ///
     /// # Errors
-    /// As [`Ranges::new`].
+    /// Same as [`Ranges::new`].
     pub fn from_wire(name: &str, ranges: &wire::value::Ranges) -> Result<Ranges, Error> {
         Ranges::new(name, ranges.range.iter().map(|it| (it.begin, it.end)))
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(&self) -> wire::value::Ranges {
         let range = self.0.iter().map(|it| wire::value::Range {
             begin: it.begin,
@@ -83,35 +84,35 @@ impl Ranges {
         }
     }
 
-    /// Whether there is no number.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many numbers there are; saturating.
+    /// Returns the number of values, saturating at `u64::MAX`.
     pub fn count(&self) -> u64 {
         self.0
             .iter()
             .fold(0, |sum: u64, it| sum.saturating_add(it.len()))
     }
 
-    /// The intervals in order.
+    /// Iterates over the intervals in ascending order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Range> + DoubleEndedIterator {
         self.0.iter().copied()
     }
 
-    /// The numbers in order.
+    /// Iterates over the values in ascending order.
     pub fn numbers(&self) -> impl Iterator<Item = u64> {
         self.0.iter().flat_map(|it| it.begin..=it.end)
     }
 
-    /// Whether `number` is one of them.
+    /// Returns whether the set contains `number`.
     pub fn contains_number(&self, number: u64) -> bool {
         let index = self.0.partition_point(|it| it.end < number);
         self.0.get(index).is_some_and(|it| it.begin <= number)
     }
 
-    /// Whether every number of `other` is one of these.
+    /// Returns whether `other` is a subset of `self`.
     pub fn contains(&self, other: &Ranges) -> bool {
         let mut own_ranges = self.0.iter();
         let mut current = own_ranges.next();
@@ -130,7 +131,7 @@ impl Ranges {
         true
     }
 
-    /// Whether some number is in both.
+    /// Returns whether the sets have a value in common.
     pub fn intersects(&self, other: &Ranges) -> bool {
         let (mut left, mut right) = (0, 0);
         while let (Some(a), Some(b)) = (self.0.get(left), other.0.get(right)) {
@@ -146,7 +147,7 @@ impl Ranges {
         false
     }
 
-    /// Adds the numbers of `other`.
+    /// Adds all values of `other`.
     pub fn insert_all(&mut self, other: &Ranges) {
         if other.0.is_empty() {
             return;
@@ -156,7 +157,7 @@ impl Ranges {
         self.0 = normalize(intervals);
     }
 
-    /// Removes the numbers of `other`, those that are not there included.
+    /// Removes all values of `other`, ignoring those that are not in the set.
     pub fn remove_all(&mut self, other: &Ranges) {
         if !self.intersects(other) {
             return;
@@ -179,7 +180,7 @@ impl Ranges {
                     remaining.push(Range { begin, end });
                 }
                 if removal.end >= range.end {
-                    // It may reach into the next interval too, so it stays.
+                    // Do not advance `removals`: this one may also overlap the next interval.
                     has_tail = false;
                     break;
                 }
@@ -194,7 +195,7 @@ impl Ranges {
         self.0 = remaining;
     }
 
-    /// The first `count` numbers, or all when there are fewer.
+    /// Returns the lowest `count` values, or all of them if there are fewer.
     pub fn take(&self, count: u64) -> Ranges {
         let (mut remaining, mut taken) = (count, Vec::new());
         for it in &self.0 {
@@ -210,13 +211,13 @@ impl Ranges {
     }
 }
 
-/// Sorts and merges what overlaps or touches.
+/// Sorts the intervals and merges those that overlap or are adjacent.
 fn normalize(mut intervals: Vec<Range>) -> Vec<Range> {
     if !intervals.is_sorted_by(|a, b| a.end < b.begin) {
         intervals.sort_unstable();
     }
     intervals.dedup_by(|next, previous| {
-        // `kept.end + 1 >= next.begin` without the overflow at the top.
+        // Tests `previous.end + 1 >= next.begin` without overflowing at `u64::MAX`.
         let touches = previous.end == u64::MAX || next.begin <= previous.end + 1;
         if touches {
             previous.end = cmp::max(previous.end, next.end);
@@ -227,7 +228,7 @@ fn normalize(mut intervals: Vec<Range>) -> Vec<Range> {
 }
 
 impl fmt::Display for Ranges {
-    /// `[1-2, 5-9]`.
+    /// Formats as `[1-2, 5-9]`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
         for (index, it) in self.0.iter().enumerate() {
@@ -269,7 +270,7 @@ mod tests {
         assert!(Ranges::new("ports", [(2, 1)]).is_err());
         let many = (0..=MAX_RANGES as u64).map(|it| (it * 2, it * 2));
         assert!(Ranges::new("ports", many).is_err());
-        // However many resources they are divided over.
+        // The limit also applies when the ranges are split across several resources.
         let half = (0..MAX_RANGES as u64 / 2).map(|it| (it * 2, it * 2));
         let mut half = Ranges::new("ports", half).unwrap().to_wire();
         let ports = |ranges: &wire::value::Ranges| wire::Resource {
@@ -286,7 +287,7 @@ mod tests {
 
     const UNIVERSE_SIZE: u64 = 64;
 
-    /// A set of numbers below 64 as bits: the obvious model.
+    /// Reference model: represents a set of values below 64 as a bit mask.
     fn bits(ranges: &Ranges) -> u64 {
         ranges.numbers().fold(0, |bits, it| bits | 1 << it)
     }

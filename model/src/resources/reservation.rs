@@ -1,32 +1,33 @@
-//! Whom a resource is reserved to, and by whom.
+//! Static and dynamic resource reservations.
 
 use crate::{Principal, Role, label::Labels, wire};
 use wire::resource::{ReservationInfo, reservation_info};
 
-/// How a reservation came to be.
+/// How a reservation was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReservationKind {
-    /// By the agent's configuration: cannot be undone by a call.
+    /// Set in the agent's configuration. Cannot be removed through the API.
     Static,
-    /// By a call of a framework or an operator.
+    /// Created through the API by a framework or an operator.
     Dynamic,
 }
 
-/// One reservation; a resource has a stack of them, each to a role strictly below the one before.
+/// A reservation. A resource has a stack of them, each for a strict descendant of the previous
+/// one's role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
-    /// How it came to be.
+    /// Whether the reservation is static or dynamic.
     pub kind: ReservationKind,
-    /// Whom the resource is reserved to.
+    /// The role that the resource is reserved for.
     pub role: Role,
-    /// Who reserved it.
+    /// The principal that made the reservation.
     pub principal: Option<Principal>,
-    /// What the one who reserved it attached; an empty list is not the same as none.
+    /// The labels attached to the reservation. An empty list differs from `None`.
     pub labels: Option<Labels>,
 }
 
 impl Reservation {
-    /// A reservation by configuration.
+    /// Creates a static reservation.
     pub fn new_static(role: Role) -> Reservation {
         Reservation {
             kind: ReservationKind::Static,
@@ -36,7 +37,7 @@ impl Reservation {
         }
     }
 
-    /// A reservation by a call.
+    /// Creates a dynamic reservation.
     pub fn dynamic(role: Role, principal: Option<Principal>) -> Reservation {
         Reservation {
             kind: ReservationKind::Dynamic,
@@ -46,12 +47,12 @@ impl Reservation {
         }
     }
 
-    /// Whether it came by a call.
+    /// Returns whether the reservation is dynamic.
     pub fn is_dynamic(&self) -> bool {
         self.kind == ReservationKind::Dynamic
     }
 
-    /// The message of the wire, as an element of `reservations`.
+    /// Converts to an element of the protobuf field `reservations`.
     pub fn to_wire(&self) -> ReservationInfo {
         let kind = match self.kind {
             ReservationKind::Static => reservation_info::Type::Static,
@@ -64,8 +65,8 @@ impl Reservation {
         }
     }
 
-    /// The message of the wire, as the field `reservation` of the older format: the role stands
-    /// in the resource.
+    /// Converts to the pre-refinement field `reservation`, which omits the role because the
+    /// resource carries it.
     pub(crate) fn to_wire_legacy(&self) -> ReservationInfo {
         ReservationInfo {
             r#type: None,

@@ -1,4 +1,4 @@
-//! One resource of an agent: so much of what, reserved to whom, on which disk.
+//! A single resource: its name, value, reservations and disk metadata.
 
 use super::{
     DiskInfo, Reservation,
@@ -13,11 +13,11 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-/// The names that every agent has, so that they are shared and compared by address.
+/// The standard resource names, interned so that they can be compared by pointer.
 static WELL_KNOWN_NAMES: LazyLock<[Arc<str>; 5]> =
     LazyLock::new(|| ["cpus", "mem", "disk", "gpus", "ports"].map(Arc::from));
 
-/// The shared text of a resource's name.
+/// Returns the interned string for a standard resource name, or allocates one for any other name.
 pub(crate) fn intern(name: &str) -> Arc<str> {
     match WELL_KNOWN_NAMES.iter().find(|it| &***it == name) {
         Some(it) => it.clone(),
@@ -29,29 +29,30 @@ fn is_same_name(left: &Arc<str>, right: &Arc<str>) -> bool {
     Arc::ptr_eq(left, right) || left == right
 }
 
-/// So much of one kind. Plain data; [`super::Resources`] keeps lists of them normalised.
+/// A quantity of one kind of resource. Plain data; [`super::Resources`] holds a normalized list of
+/// them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Resource {
-    /// What it is: `cpus`, `mem`, `disk`, `gpus`, `ports`, or a name of the operator's choice.
+    /// The resource name: `cpus`, `mem`, `disk`, `gpus`, `ports` or an operator-defined name.
     pub name: Arc<str>,
-    /// How much or which.
+    /// The scalar amount, ranges or set.
     pub value: Value,
-    /// Whom it is reserved to: a stack, the innermost (refined) reservation last.
+    /// The reservation stack, with the innermost (most refined) reservation last.
     pub reservations: Vec<Reservation>,
-    /// For disks: the source and the persistent volume.
+    /// The disk source and persistent volume, for disk resources.
     pub disk: Option<Arc<DiskInfo>>,
-    /// Whether several tasks may use it at once (persistent volumes only).
+    /// Whether several tasks may use the resource concurrently (persistent volumes only).
     pub shared: bool,
-    /// Whether it may be taken back at any time (oversubscription).
+    /// Whether the resource may be revoked at any time (oversubscription).
     pub revocable: bool,
-    /// The resource provider it comes from; none for the agent itself.
+    /// The resource provider; `None` for the agent's own resources.
     pub provider_id: Option<Arc<str>>,
-    /// The role it is offered or allocated to.
+    /// The role that the resource is offered or allocated to.
     pub allocation_role: Option<Role>,
 }
 
 impl Resource {
-    /// A plain resource: unreserved, not on a special disk, not allocated.
+    /// Creates an unreserved, unallocated resource without disk metadata.
     pub fn new(name: &str, value: impl Into<Value>) -> Resource {
         Resource {
             name: intern(name),
@@ -65,109 +66,110 @@ impl Resource {
         }
     }
 
-    /// A plain amount.
+    /// Creates an unreserved SCALAR resource.
     pub fn scalar(name: &str, amount: Scalar) -> Resource {
         Resource::new(name, amount)
     }
 
-    /// A plain set of numbers.
+    /// Creates an unreserved RANGES resource.
     pub fn ranges(name: &str, numbers: Ranges) -> Resource {
         Resource::new(name, numbers)
     }
 
-    /// A plain set of words.
+    /// Creates an unreserved SET resource.
     pub fn set(name: &str, items: Set) -> Resource {
         Resource::new(name, items)
     }
 
-    /// The same, reserved further.
+    /// Pushes `reservation` onto the reservation stack.
     #[must_use]
     pub fn with_reservation(mut self, reservation: Reservation) -> Resource {
         self.reservations.push(reservation);
         self
     }
 
-    /// The same, allocated to a role.
+    /// Sets the allocation role.
     #[must_use]
     pub fn with_allocation(mut self, role: Role) -> Resource {
         self.allocation_role = Some(role);
         self
     }
 
-    /// The same, on a special disk.
+    /// Sets the disk metadata.
     #[must_use]
     pub fn with_disk(mut self, disk: DiskInfo) -> Resource {
         self.disk = Some(Arc::new(disk));
         self
     }
 
-    /// The role of the innermost reservation; none when unreserved.
+    /// Returns the role of the innermost reservation, or `None` if unreserved.
     pub fn reservation_role(&self) -> Option<&Role> {
         self.reservations.last().map(|it| &it.role)
     }
 
-    /// Whether it is not reserved.
+    /// Returns whether the resource has no reservations.
     pub fn is_unreserved(&self) -> bool {
         self.reservations.is_empty()
     }
 
-    /// Whether its innermost reservation is to exactly this role.
+    /// Returns whether the innermost reservation is for exactly `role`.
     pub fn is_reserved_to(&self, role: &Role) -> bool {
         self.reservation_role() == Some(role)
     }
 
-    /// Whether the innermost reservation came by a call.
+    /// Returns whether the innermost reservation is dynamic.
     pub fn is_dynamically_reserved(&self) -> bool {
         self.reservations
             .last()
             .is_some_and(Reservation::is_dynamic)
     }
 
-    /// Whether it has more than one reservation, which only frameworks with
-    /// RESERVATION_REFINEMENT understand.
+    /// Returns whether the resource has more than one reservation. Only frameworks with
+    /// RESERVATION_REFINEMENT support this.
     pub fn is_refined(&self) -> bool {
         self.reservations.len() > 1
     }
 
-    /// Whether the role may be offered it: unreserved, or reserved to the role or an ancestor.
+    /// Returns whether the resource may be offered to `role`: it is unreserved, or reserved for the
+    /// role or one of its ancestors.
     pub fn is_allocatable_to(&self, role: &Role) -> bool {
         self.reservation_role().is_none_or(|it| role.is_within(it))
     }
 
-    /// Whether it is a persistent volume.
+    /// Returns whether the resource is a persistent volume.
     pub fn is_persistent_volume(&self) -> bool {
         self.disk
             .as_ref()
             .is_some_and(|it| it.persistence.is_some())
     }
 
-    /// The id of the persistent volume, if it is one.
+    /// Returns the persistence ID if the resource is a persistent volume.
     pub fn persistence_id(&self) -> Option<&crate::PersistenceId> {
         self.disk.as_ref()?.persistence.as_ref().map(|it| &it.id)
     }
 
-    /// Whether the disk's source is of the kind.
+    /// Returns whether the resource has a disk source of type `kind`.
     pub fn is_disk(&self, kind: super::DiskKind) -> bool {
         let source = self.disk.as_ref().and_then(|it| it.source.as_ref());
         source.is_some_and(|it| it.kind() == kind)
     }
 
-    /// Whether a part of it can be given away.
+    /// Returns whether the resource can be split.
     pub fn is_divisible(&self) -> bool {
         !self.shared && self.disk.as_ref().is_none_or(|it| it.is_divisible())
     }
 
-    /// The amount, if it is one.
+    /// Returns the value if the resource is a scalar.
     pub fn amount(&self) -> Option<Scalar> {
         self.value.as_scalar()
     }
 
-    /// Whether there is nothing of it.
+    /// Returns whether the value is zero or empty.
     pub fn is_empty(&self) -> bool {
         self.value.is_empty()
     }
 
-    /// Whether the two are alike in everything but the value: parts of one pool.
+    /// Returns whether the resources are equal in everything except their value.
     pub fn is_same_kind(&self, other: &Resource) -> bool {
         is_same_name(&self.name, &other.name)
             && self.value.is_same_type(&other.value)
@@ -179,21 +181,22 @@ impl Resource {
             && is_same_disk(&self.disk, &other.disk)
     }
 
-    /// Whether the two can be one entry: alike, and divisible. Persistent volumes, shared
-    /// resources and disks that are given away as a whole never merge.
+    /// Returns whether the resources are of the same kind and divisible. Persistent volumes, shared
+    /// resources and indivisible disks never merge.
     pub(crate) fn can_merge(&self, other: &Resource) -> bool {
         self.is_same_kind(other) && self.is_divisible()
     }
 
-    /// Whether the two name the same indivisible thing.
+    /// Returns whether the resources have the same kind and value. Used to match indivisible
+    /// resources.
     pub(crate) fn is_identical(&self, other: &Resource) -> bool {
         self.is_same_kind(other) && self.value == other.value
     }
 }
 
 impl fmt::Display for Resource {
-    /// `name(role):value` for what the text form can say; otherwise what is special is added the
-    /// way Mesos logs it, as in `disk(reservations: [(DYNAMIC,a,p)])[id:/path]{REV}<SHARED>:5`.
+    /// Formats as `name(role):value` if the text format can express the resource. Other metadata is
+    /// added as in Mesos logs: `disk(reservations: [(DYNAMIC,a,p)])[id:/path]{REV}<SHARED>:5`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)?;
         if let Some(role) = &self.allocation_role {

@@ -1,44 +1,45 @@
-//! Amounts in thousandths.
+//! Fixed-point scalar values.
 
 use super::Error;
 use crate::wire;
 use std::{fmt, ops};
 
-/// An amount in thousandths of a unit (Mesos' three decimal digits). Never NaN, never infinite.
+/// A fixed-point value in thousandths of a unit, matching Mesos' three decimal places. Never NaN or
+/// infinite.
 ///
-/// Sums saturate. One input holds at most [`Scalar::MAX_INPUT`], so that thousands of them fit
-/// before that happens.
+/// Addition saturates. Inputs are limited to [`Scalar::MAX_INPUT`], so thousands of them can be
+/// summed without saturating.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scalar(i64);
 
 impl Scalar {
-    /// Nothing.
+    /// Zero.
     pub const ZERO: Scalar = Scalar(0);
-    /// The largest sum.
+    /// The largest representable value.
     pub const MAX: Scalar = Scalar(i64::MAX);
-    /// The largest amount taken from an input: a million million units.
+    /// The largest value accepted as input: 10^12 units.
     pub const MAX_INPUT: Scalar = Scalar(1_000_000_000_000_000);
 
-    /// From thousandths.
+    /// Creates a value from thousandths of a unit.
     pub const fn from_millis(thousandths: i64) -> Scalar {
         Scalar(thousandths)
     }
 
-    /// From whole units; saturating.
+    /// Creates a value from whole units, saturating on overflow.
     pub const fn from_units(units: i64) -> Scalar {
         Scalar(units.saturating_mul(1000))
     }
 
-    /// In thousandths.
+    /// Returns the value in thousandths of a unit.
     pub const fn as_millis(self) -> i64 {
         self.0
     }
 
-    /// Rounds to the nearest thousandth, halves away from zero.
+    /// Rounds `value` to the nearest thousandth, with ties away from zero. `name` is the resource
+    /// name used in errors.
     ///
     /// # Errors
-    /// `value` is not a number, infinite, negative, or above [`Scalar::MAX_INPUT`]. `name` is
-    /// the resource's name for the text.
+    /// Fails if `value` is NaN, infinite, negative or greater than [`Scalar::MAX_INPUT`].
     pub fn from_f64(name: &str, value: f64) -> Result<Scalar, Error> {
         let scalar = Scalar::from_f64_signed(name, value)?;
         if scalar.0 < 0 || value < 0.0 {
@@ -50,10 +51,10 @@ impl Scalar {
         Ok(scalar)
     }
 
-    /// As [`Scalar::from_f64`], but negative amounts are fine: values of attributes.
+    /// Like [`Scalar::from_f64`], but accepts negative values, which attributes allow.
     ///
     /// # Errors
-    /// `value` is not a number, infinite, or further from zero than [`Scalar::MAX_INPUT`].
+    /// Fails if `value` is NaN or infinite, or its magnitude exceeds [`Scalar::MAX_INPUT`].
     pub fn from_f64_signed(name: &str, value: f64) -> Result<Scalar, Error> {
         if !value.is_finite() {
             return Err(Error::NotFinite {
@@ -68,44 +69,44 @@ impl Scalar {
                 value,
             });
         }
-        // In bounds, so exact.
+        // The range check above makes this cast exact.
         Ok(Scalar(thousandths as i64))
     }
 
-    /// In units, as the wire carries it. Exact up to 2^53 thousandths.
+    /// Returns the value in units, as used in protobuf messages. Exact up to 2^53 thousandths.
     pub fn as_f64(self) -> f64 {
         self.0 as f64 / 1000.0
     }
 
-    /// The message of the wire.
+    /// Converts to the protobuf message.
     pub fn to_wire(self) -> wire::value::Scalar {
         wire::value::Scalar {
             value: self.as_f64(),
         }
     }
 
-    /// Whether this is nothing.
+    /// Returns whether the value is zero.
     pub const fn is_zero(self) -> bool {
         self.0 == 0
     }
 
-    /// Whether this is a whole number of units.
+    /// Returns whether the value is a whole number of units.
     pub const fn is_integral(self) -> bool {
         self.0 % 1000 == 0
     }
 
-    /// The sum, at most [`Scalar::MAX`].
+    /// Adds `other`, saturating at [`Scalar::MAX`].
     pub const fn saturating_add(self, other: Scalar) -> Scalar {
         Scalar(self.0.saturating_add(other.0))
     }
 
-    /// The difference, at least zero.
+    /// Subtracts `other`, saturating at zero.
     pub const fn saturating_sub(self, other: Scalar) -> Scalar {
         let difference = self.0.saturating_sub(other.0);
         Scalar(if difference < 0 { 0 } else { difference })
     }
 
-    /// The difference; `None` when `other` is the larger.
+    /// Subtracts `other`. Returns `None` if the result would be negative.
     pub const fn checked_sub(self, other: Scalar) -> Option<Scalar> {
         if other.0 > self.0 {
             None
@@ -118,7 +119,7 @@ impl Scalar {
 impl ops::Add for Scalar {
     type Output = Scalar;
 
-    /// Saturates.
+    /// Saturates at [`Scalar::MAX`].
     fn add(self, other: Scalar) -> Scalar {
         self.saturating_add(other)
     }
@@ -137,7 +138,7 @@ impl std::iter::Sum for Scalar {
 }
 
 impl fmt::Display for Scalar {
-    /// The shortest decimal form: `4`, `0.5`, `-1.025`.
+    /// Uses the shortest decimal form: `4`, `0.5`, `-1.025`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.0 < 0 { "-" } else { "" };
         let (units, thousandths) = (self.0.unsigned_abs() / 1000, self.0.unsigned_abs() % 1000);

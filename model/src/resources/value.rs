@@ -1,22 +1,21 @@
-//! The three kinds of value that a resource can have.
+//! Resource value types: scalar, ranges and set.
 
 use super::{Error, ranges::Ranges, scalar::Scalar};
 use crate::wire;
 use std::{cmp::Ordering, fmt, sync::Arc};
 
-/// Most items taken from one set of an input.
+/// Maximum number of items accepted in one input set.
 pub const MAX_ITEMS: usize = 10_000;
 
-/// A set of words; sorted, each once.
+/// A sorted set of unique strings.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Set(Vec<Arc<str>>);
 
 impl Set {
-    /// Sorts the words.
+    /// Builds a set from `items`. `name` is the resource name used in errors.
     ///
     /// # Errors
-    /// A word occurs twice, or there are more than [`MAX_ITEMS`]. `name` is the resource's name
-    /// for the text.
+    /// Fails if an item is duplicated or there are more than [`MAX_ITEMS`].
     pub fn new<'a>(name: &str, items: impl IntoIterator<Item = &'a str>) -> Result<Set, Error> {
         let mut sorted: Vec<Arc<str>> = Vec::new();
         for item in items {
@@ -37,33 +36,33 @@ impl Set {
         }
     }
 
-    /// The words in order.
+    /// Iterates over the items in sorted order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &str> {
         self.0.iter().map(|it| &**it)
     }
 
-    /// Whether there is no word.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many words there are.
+    /// Returns the number of items.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether every word of `other` is one of these.
+    /// Returns whether `other` is a subset of `self`.
     pub fn contains(&self, other: &Set) -> bool {
         let mut own = self.0.iter();
         other.0.iter().all(|it| own.any(|own| own == it))
     }
 
-    /// Whether some word is in both.
+    /// Returns whether the sets have an item in common.
     pub fn intersects(&self, other: &Set) -> bool {
         other.0.iter().any(|it| self.0.binary_search(it).is_ok())
     }
 
-    /// Adds the words of `other`.
+    /// Adds all items of `other`.
     pub fn insert_all(&mut self, other: &Set) {
         for item in &other.0 {
             if let Err(index) = self.0.binary_search(item) {
@@ -72,14 +71,14 @@ impl Set {
         }
     }
 
-    /// Removes the words of `other`, those that are not there included.
+    /// Removes all items of `other`, ignoring those that are not in the set.
     pub fn remove_all(&mut self, other: &Set) {
         self.0.retain(|it| other.0.binary_search(it).is_err());
     }
 }
 
 impl fmt::Display for Set {
-    /// `{a, b}`.
+    /// Formats as `{a, b}`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
         for (index, it) in self.0.iter().enumerate() {
@@ -90,19 +89,19 @@ impl fmt::Display for Set {
     }
 }
 
-/// How much of a resource, or which.
+/// The value of a resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
     /// An amount: cpus, mem (MB), disk (MB), gpus.
     Scalar(Scalar),
-    /// Numbers: ports.
+    /// Integer ranges, such as ports.
     Ranges(Ranges),
-    /// Words.
+    /// A set of strings.
     Set(Set),
 }
 
 impl Value {
-    /// Whether there is nothing.
+    /// Returns whether the value is zero or empty.
     pub fn is_empty(&self) -> bool {
         match self {
             Value::Scalar(it) => *it <= Scalar::ZERO,
@@ -111,7 +110,7 @@ impl Value {
         }
     }
 
-    /// Whether all of `other` is in this. Values of different kinds contain nothing of each other.
+    /// Returns whether `self` contains all of `other`. Always `false` if the types differ.
     pub fn contains(&self, other: &Value) -> bool {
         match (self, other) {
             (Value::Scalar(own), Value::Scalar(other)) => own >= other,
@@ -121,7 +120,7 @@ impl Value {
         }
     }
 
-    /// Adds `other`; nothing happens when the kinds differ.
+    /// Adds `other`. Does nothing if the types differ.
     pub fn add(&mut self, other: &Value) {
         match (self, other) {
             (Value::Scalar(own), Value::Scalar(other)) => *own = own.saturating_add(*other),
@@ -131,7 +130,7 @@ impl Value {
         }
     }
 
-    /// Removes what is there of `other`; nothing happens when the kinds differ.
+    /// Subtracts the part of `other` that `self` contains. Does nothing if the types differ.
     pub fn subtract(&mut self, other: &Value) {
         match (self, other) {
             (Value::Scalar(own), Value::Scalar(other)) => *own = own.saturating_sub(*other),
@@ -141,7 +140,7 @@ impl Value {
         }
     }
 
-    /// The type's name on the wire.
+    /// Returns the protobuf value type.
     pub fn kind(&self) -> wire::value::Type {
         match self {
             Value::Scalar(_) => wire::value::Type::Scalar,
@@ -150,7 +149,7 @@ impl Value {
         }
     }
 
-    /// The amount, if this is one.
+    /// Returns the value if it is a scalar.
     pub fn as_scalar(&self) -> Option<Scalar> {
         match self {
             Value::Scalar(it) => Some(*it),
@@ -158,7 +157,7 @@ impl Value {
         }
     }
 
-    /// The numbers, if this is a set of numbers.
+    /// Returns the ranges if the value is of type RANGES.
     pub fn as_ranges(&self) -> Option<&Ranges> {
         match self {
             Value::Ranges(it) => Some(it),
@@ -166,13 +165,13 @@ impl Value {
         }
     }
 
-    /// Whether the two are of one kind.
+    /// Returns whether both values have the same type.
     pub(crate) fn is_same_type(&self, other: &Value) -> bool {
         core::mem::discriminant(self) == core::mem::discriminant(other)
     }
 }
 
-/// By containment, where one contains the other; amounts always compare.
+/// Partial order by containment. Scalars are always comparable.
 impl PartialOrd for Value {
     fn partial_cmp(&self, other: &Value) -> Option<Ordering> {
         match (self.contains(other), other.contains(self)) {

@@ -1,8 +1,8 @@
-//! Resources as messages: three formats out, every one of them in.
+//! Conversion between resources and protobuf messages, in all three reservation formats.
 //!
-//! The stack of reservations is the only form inside. Mesos had an older one (`role` and
-//! `reservation` in the resource itself), which frameworks without RESERVATION_REFINEMENT still
-//! get and send.
+//! Internally, reservations are always a stack. Frameworks without RESERVATION_REFINEMENT still
+//! send and receive Mesos' pre-refinement format, which has `role` and `reservation` directly in
+//! the resource.
 
 use super::{
     DiskInfo, Error, Ranges, Reservation, ReservationKind, Resource, ResourceEntry, Resources,
@@ -12,41 +12,42 @@ use crate::{Principal, Role, label::Labels, role, wire};
 use std::sync::Arc;
 use wire::resource::{ReservationInfo, reservation_info};
 
-/// Most intervals and words of one list, all its resources together: as many as one of them may
-/// have.
+/// Maximum total number of intervals and set items in one list. Equal to the limit for a single
+/// resource.
 pub const MAX_RANGES_AND_ITEMS: usize = super::MAX_RANGES;
-/// Most resources taken from one list of an input.
+/// Maximum number of resources accepted in one input list.
 pub const MAX_RESOURCES: usize = 10_000;
 
-/// Deepest stack of reservations taken from an input.
+/// Maximum reservation stack depth accepted from an input.
 const MAX_RESERVATIONS: usize = 64;
 
-/// How reservations are printed.
+/// How reservations are represented in a protobuf `Resource`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceFormat {
-    /// `reservations` alone: for frameworks with RESERVATION_REFINEMENT, agents and the log.
+    /// Only `reservations`. Used for frameworks with RESERVATION_REFINEMENT, agents and the log.
     PostRefinement,
-    /// `role` (`*` when unreserved) and `reservation`: for other frameworks. A refined resource
-    /// cannot be said that way and keeps its stack; such frameworks are never offered one.
+    /// `role` (`*` if unreserved) and `reservation`. Used for all other frameworks. A refined
+    /// resource cannot be expressed this way and keeps its stack, but it is never offered to such
+    /// frameworks.
     PreRefinement,
-    /// Both: for operators. A refined resource has its stack alone.
+    /// Both representations. Used for operator endpoints. A refined resource has only its stack.
     Endpoint,
 }
 
 impl Resources {
-    /// Reads resources of any format, with all checks that Mesos makes.
+    /// Converts from protobuf messages in any format, applying all of Mesos' checks.
     ///
     /// # Errors
-    /// The first thing that is wrong, naming the resource and the field.
+    /// Returns the first violation found, naming the resource and the field.
     pub fn from_wire(resources: &[wire::Resource]) -> Result<Resources, Error> {
         Resources::from_wire_with_role(resources, "*")
     }
 
-    /// [`Resources::from_wire`] for the JSON array of a flag: what is not reserved is reserved
-    /// to `default_role`, unless that is `*`.
+    /// Like [`Resources::from_wire`], but reserves unreserved resources for `default_role` unless
+    /// it is `*`. Used for JSON arrays in flags.
     ///
     /// # Errors
-    /// As [`Resources::from_wire`].
+    /// Same as [`Resources::from_wire`].
     pub fn from_wire_with_role(
         resources: &[wire::Resource],
         default_role: &str,
@@ -75,13 +76,13 @@ impl Resources {
         Ok(builder.finish())
     }
 
-    /// The messages with the stack of reservations. A shared resource comes once, however often
-    /// it is held.
+    /// Converts to protobuf messages in the post-refinement format. A shared resource appears once,
+    /// regardless of its copy count.
     pub fn to_wire(&self) -> Vec<wire::Resource> {
         self.to_wire_for(ResourceFormat::PostRefinement)
     }
 
-    /// The messages in a format.
+    /// Converts to protobuf messages in `format`.
     pub fn to_wire_for(&self, format: ResourceFormat) -> Vec<wire::Resource> {
         let resources = self.entries.iter();
         resources
@@ -91,10 +92,10 @@ impl Resources {
 }
 
 impl Resource {
-    /// Reads one resource of any format.
+    /// Converts from a protobuf message in any format.
     ///
     /// # Errors
-    /// The first thing that is wrong, naming the resource and the field.
+    /// Returns the first violation found, naming the resource and the field.
     pub fn from_wire(resource: &wire::Resource) -> Result<Resource, Error> {
         if resource.name.is_empty() {
             return Err(Error::EmptyName);
@@ -122,7 +123,7 @@ impl Resource {
         Ok(result)
     }
 
-    /// What Mesos demands of the combination of the fields.
+    /// Validates the combination of fields by Mesos' rules.
     fn validate(&self) -> Result<(), Error> {
         let name = || self.name.as_ref().to_owned();
         if let Some(disk) = &self.disk {
@@ -156,12 +157,12 @@ impl Resource {
         Ok(())
     }
 
-    /// The message with the stack of reservations.
+    /// Converts to a protobuf message in the post-refinement format.
     pub fn to_wire(&self) -> wire::Resource {
         self.to_wire_for(ResourceFormat::PostRefinement)
     }
 
-    /// The message in a format.
+    /// Converts to a protobuf message in `format`.
     pub fn to_wire_for(&self, format: ResourceFormat) -> wire::Resource {
         let (legacy_fields, reservation_stack) = match format {
             ResourceFormat::PostRefinement => (false, true),
@@ -178,7 +179,7 @@ impl Resource {
         };
         let role = || self.reservation_role().map_or("*", Role::as_str).to_owned();
         let dynamic = self.reservations.last().filter(|it| it.is_dynamic());
-        #[allow(deprecated)] // `role`: the older format.
+        #[allow(deprecated)] // `role` belongs to the pre-refinement format.
         wire::Resource {
             provider_id: self
                 .provider_id
@@ -207,7 +208,7 @@ impl Resource {
     }
 }
 
-/// The message that says to which role something is allocated.
+/// Builds the `AllocationInfo` message for `role`.
 pub(crate) fn allocation_info(role: &Role) -> wire::resource::AllocationInfo {
     wire::resource::AllocationInfo {
         role: Some(role.as_str().to_owned()),
@@ -252,7 +253,7 @@ fn parse_role(name: &str, role: &str) -> Result<Role, Error> {
     })
 }
 
-#[allow(deprecated)] // `role`: the older format.
+#[allow(deprecated)] // `role` belongs to the pre-refinement format.
 fn parse_reservations(resource: &wire::Resource) -> Result<Vec<Reservation>, Error> {
     let reservation_error = |field, fault: &str| Error::Reservation {
         name: resource.name.clone(),
@@ -269,7 +270,7 @@ fn parse_reservations(resource: &wire::Resource) -> Result<Vec<Reservation>, Err
         ));
     }
     let refined = resource.reservations.len() > 1;
-    // The older fields may come along when they say the same (the format of the endpoints).
+    // The endpoint format also sets the pre-refinement fields, which must agree with the stack.
     if let Some(role) = &resource.role
         && (refined || innermost.role.as_ref() != Some(role))
     {
@@ -330,7 +331,7 @@ fn parse_reservations(resource: &wire::Resource) -> Result<Vec<Reservation>, Err
     Ok(stack)
 }
 
-#[allow(deprecated)] // `role`: the older format.
+#[allow(deprecated)] // `role` belongs to the pre-refinement format.
 fn parse_legacy_reservation(resource: &wire::Resource) -> Result<Vec<Reservation>, Error> {
     let reservation_error = |field, fault: &str| Error::Reservation {
         name: resource.name.clone(),

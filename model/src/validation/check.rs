@@ -1,9 +1,9 @@
-//! Checks of checks and health checks.
+//! Validation of task checks and health checks.
 
 use super::{Violation, container};
 use crate::wire;
 
-/// A `CheckInfo`.
+/// Validates a `CheckInfo`.
 pub(super) fn validate_check(check: &wire::CheckInfo) -> Violation {
     use wire::check_info::Type;
     let violation = match check.r#type() {
@@ -30,7 +30,7 @@ pub(super) fn validate_check(check: &wire::CheckInfo) -> Violation {
     })
 }
 
-/// A `HealthCheck`; `inferred` is the type that the master takes for one without.
+/// Validates a `HealthCheck`. `inferred` is the type that the master inferred for an untyped check.
 pub(super) fn validate_health_check(
     check: &wire::HealthCheck,
     inferred: Option<wire::health_check::Type>,

@@ -1,4 +1,4 @@
-//! Checks of commands and containers.
+//! Validation of commands and containers.
 
 use super::Violation;
 use crate::wire;
@@ -7,12 +7,15 @@ use wire::{
     volume::source::{self, Type as SourceType},
 };
 
-/// Variables of a command: they are put together anew at each look of a check.
+/// Maximum number of environment variables per command. The environment is rebuilt every time a
+/// check runs.
 const MAX_ENV_VARIABLES: usize = 10_000;
-/// Volumes, port mappings of a network, or options of Docker: an agent compares each with the others.
+/// Maximum number of volumes, port mappings or Docker parameters per container. The agent compares
+/// them pairwise.
 const MAX_LIST_ITEMS: usize = 1000;
 
-/// A command's environment: VALUE has a value and no secret, SECRET a secret and no value.
+/// Validates a command's environment. A VALUE variable needs a value and no secret; a SECRET
+/// variable needs a secret and no value.
 pub(super) fn validate_command(command: &wire::CommandInfo) -> Violation {
     let variables = &command.environment.as_ref()?.variables;
     validate_count("environment variables", variables.len(), MAX_ENV_VARIABLES)
@@ -69,7 +72,8 @@ fn validate_secret(secret: &wire::Secret) -> Violation {
     Some(message.to_owned())
 }
 
-/// A container: its volumes, and what the Docker containerizer demands.
+/// Validates a container's list lengths and volumes, and the requirements of the Docker
+/// containerizer.
 pub(super) fn validate_container_info(container: &wire::ContainerInfo) -> Violation {
     let violation = validate_list_lengths(container)
         .or_else(|| container.volumes.iter().find_map(validate_volume));
@@ -151,7 +155,7 @@ fn validate_volume(volume: &wire::Volume) -> Violation {
     }
 }
 
-/// What a container says about sharing cgroups, if anything.
+/// Returns the container's `linux_info.share_cgroups` setting, if set.
 pub(super) fn share_cgroups(container: Option<&wire::ContainerInfo>) -> Option<bool> {
     container?.linux_info.as_ref()?.share_cgroups
 }

@@ -1,4 +1,4 @@
-//! Checks of task groups (behaviour 4.4).
+//! Validation of task groups.
 
 use super::{
     Rejection, TaskContext, Violation, container, resource,
@@ -12,14 +12,17 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Tasks of a group. What each uses is compared with what all before it use, in one go.
+/// Maximum number of tasks per group. Each task's resources are compared with those of all earlier
+/// tasks in a single step.
 const MAX_GROUP_TASKS: usize = 1000;
 
-/// A task group and its executor: every task by itself, the executor, and how they fit. All tasks
-/// fail together. Whether ids are in use and the pool holds it all is the master's to say.
+/// Validates a task group: each task, the executor, and their compatibility. One violation fails
+/// all tasks.
+///
+/// The master separately checks that the IDs are not in use and that the offered resources suffice.
 ///
 /// # Errors
-/// The first fault, with the reason TASK_GROUP_INVALID.
+/// Returns the first violation, with REASON_TASK_GROUP_INVALID.
 pub fn group(
     executor: &ExecutorInfo,
     tasks: &[Arc<TaskInfo>],
@@ -74,7 +77,8 @@ fn validate_not_docker(info: &TaskInfo) -> Violation {
         .then(|| "a container of type DOCKER cannot be in a group".to_owned())
 }
 
-/// An HTTP or TCP health check goes to the executor's network, so the task cannot have its own.
+/// HTTP and TCP health checks connect from the executor's network, so a task that uses one cannot
+/// have its own network.
 fn validate_health_check_reachable(info: &TaskInfo) -> Violation {
     use wire::health_check::Type;
     let own_network = !info.wire.container.as_ref()?.network_infos.is_empty();

@@ -1,22 +1,24 @@
-//! Checks of what frameworks want done, as far as no table is needed.
+//! Stateless validation of tasks, task groups and offer operations.
 //!
-//! Each check is one small function in a list, in Mesos' order: the first that fails gives the
-//! text. What depends on a master's tables (a task id that is in use, the executor that is there
-//! already, the pool that is left, who may run what) is checked by the master between these:
+//! Each check is a small function in a list. The checks run in the same order as in Mesos, and the
+//! first failure provides the error message. Checks that need cluster state (duplicate task IDs,
+//! existing executors, remaining resources, authorization) are run by the master between these
+//! steps:
 //!
-//! | step | by |
+//! | check | performed by |
 //! |---|---|
-//! | resources can be read | [`OfferOperation::fault`](crate::operation::OfferOperation::fault) |
-//! | `id` where there must be none | [`operation_id`] |
+//! | the resources can be parsed | [`OfferOperation::parse_error`](crate::operation::OfferOperation::parse_error) |
+//! | `id` is only set where allowed | [`operation_id`] |
 //! | authorization | master |
-//! | 1: the task's id | [`task_id`] |
-//! | 2: the id is not in use | master |
-//! | 3 to 11: the task itself | [`task`] |
-//! | 12 to 14, 16: command or executor | [`launch`] |
-//! | 13: the executor is not another one already | master, with [`ExecutorInfo::is_same_executor`](crate::executor::ExecutorInfo::is_same_executor) |
-//! | 15: the pool holds it | master |
+//! | the task ID is valid | [`task_id`] |
+//! | the task ID is not in use | master |
+//! | the task's own fields are valid | [`task`] |
+//! | the command or executor is valid | [`launch`] |
+//! | the executor matches any existing one with its ID | master, using [`ExecutorInfo::is_same_executor`](crate::executor::ExecutorInfo::is_same_executor) |
+//! | the offered resources suffice | master |
 //!
-//! For a task group, [`group`] makes all of these at once. [`operation`] checks the others.
+//! [`group`] runs all stateless checks for a task group. [`operation`] validates the operations
+//! other than launches.
 
 mod check;
 mod container;
@@ -35,17 +37,17 @@ use std::fmt;
 
 pub use crate::wire::task_status::Reason;
 
-/// Why a task is answered with TASK_ERROR.
+/// The reason a task is rejected with TASK_ERROR.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rejection {
-    /// The reason of the status.
+    /// The `reason` field of the status update.
     pub reason: Reason,
-    /// What is wrong, and what would be right.
+    /// The error message, stating the violation and the expected value.
     pub message: String,
 }
 
 impl Rejection {
-    /// A fault of one task.
+    /// Creates a rejection with REASON_TASK_INVALID.
     pub fn task(message: impl Into<String>) -> Rejection {
         Rejection {
             reason: Reason::TaskInvalid,
@@ -53,7 +55,7 @@ impl Rejection {
         }
     }
 
-    /// A fault of a task group.
+    /// Creates a rejection with REASON_TASK_GROUP_INVALID.
     pub fn group(message: impl Into<String>) -> Rejection {
         Rejection {
             reason: Reason::TaskGroupInvalid,
@@ -70,21 +72,21 @@ impl fmt::Display for Rejection {
 
 impl std::error::Error for Rejection {}
 
-/// What a task is checked against.
+/// The context that a task is validated against.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskContext<'a> {
-    /// The framework that launches.
+    /// The framework that launches the task.
     pub framework_id: &'a FrameworkId,
-    /// The agent of the offers.
+    /// The agent that the offers are for.
     pub agent_id: &'a AgentId,
-    /// What that agent can.
+    /// The agent's capabilities.
     pub agent_capabilities: AgentCapabilities,
 }
 
-/// The text of what is wrong; none when nothing is.
+/// The result of a check: an error message, or `None` if it passed.
 type Violation = Option<String>;
 
-/// The first fault that a list of checks finds.
+/// Runs `checks` in order and returns the first violation.
 fn first_violation<T: ?Sized>(checks: &[fn(&T) -> Violation], value: &T) -> Violation {
     checks.iter().find_map(|check| check(value))
 }

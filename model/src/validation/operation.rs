@@ -1,4 +1,4 @@
-//! Checks of the operations that change resources (behaviour 4.2).
+//! Validation of the offer operations that convert resources.
 
 use super::{Rejection, Violation, resource};
 use crate::{
@@ -10,29 +10,28 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// Whom an operation comes from and what it is checked against.
+/// The caller and agent that an operation is validated against.
 #[derive(Clone, Copy, Debug)]
 pub struct OperationContext<'a> {
-    /// The framework's principal, or the operator's. Reservations and volumes must name it.
+    /// The principal of the framework or operator. Reservations and volumes must specify it.
     pub principal: Option<&'a Principal>,
-    /// The framework's roles; none for an operator, who may reserve for any.
+    /// The framework's roles; `None` for an operator, who may reserve for any role.
     pub roles: Option<&'a BTreeSet<Role>>,
-    /// The role of the offers; none for an operator.
+    /// The role that the offers are allocated to; `None` for an operator.
     pub allocation_role: Option<&'a Role>,
-    /// Whether the framework has SHARED_RESOURCES; true for an operator.
+    /// Whether the framework has SHARED_RESOURCES. Always true for an operator.
     pub shared_resources: bool,
-    /// What the agent can.
+    /// The agent's capabilities.
     pub agent_capabilities: AgentCapabilities,
-    /// All that the agent has, with its reservations and volumes.
+    /// The agent's total resources, including reservations and volumes.
     pub agent_total: &'a Resources,
 }
 
-/// Whether the operation may have an `id`, before anything else is asked. Launches may not, and
-/// the agent must be able to report.
+/// Checks whether the operation may have an `id`; runs before the other checks. Launches may not
+/// have one, and other operations require an agent that supports operation feedback.
 ///
 /// # Errors
-/// It has one that it may not have. The reason is that of a task for launches, and without
-/// meaning for the others.
+/// Fails if `id` is set but not allowed. The rejection's `reason` is only meaningful for launches.
 pub fn operation_id(
     operation: &OfferOperation,
     agent_capabilities: AgentCapabilities,
@@ -66,11 +65,13 @@ fn has_provider(operation: &OfferOperation) -> bool {
         .is_ok_and(|it| it.iter().any(|it| it.provider_id.is_some()))
 }
 
-/// Everything about an operation that is not a launch, except whether the pool holds what it
-/// consumes and whether a volume to be destroyed is in use.
+/// Validates an operation other than a launch.
+///
+/// Does not check that the consumed resources are available or whether a volume to be destroyed is
+/// in use.
 ///
 /// # Errors
-/// The first fault.
+/// Returns the first violation found.
 pub fn operation(operation: &OfferOperation, context: &OperationContext<'_>) -> Result<(), String> {
     let violation = operation.parse_error().or_else(|| match &operation.kind {
         OperationKind::Launch { .. }
@@ -126,8 +127,11 @@ fn validate_reserve(
         .or_else(|| validate_reserve_source(source, resources))
 }
 
-/// A source becomes the result by another stack of dynamic reservations, one for all of it, and in no other way.
-/// Nothing is asked about what a source has beyond that: whoever may reserve could make or take anything.
+/// Checks that `source` and `resources` differ only in their dynamic reservations, and that each
+/// uses a single reservation stack.
+///
+/// No other check compares the two, so without this one any principal allowed to reserve could
+/// fabricate or take arbitrary resources.
 fn validate_reserve_source(source: &Resources, resources: &Resources) -> Violation {
     let (Some(old), Some(new)) = (source.get(0), resources.get(0)) else {
         return None;
@@ -209,7 +213,7 @@ fn validate_unreserve(resources: &Resources) -> Violation {
 }
 
 fn validate_create(volumes: &Resources, context: &OperationContext<'_>) -> Violation {
-    // One that is shared would be paid for once, and given back as often as it is named.
+    // A duplicated shared volume would consume its disk once but release it once per copy.
     let find_duplicate = || {
         let mut counted = volumes.iter_counted();
         let (volume, copies) = counted.find(|(_, copies)| *copies > 1)?;
@@ -233,7 +237,7 @@ fn validate_new_volume(volume: &Resource, context: &OperationContext<'_>) -> Vio
     let Some((persistence, disk)) = disk.and_then(|it| Some((it.persistence.as_ref()?, it))) else {
         return Some(format!("{volume} is not a persistent volume"));
     };
-    // Its presence was checked before.
+    // `validate_persistent_volumes` has already checked that `volume` is set.
     let mount = disk.volume.as_ref()?;
     if mount.mode() != Mode::Rw {
         return Some(format!("{volume}: expecting 'disk.volume.mode' to be RW"));
@@ -283,7 +287,7 @@ fn validate_destroy(volumes: &Resources, context: &OperationContext<'_>) -> Viol
         .or_else(|| validate_single_provider(volumes))
 }
 
-/// The volume as the agent has it.
+/// Looks up the agent's own copy of `volume`.
 fn find_agent_volume<'a>(
     volume: &Resource,
     context: &OperationContext<'a>,
@@ -293,7 +297,8 @@ fn find_agent_volume<'a>(
     total.find(|it| it.persistence_id() == Some(id) && it.reservations == volume.reservations)
 }
 
-/// Whoever may do something with the volumes of some principals says whose they are: that has to be true.
+/// Checks that the creator principal in the request matches the agent's volume, because
+/// authorization is based on that principal.
 fn validate_volume_principal(volume: &Resource, context: &OperationContext<'_>) -> Violation {
     let principal_of = |it: &Resource| it.disk.as_ref()?.persistence.as_ref()?.principal.clone();
     let creator = principal_of(find_agent_volume(volume, context)?);
@@ -428,8 +433,8 @@ mod tests {
         })
     }
 
-    /// What is said of the operation of a framework with role `a` and principal `p`, on an agent
-    /// with the volume `old`.
+    /// Returns the validation error, or an empty string, for a framework with role `a` and
+    /// principal `p` on an agent that has the volume `old`.
     fn error_message(kind: OperationKind) -> String {
         error_message_with(kind, AgentCapabilities::all(), true)
     }

@@ -1,17 +1,17 @@
-//! Checks of a task's probes, which are not of Mesos.
+//! Validation of task probes, a Tepui-specific extension.
 
 use super::{Violation, check};
 use crate::probes::{Probe, probe};
 use std::collections::BTreeSet;
 
-/// Probes of one task: every status of it tells of all of them.
+/// Maximum number of probes per task. Every status update includes all of them.
 const MAX_PROBES: usize = 64;
-/// Bytes of a probe's name.
+/// Maximum length of a probe name.
 const MAX_NAME_BYTES: usize = 255;
-/// Bytes of an answer's body that are reported.
+/// Maximum number of HTTP response body bytes that a probe reports.
 const MAX_BODY_BYTES: u32 = 4096;
 
-/// All probes of a task.
+/// Validates all probes of a task.
 pub(super) fn validate_probes(probes: &[Probe]) -> Violation {
     if probes.len() > MAX_PROBES {
         let count = probes.len();

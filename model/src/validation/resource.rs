@@ -1,10 +1,11 @@
-//! Checks of the resources of a task or executor.
+//! Validation of task and executor resources.
 
 use super::Violation;
 use crate::{Resource, Resources, id, resources::Value};
 use std::collections::BTreeSet;
 
-/// Everything that Mesos demands of resources that are to be used, beyond their form.
+/// Applies Mesos' rules for resources that a task or executor uses, beyond those checked during
+/// parsing.
 pub(super) fn validate_resources(resources: &Resources) -> Violation {
     const CHECKS: [fn(&Resources) -> Violation; 5] = [
         validate_whole_gpus,
@@ -21,7 +22,8 @@ fn validate_whole_gpus(resources: &Resources) -> Violation {
     (!gpus.is_integral()).then(|| format!("'gpus' is {gpus}; expected a whole number"))
 }
 
-/// Persistent volumes are reserved, not revocable, and say where a container sees them.
+/// Checks that persistent volumes are reserved, have a valid ID, and specify `disk.volume` without
+/// a host path.
 pub(super) fn validate_persistent_volumes(resources: &Resources) -> Violation {
     resources.iter().find_map(validate_persistent_volume)
 }
@@ -50,7 +52,7 @@ fn validate_persistent_volume(resource: &Resource) -> Violation {
     })
 }
 
-/// No persistence id comes twice in a role.
+/// Checks that persistence IDs are unique per role.
 pub(super) fn validate_unique_persistence_ids(resources: &Resources) -> Violation {
     let mut seen = BTreeSet::new();
     resources.iter().find_map(|it| {
@@ -82,7 +84,8 @@ fn validate_no_mixed_revocability(resources: &Resources) -> Violation {
     })
 }
 
-/// Whether two things use the same port or word, by name.
+/// Returns the name of the first range or set resource, such as `ports`, whose values overlap
+/// between the two lists.
 pub(super) fn find_overlap(left: &Resources, right: &Resources) -> Option<String> {
     left.iter().find_map(|a| {
         let overlaps =

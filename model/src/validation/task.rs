@@ -1,4 +1,4 @@
-//! Checks of tasks (behaviour 4.3).
+//! Validation of tasks and executors.
 
 use super::{Rejection, TaskContext, Violation, check, container, probe, resource};
 use crate::{
@@ -6,30 +6,31 @@ use crate::{
     task::TaskInfo,
 };
 
-/// Bytes of a task's description. It is in one entry of the masters' log, behind which their heartbeats wait.
+/// Maximum encoded size of a `TaskInfo`. It is replicated in one log entry, and Raft heartbeats
+/// queue behind that entry.
 const MAX_TASK_BYTES: usize = 2 << 20;
 
-/// Item 1: the task's id.
+/// Validates the task ID.
 ///
 /// # Errors
-/// The id is not one.
+/// Fails if the ID violates the rules of [`id::validate`].
 pub fn task_id(task: &TaskInfo) -> Result<(), Rejection> {
     id::validate("task_id", task.task_id.as_str()).map_err(|it| Rejection::task(it.to_string()))
 }
 
-/// Items 3 to 11: the task itself, its health check's type being inferred where it has none.
+/// Validates the task's own fields. The type of an untyped health check is inferred.
 ///
 /// # Errors
-/// The first fault.
+/// Returns the first violation found.
 pub fn task(task: &TaskInfo, context: &TaskContext<'_>) -> Result<(), Rejection> {
     into_result(validate_task_fields(task, context, true))
 }
 
-/// Items 12 to 14 and 16: command or executor, and how the two share the resources. The executor
-/// must have its framework's id by now.
+/// Validates the task's command or executor, and that the task and executor do not use the same
+/// ports or set items. The executor's framework ID must already be filled in.
 ///
 /// # Errors
-/// The first fault.
+/// Returns the first violation found.
 pub fn launch(task: &TaskInfo, context: &TaskContext<'_>) -> Result<(), Rejection> {
     const CHECKS: [fn(&TaskInfo, &TaskContext<'_>) -> Violation; 4] = [
         validate_command_or_executor,
@@ -44,7 +45,8 @@ fn into_result(violation: Violation) -> Result<(), Rejection> {
     violation.map_or(Ok(()), |it| Err(Rejection::task(it)))
 }
 
-/// Items 3 to 11. Task groups pass them too, but their health checks need a type.
+/// Validates the task's own fields. Also used for tasks in a group, whose health checks need an
+/// explicit type.
 pub(super) fn validate_task_fields(
     task: &TaskInfo,
     context: &TaskContext<'_>,
@@ -192,7 +194,7 @@ fn validate_task_executor(task: &TaskInfo, context: &TaskContext<'_>) -> Violati
     })
 }
 
-/// What holds for every executor, in a group or not (item 13).
+/// Runs the checks that apply to every executor, with or without a task group.
 pub(super) fn validate_executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -> Violation {
     const CHECKS: [fn(&ExecutorInfo) -> Violation; 6] = [
         validate_executor_id,
@@ -225,7 +227,8 @@ fn validate_executor_type(executor: &ExecutorInfo) -> Violation {
     }
 }
 
-/// The built-in executor: no command, and no container but MESOS without an image.
+/// Checks that a DEFAULT executor has no command, and that its container, if any, is of type MESOS
+/// and has no image.
 fn validate_default_executor(executor: &ExecutorInfo) -> Violation {
     if executor.has_command {
         return Some("expecting 'executor.command' to be unset for a DEFAULT executor".to_owned());
@@ -283,9 +286,9 @@ fn validate_share_cgroups(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     })
 }
 
-/// Least cpus of an executor; a LAUNCH with less is allowed.
+/// Minimum CPUs for a task group's executor. Not enforced for LAUNCH.
 pub(super) const MIN_EXECUTOR_CPUS: Scalar = Scalar::from_millis(10);
-/// Least memory of an executor, in MB; a LAUNCH with less is allowed.
+/// Minimum memory in MB for a task group's executor. Not enforced for LAUNCH.
 pub(super) const MIN_EXECUTOR_MEM: Scalar = Scalar::from_units(32);
 
 #[cfg(test)]
@@ -293,7 +296,8 @@ mod tests {
     use super::*;
     use crate::{AgentId, FrameworkId, Resources, agent::AgentCapabilities, wire};
 
-    /// The first text of the three steps, as the master takes them.
+    /// Runs the three validation steps in the master's order. Returns the first error, or an empty
+    /// string.
     fn rejection_message(info: wire::TaskInfo) -> String {
         let (framework_id, agent_id) = (FrameworkId::from("f"), AgentId::from("a"));
         let context = TaskContext {
@@ -350,8 +354,8 @@ mod tests {
         assert_eq!(rejection_message(with_executor(executor())), "");
     }
 
-    /// Faults in the order in which they are found: each task has its own fault and all later
-    /// ones, so a wrong order shows.
+    /// The violations are listed in the expected order. Each task has one violation plus all later
+    /// ones, so a check that runs out of order fails the test.
     #[test]
     fn checks_run_in_mesos_order() {
         type BreakExecutorFn = fn(&mut wire::TaskInfo);
@@ -414,7 +418,8 @@ mod tests {
 
         for first in 0..steps.len() {
             let mut info = valid_task();
-            // The last fault and the container's exclude each other, so later ones go first.
+            // The last violation and the container violation overwrite each other, so apply later
+            // ones first.
             for (_, invalidate) in steps[first..].iter().rev() {
                 invalidate(&mut info);
             }

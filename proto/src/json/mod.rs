@@ -1,21 +1,26 @@
-//! JSON of protobuf messages, exactly as Mesos reads and writes it, driven by descriptors.
+//! Descriptor-driven JSON codec for protobuf messages, exactly compatible with Mesos.
 //!
-//! Written: field names as in the `.proto` files, in the order of their declaration; 64-bit
-//! integers as numbers; bytes in base64; enums by name, a number that has no name as the
-//! number; maps as objects, sorted by key; doubles always with a decimal point, in the
-//! shortest form that reads back as the same value, and as the strings `"Infinity"`,
-//! `"-Infinity"` and `"NaN"` where JSON has no number. An unset field shows the default
-//! that its declaration gives, unless it is deprecated; otherwise it is left out, and so
-//! are empty lists.
+//! # Encoding
 //!
-//! Read: unknown keys are ignored; of a key that occurs twice the last counts; `null` means
-//! unset; numbers and bools may stand in strings; a fraction given for an integer is cut
-//! off; an enum name that is not known leaves an optional field unset (and is an error for
-//! a required one); one value in place of a list is a list of one; a list in place of one
-//! value is an error; a missing required field is an error.
+//! - Fields have their `.proto` names and appear in declaration order.
+//! - 64-bit integers are numbers, and bytes are base64.
+//! - Enums are written by name, or as a number if the value is unknown.
+//! - Maps are objects, sorted by key.
+//! - Doubles always have a decimal point and use the shortest form that round-trips. Non-finite
+//!   values are the strings `"Infinity"`, `"-Infinity"` and `"NaN"`.
+//! - An unset field is written with its declared default, unless it is deprecated. Other unset
+//!   fields and empty lists are omitted.
 //!
-//! Both directions go through wire bytes, so payloads that are kept as bytes are written
-//! without being decoded first.
+//! # Decoding
+//!
+//! - Unknown keys are ignored, the last of duplicate keys wins, and `null` means unset.
+//! - Numbers and bools may be quoted. A fraction in an integer field is truncated.
+//! - An unknown enum name leaves an optional field unset, and is an error in a required field.
+//! - A single value in a repeated field is a list of one. A list in a singular field is an error.
+//! - A missing required field is an error.
+//!
+//! Both directions go through the wire format, so payloads that are stored as bytes are written as
+//! JSON without being decoded first.
 
 mod read;
 mod sink;
@@ -33,29 +38,30 @@ use prost::{Message, Name};
 use serde_json::Value;
 use std::fmt;
 
-/// Why a text is not the JSON of a message, or bytes could not be made JSON.
+/// An error in converting between JSON and a protobuf message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No JSON at all; the text says where.
+    /// The input is not valid JSON. The message gives the position.
     #[error("invalid JSON: {0}")]
     Syntax(String),
-    /// JSON, but a value does not fit.
+    /// A JSON value does not match the type of its field.
     #[error("{}", PathMessage { path, reason: problem })]
     Invalid {
-        /// As `accept.operations[0].launch`; empty for the message itself.
+        /// Path of the field, such as `accept.operations[0].launch`; empty for the top-level
+        /// message.
         path: String,
         /// What was expected and what was found.
         problem: String,
     },
-    /// The message has no descriptor in this crate.
+    /// The message type has no descriptor in this crate.
     #[error("unknown message type {0:?}")]
     UnknownMessage(String),
-    /// The bytes are not a message.
+    /// The wire bytes are not a valid message.
     #[error(transparent)]
     Wire(#[from] wire::Error),
 }
 
-/// `path: problem`, without the colon when the problem is the message itself.
+/// Formats as `path: reason`, or as only the reason if the path is empty.
 struct PathMessage<'a> {
     path: &'a str,
     reason: &'a str,
@@ -79,7 +85,7 @@ impl Error {
         }
     }
 
-    /// Puts a segment in front of the path.
+    /// Prepends a segment to the error's path.
     fn prepend_path(mut self, segment: impl FnOnce(&mut String)) -> Self {
         match &mut self {
             Self::Invalid { path, .. }
@@ -110,11 +116,11 @@ fn descriptor(name: &str) -> Result<&'static Descriptor, Error> {
         .ok_or_else(|| Error::UnknownMessage(name.to_owned()))
 }
 
-/// The message that a JSON text stands for.
+/// Decodes a message from JSON text.
 ///
 /// # Errors
-/// When the text is not JSON, a value does not fit its field or a required field is
-/// missing; the text of the error names the path.
+/// Fails if the text is not JSON, a value does not match its field or a required field is missing.
+/// The error names the path of the field.
 ///
 /// ```
 /// # use tepui_proto::{json, mesos::v1::scheduler::Call};
@@ -130,11 +136,10 @@ pub fn decode<M: Message + Name + Default>(text: &[u8]) -> Result<M, Error> {
     M::decode(bytes::Bytes::from(wire)).map_err(|error| wire::Error::Decode(error).into())
 }
 
-/// The wire bytes of the message `name` that a JSON text stands for, with the fields in the
-/// order of their numbers.
+/// Converts JSON text to the wire bytes of the message type `name`, with fields in number order.
 ///
 /// # Errors
-/// As [`decode`], and when there is no message of that name.
+/// Fails like [`decode`], or if the message type is unknown.
 pub fn decode_wire(name: &str, text: &[u8]) -> Result<Vec<u8>, Error> {
     let message = descriptor(name)?;
     let value: Value =
@@ -142,10 +147,10 @@ pub fn decode_wire(name: &str, text: &[u8]) -> Result<Vec<u8>, Error> {
     read_value(message, &value)
 }
 
-/// The message that a JSON value stands for, as [`decode`].
+/// Like [`decode`], but takes a parsed JSON value.
 ///
 /// # Errors
-/// As [`decode`].
+/// See [`decode`].
 pub fn from_value<M: Message + Name + Default>(value: &Value) -> Result<M, Error> {
     let wire = read_value(descriptor(&M::full_name())?, value)?;
     M::decode(bytes::Bytes::from(wire)).map_err(|error| wire::Error::Decode(error).into())
@@ -157,24 +162,24 @@ fn read_value(message: &Descriptor, value: &Value) -> Result<Vec<u8>, Error> {
     Ok(wire)
 }
 
-/// The JSON text of a message.
+/// Encodes a message as JSON text.
 ///
 /// # Panics
-/// When `M` was not generated by this crate.
+/// If `M` was not generated by this crate.
 #[must_use]
 pub fn encode<M: Message + Name>(message: &M) -> String {
     let wire = message.encode_to_vec();
-    // JSON is usually about twice as long; growing once more is cheap.
+    // JSON is usually about twice as long as protobuf, and one more reallocation is cheap.
     let mut text = String::with_capacity(wire.len() * 5 / 2 + 16);
     let mut sink = sink::TextSink(&mut text);
     write_trusted::<M>(&wire, &mut sink);
     text
 }
 
-/// The JSON of a message as a value, for texts that are put together from several parts.
+/// Converts a message to a JSON value, for embedding in a larger document.
 ///
 /// # Panics
-/// When `M` was not generated by this crate.
+/// If `M` was not generated by this crate.
 #[must_use]
 pub fn to_value<M: Message + Name>(message: &M) -> Value {
     let mut sink = sink::TreeSink::default();
@@ -182,12 +187,12 @@ pub fn to_value<M: Message + Name>(message: &M) -> Value {
     sink.finish()
 }
 
-/// Appends the JSON text of the message `name` that `bytes` hold. On an error `text` ends
-/// somewhere inside.
+/// Converts the wire bytes of the message type `name` to JSON and appends it to `text`. On error,
+/// `text` is left with partial output.
 ///
 /// # Errors
-/// When there is no message of that name or the bytes are malformed. Missing required
-/// fields are left out, not refused: see [`wire::check`].
+/// Fails if the message type is unknown or the bytes are malformed. Missing required fields are
+/// omitted, not rejected: see [`wire::check`].
 pub fn encode_wire(name: &str, bytes: &[u8], text: &mut String) -> Result<(), Error> {
     let message = descriptor(name)?;
     Ok(write::write_message(
@@ -197,10 +202,10 @@ pub fn encode_wire(name: &str, bytes: &[u8], text: &mut String) -> Result<(), Er
     )?)
 }
 
-/// The JSON of the message `name` that `bytes` hold, as a value.
+/// Converts the wire bytes of the message type `name` to a JSON value.
 ///
 /// # Errors
-/// As [`encode_wire`].
+/// See [`encode_wire`].
 pub fn wire_to_value(name: &str, bytes: &[u8]) -> Result<Value, Error> {
     let message = descriptor(name)?;
     let mut sink = sink::TreeSink::default();
@@ -208,7 +213,7 @@ pub fn wire_to_value(name: &str, bytes: &[u8]) -> Result<Value, Error> {
     Ok(sink.finish())
 }
 
-/// Writes bytes that prost has just made.
+/// Writes bytes that prost has just encoded, which are known to be valid.
 fn write_trusted<M: Name>(wire: &[u8], sink: &mut impl sink::JsonSink) {
     let result = descriptor(&M::full_name()).and_then(|it| {
         write::write_trusted_message(it, wire, sink)?;

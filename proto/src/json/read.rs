@@ -1,4 +1,4 @@
-//! JSON to wire bytes.
+//! Converts JSON to wire bytes.
 
 use super::Error;
 use crate::{
@@ -15,7 +15,7 @@ use prost::encoding::{encode_key, encode_varint};
 use serde_json::{Number, Value};
 use std::borrow::Cow;
 
-/// Padding may be left out and the bits behind the last byte do not count.
+/// Lenient base64: padding is optional and trailing bits are ignored.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -23,8 +23,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// What counts of a text in base64: many programs break it into lines, and Mesos reads on behind each blank and stops at the
-/// padding.
+/// Removes whitespace and everything from the first `=` on, as Mesos does. Many programs wrap
+/// base64 into lines.
 fn normalize_base64(text: &str) -> Cow<'_, str> {
     let text = text.split('=').next().unwrap_or_default();
     let is_whitespace = |it: char| it.is_ascii_whitespace() || it == '\u{b}';
@@ -34,7 +34,7 @@ fn normalize_base64(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Appends the message that `value` stands for.
+/// Appends the wire bytes of the JSON object `value`.
 pub(super) fn read_message(
     message: &Message,
     value: &Value,
@@ -57,7 +57,7 @@ pub(super) fn read_message(
     present.sort_by_key(|(field, _)| field.number);
     let mut missing = message.required_mask;
     for (index, &(field, value)) in present.iter().enumerate() {
-        // As on the wire, a later member of a oneof unsets an earlier one.
+        // As on the wire, a later member of a oneof replaces an earlier one.
         let same_oneof = |(later, _): &(&Field, &Value)| later.oneof == field.oneof;
         if field.oneof.is_some() && present[index + 1..].iter().any(same_oneof) {
             continue;
@@ -77,7 +77,7 @@ pub(super) fn read_message(
     }))
 }
 
-/// Whether the field is set afterwards.
+/// Appends one field and returns whether it is now set.
 fn read_field(
     field: &Field,
     value: &Value,
@@ -111,7 +111,7 @@ fn read_field(
     }
 }
 
-/// An object, each of its keys an entry.
+/// Appends one map entry for each key of a JSON object.
 fn read_map(field: &Field, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<bool, Error> {
     let Value::Object(object) = value else {
         return Err(type_mismatch("an object", value));
@@ -134,8 +134,8 @@ fn read_map(field: &Field, value: &Value, depth: usize, out: &mut Vec<u8>) -> Re
     Ok(true)
 }
 
-/// Appends one value, with its key if it has a `number`. Answers whether it did: it does
-/// not when the name of an enum's value is not known.
+/// Appends one value, preceded by a field key if `number` is given. Returns `false`, and appends
+/// nothing, for an unknown enum name.
 fn read_value(
     field: &Field,
     number: Option<u32>,
@@ -179,14 +179,14 @@ fn read_value(
     Ok(true)
 }
 
-/// Appends a key, a length and what `body` appends.
+/// Appends a length-delimited record whose payload is written by `body`.
 fn append_length_delimited(
     number: u32,
     out: &mut Vec<u8>,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     encode_key(number, prost::encoding::WireType::LengthDelimited, out);
-    // One byte holds most lengths; a longer one moves the body.
+    // Reserve one byte, which is enough for most lengths. A longer varint shifts the payload.
     let length_offset = out.len();
     out.push(0);
     body(out)?;
@@ -201,7 +201,7 @@ fn append_length_delimited(
     Ok(())
 }
 
-/// A value as it is written.
+/// A scalar value in its wire representation.
 enum WireValue<'a> {
     Varint(u64),
     Fixed64(u64),
@@ -210,7 +210,8 @@ enum WireValue<'a> {
     Bytes(Vec<u8>),
 }
 
-/// `None` for a name that an enum does not have, if the field may stay unset.
+/// Converts a JSON value to a scalar. Returns `None` for an unknown enum name in a field that is
+/// not required.
 #[expect(
     clippy::cast_sign_loss,
     clippy::cast_possible_truncation,
@@ -251,7 +252,7 @@ fn read_scalar<'a>(field: &Field, value: &'a Value) -> Result<Option<WireValue<'
         },
         Kind::Enum(id) => {
             let enumeration = registry().enum_at(id);
-            // Mesos refuses numbers here, even those that stand for a value.
+            // Mesos rejects numbers here, even valid enum values.
             let Value::String(name) = value else {
                 let expected = format!("a name of {}", enumeration.name());
                 return Err(type_mismatch(&expected, value));
@@ -295,8 +296,8 @@ fn parse_double(value: &Value) -> Result<f64, Error> {
         .ok_or_else(|| type_mismatch("a number", value))
 }
 
-/// A whole number within the bounds. A fraction is cut off, as Mesos does it: clients that
-/// compute nanoseconds in doubles rely on that.
+/// Parses an integer in `min..=max`. A fraction is truncated, as in Mesos; clients that compute
+/// nanoseconds in doubles rely on this.
 fn parse_integer(value: &Value, min: i128, max: i128) -> Result<i128, Error> {
     let number = parse_number("a whole number", value)?;
     let integer = if let Some(integer) = number.as_i64() {
@@ -318,7 +319,7 @@ fn parse_integer(value: &Value, min: i128, max: i128) -> Result<i128, Error> {
     Ok(integer)
 }
 
-/// A number, or one in a string.
+/// Parses a JSON number, which may be quoted.
 fn parse_number(expected: &str, value: &Value) -> Result<Number, Error> {
     let number = match value {
         Value::Number(number) => Some(number.clone()),
@@ -329,7 +330,7 @@ fn parse_number(expected: &str, value: &Value) -> Result<Number, Error> {
 }
 
 fn type_mismatch(expected: &str, found: &Value) -> Error {
-    /// Longer strings are not repeated in an error.
+    /// Longer strings are not quoted in error messages.
     const MAX_QUOTED_LEN: usize = 40;
     let found = match found {
         Value::Null => "null".to_owned(),

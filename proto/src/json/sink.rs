@@ -1,11 +1,11 @@
-//! Where JSON goes: a text, or a tree of values.
+//! Output targets of the JSON encoder: a string or a [`Value`] tree.
 
 use crate::descriptor::{Default as Explicit, Field};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Map, Number, Value};
 use std::fmt::Write;
 
-/// A value that is neither object nor array.
+/// A JSON value other than an object or array.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum JsonScalar<'a> {
     Double(f64),
@@ -28,25 +28,26 @@ impl<'a> From<&'a Explicit> for JsonScalar<'a> {
     }
 }
 
-/// Takes JSON piece by piece. Calls have to nest as JSON does.
+/// Receives a JSON document as a stream of events. The calls must be properly nested.
 pub(super) trait JsonSink {
     fn open_object(&mut self);
     fn close_object(&mut self);
     fn open_array(&mut self);
     fn close_array(&mut self);
-    /// Key of the value that comes next.
+    /// Writes a field name as the key of the next value.
     fn field(&mut self, field: &Field);
-    /// Key of the value that comes next, in a map.
+    /// Writes a map key as the key of the next value.
     fn key(&mut self, key: &str);
     fn scalar(&mut self, scalar: JsonScalar<'_>);
 }
 
-/// Appends to a text.
+/// Appends JSON text to a string.
 pub(super) struct TextSink<'a>(pub(super) &'a mut String);
 
 impl TextSink<'_> {
-    /// A comma unless this is the first in its container. The last byte tells: inside of
-    /// strings these never are the last one, as every string ends with a quote.
+    /// Writes a comma, unless the next item is the first in its container or follows a key. The
+    /// last byte is enough to tell: it cannot come from inside a string, because strings end with a
+    /// quote.
     fn write_separator(&mut self) {
         if !matches!(self.0.as_bytes().last(), None | Some(b'{' | b'[' | b':')) {
             self.0.push(',');
@@ -106,7 +107,7 @@ impl JsonSink for TextSink<'_> {
     }
 }
 
-/// What JSON has no number for.
+/// Returns the string that represents a non-finite double, which JSON has no number for.
 fn non_finite_name(value: f64) -> Option<&'static str> {
     if value.is_finite() {
         None
@@ -119,9 +120,9 @@ fn non_finite_name(value: f64) -> Option<&'static str> {
     }
 }
 
-/// The shortest digits that read back as the same double, always with a point.
+/// Writes the shortest representation that round-trips, always with a decimal point.
 fn write_double(value: f64, text: &mut String) {
-    /// Up to here every integer is exact and written without an exponent.
+    /// Integers below this are exact and are written without an exponent.
     const MAX_PLAIN_INTEGER: f64 = 1e15;
     if let Some(name) = non_finite_name(value) {
         write_string(name, text);
@@ -138,7 +139,7 @@ fn write_double(value: f64, text: &mut String) {
         text.push_str(".0");
     } else {
         let start = text.len();
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{value:?}");
         if !text[start..].contains('.') {
             let end = text[start..].find('e').map_or(text.len(), |at| start + at);
@@ -148,7 +149,7 @@ fn write_double(value: f64, text: &mut String) {
 }
 
 fn write_integer(mut value: u64, text: &mut String) {
-    // Twenty digits hold every u64.
+    // A `u64` has at most 20 digits.
     let mut digits = [0; 20];
     let mut start = digits.len();
     loop {
@@ -162,7 +163,7 @@ fn write_integer(mut value: u64, text: &mut String) {
     text.extend(digits[start..].iter().copied().map(char::from));
 }
 
-/// A string with its quotes and escapes.
+/// Writes a quoted and escaped string.
 fn write_string(value: &str, text: &mut String) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     text.push('"');
@@ -171,7 +172,7 @@ fn write_string(value: &str, text: &mut String) {
         if byte >= 0x20 && byte != b'"' && byte != b'\\' {
             continue;
         }
-        // `byte` is ASCII, so both ends are borders of characters.
+        // `byte` is ASCII, so both ends of the slice are character boundaries.
         text.push_str(&value[unescaped_start..index]);
         unescaped_start = index + 1;
         match byte {
@@ -196,7 +197,7 @@ fn write_string(value: &str, text: &mut String) {
 /// Builds a [`Value`].
 #[derive(Default)]
 pub(super) struct TreeSink {
-    /// Containers that are open, each with the key that waits for its value.
+    /// The stack of open containers, each with the key of its pending value.
     open_containers: Vec<(Container, String)>,
     root: Value,
 }

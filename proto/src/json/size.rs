@@ -1,24 +1,24 @@
-//! How much memory a JSON text takes once it is read into values, found out while it comes.
+//! Streaming estimate of the memory that a JSON text will take once it is parsed into values.
 
-/// Bytes of an object that has anything: room for eleven keys with their values.
+/// Bytes per non-empty object: one B-tree node, with capacity for eleven entries.
 const OBJECT_BYTES: usize = 640;
-/// Bytes of a list: room for four values.
+/// Bytes per array: initial capacity for four values.
 const ARRAY_BYTES: usize = 128;
-/// Bytes of one value more, with its key and room for the next ones.
+/// Bytes per additional value, including its key and spare capacity.
 const VALUE_BYTES: usize = 128;
 
-/// What has come of a text so far.
+/// The running memory estimate of a JSON text that arrives in chunks.
 #[derive(Debug, Default)]
 pub struct Size {
     bytes: usize,
-    /// Whether it begins as JSON does: an object or a list.
+    /// Whether the text starts with an object or array; `None` until its first non-whitespace byte.
     is_json: Option<bool>,
     in_string: bool,
     is_escaped: bool,
 }
 
 impl Size {
-    /// Of what is known to be something else.
+    /// Returns an estimator for a body that is known not to be JSON. Its estimate is always 0.
     #[must_use]
     pub fn for_non_json() -> Size {
         Size {
@@ -27,8 +27,8 @@ impl Size {
         }
     }
 
-    /// Takes the next part of the text; about how many bytes all of it takes by now. What is no object and no
-    /// list takes none.
+    /// Adds the next chunk and returns the estimated bytes for the text so far. Returns 0 if the
+    /// text does not start with an object or array.
     pub fn add(&mut self, chunk: &[u8]) -> usize {
         if self.is_json.is_none() {
             let first = chunk.iter().find(|it| !it.is_ascii_whitespace());

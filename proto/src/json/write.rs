@@ -1,4 +1,4 @@
-//! Wire bytes to JSON.
+//! Converts wire bytes to JSON.
 
 use super::sink::{JsonScalar, JsonSink};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// Writes a message whose bytes came from elsewhere.
+/// Writes a message from untrusted bytes, with a limit on nesting.
 pub(super) fn write_message(
     message: &Message,
     bytes: &[u8],
@@ -19,8 +19,8 @@ pub(super) fn write_message(
     write_object(message, bytes, MAX_DEPTH, &mut stack, sink)
 }
 
-/// Writes a message that prost has just encoded, recursing as deep as it is: that it could
-/// be encoded shows that the stack holds it.
+/// Writes a message that prost has just encoded, without a limit on nesting: encoding it has shown
+/// that the stack is deep enough.
 pub(super) fn write_trusted_message(
     message: &Message,
     bytes: &[u8],
@@ -30,7 +30,7 @@ pub(super) fn write_trusted_message(
     write_object(message, bytes, usize::MAX, &mut stack, sink)
 }
 
-/// `depth` is how many levels more may follow.
+/// Writes a message as a JSON object. `depth` is the number of further nesting levels allowed.
 fn write_object<'a>(
     message: &Message,
     bytes: &'a [u8],
@@ -100,7 +100,7 @@ fn write_field<'a>(
     }
 }
 
-/// Writes the entries of a map sorted by key; of several with the same key the last.
+/// Writes the entries of a map, sorted by key. The last of duplicate keys wins.
 fn write_map<'a>(
     entry: &Message,
     spans: std::ops::Range<usize>,
@@ -111,7 +111,7 @@ fn write_map<'a>(
     let [key_field, value_field] = entry.fields.as_slice() else {
         return Ok(());
     };
-    // The records of the value: one, or several parts of a message.
+    // Maps each key to the records of its value: one record, or several parts of a message.
     let mut entries: BTreeMap<String, Vec<FieldRecord<'a>>> = BTreeMap::new();
     for at in spans {
         let bytes = stack[at].raw.bytes();
@@ -152,7 +152,7 @@ fn write_map<'a>(
     Ok(())
 }
 
-/// What is absent in an entry of a map.
+/// Returns the implicit value of a key or value that a map entry omits.
 fn default_value(kind: Kind) -> Raw<'static> {
     match kind {
         Kind::String | Kind::Bytes | Kind::Message(_) => Raw::Bytes(&[]),
@@ -178,7 +178,7 @@ fn write_value<'a>(
     Ok(())
 }
 
-/// The value of a record as its type reads the bits.
+/// Interprets the raw value of a record according to the field's type.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,
@@ -212,7 +212,7 @@ fn decode_scalar(kind: Kind, raw: Raw<'_>) -> Result<JsonScalar<'_>, Error> {
     })
 }
 
-/// The double with the shortest digits of `value`, so that 0.1 stays 0.1.
+/// Converts an `f32` through its shortest decimal form, so that 0.1 stays 0.1.
 fn widen_f32(value: f32) -> f64 {
     value.to_string().parse().unwrap_or_else(|_| value.into())
 }

@@ -1,8 +1,8 @@
-//! Bytes of our own for everything that reaches the wire or the disk.
+//! Wire and disk encoding of Raft messages, entries and state.
 //!
-//! Protobuf messages with permanent field numbers, decoded by `prost` and converted by
-//! hand, so that no byte of a peer or of a disk reaches the consensus crate's own,
-//! unmaintained decoder.
+//! The formats are Tepui-specific protobuf messages with stable field numbers. They are decoded by
+//! `prost` and converted field by field, so that bytes from a peer or from disk never reach the
+//! unmaintained protobuf decoder that raft-rs uses.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,11 @@ use crate::{
     membership::{MemberChange, RaftMembership},
 };
 
-/// An entry of the log.
+/// A log entry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct EntryProto {
-    /// 0 normal, 2 change of members (1 was its older form and is never written).
+    /// 0 for a normal entry, 2 for a membership change. 1 is the V1 form of a membership change and
+    /// is never written.
     #[prost(uint32, tag = "1")]
     kind: u32,
     #[prost(uint64, tag = "2")]
@@ -27,7 +28,7 @@ pub(crate) struct EntryProto {
     index: u64,
     #[prost(bytes = "bytes", tag = "4")]
     data: Bytes,
-    /// See [`Decision`]; empty in entries that consensus itself makes.
+    /// An encoded [`ProposalContext`]. Empty in entries that raft-rs creates itself.
     #[prost(bytes = "bytes", tag = "5")]
     context: Bytes,
 }
@@ -42,7 +43,7 @@ struct SnapshotMetaProto {
     members: Option<MembershipProto>,
 }
 
-/// A message between nodes.
+/// A Raft message between nodes.
 #[derive(Clone, PartialEq, prost::Message)]
 struct MessageProto {
     #[prost(uint32, tag = "1")]
@@ -95,14 +96,14 @@ struct MembershipProto {
     last_id: u64,
 }
 
-/// What travels with a change of members, beside what consensus reads.
+/// Member metadata attached to a membership change, in addition to the fields that raft-rs reads.
 #[derive(Clone, PartialEq, prost::Message)]
 struct MemberMetadataProto {
     #[prost(btree_map = "uint64, bytes", tag = "1")]
     notes: BTreeMap<u64, Vec<u8>>,
 }
 
-/// Where rows that came from another master stand.
+/// Encoded form of a [`SnapshotOrigin`].
 #[derive(Clone, PartialEq, prost::Message)]
 struct SnapshotOriginProto {
     #[prost(uint64, tag = "1")]
@@ -113,7 +114,7 @@ struct SnapshotOriginProto {
     members: Option<MembershipProto>,
 }
 
-/// The one record beside the entries.
+/// Encoded form of the [`PersistentState`], stored once alongside the log entries.
 #[derive(Clone, PartialEq, prost::Message)]
 struct PersistentStateProto {
     #[prost(uint64, tag = "1")]
@@ -132,14 +133,15 @@ struct PersistentStateProto {
     cut_term: u64,
 }
 
-/// Numbers equal those that consensus itself parses when it is handed a proposal.
+/// A membership change. The field numbers match `ConfChangeV2`, because raft-rs parses the data
+/// when the change is proposed.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ConfChangeProto {
     #[prost(int32, tag = "1")]
     transition: i32,
     #[prost(message, repeated, tag = "2")]
     changes: Vec<ConfChangeSingleProto>,
-    /// A [`NotesRecord`]; consensus hands it through.
+    /// An encoded [`MemberMetadataProto`], which raft-rs passes through unchanged.
     #[prost(bytes = "bytes", tag = "3")]
     context: Bytes,
 }
@@ -152,7 +154,7 @@ struct ConfChangeSingleProto {
     node_id: u64,
 }
 
-/// Bytes that are not what they should be.
+/// Error for bytes that are not a valid encoding.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeError {
     #[error("invalid protobuf message")]
@@ -164,16 +166,16 @@ pub(crate) enum DecodeError {
     },
 }
 
-/// What the disk must keep beside entries.
+/// Raft state that is persisted alongside the log entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct PersistentState {
     pub(crate) term: u64,
     pub(crate) vote: u64,
     pub(crate) commit: u64,
     pub(crate) members: RaftMembership,
-    /// Entry that made the members what they are; 0 for the founders.
+    /// Index of the entry that produced the current membership, or 0 for the bootstrap membership.
     pub(crate) members_index: u64,
-    /// Last entry that is not in the log any more, and its term.
+    /// Index of the last entry removed by log compaction. `compacted_term` is its term.
     pub(crate) compacted_index: u64,
     pub(crate) compacted_term: u64,
 }
@@ -206,7 +208,8 @@ impl PersistentState {
     }
 }
 
-/// Who decided an entry: in which term, and as which of the term's proposals.
+/// Identifies the proposal behind an entry: the leader term that made it and its sequence number
+/// within that term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProposalContext {
     pub(crate) term: u64,
@@ -235,7 +238,7 @@ pub(crate) fn encode_entry(entry: &eraftpb::Entry) -> Bytes {
     entry_to_proto(entry).encode_to_vec().into()
 }
 
-/// The data is a slice of `bytes`, not a copy.
+/// Decodes a log entry. Its data is a slice of `bytes`, not a copy.
 pub(crate) fn decode_entry(bytes: Bytes) -> Result<eraftpb::Entry, DecodeError> {
     entry_from_proto(EntryProto::decode(bytes)?)
 }
@@ -298,7 +301,7 @@ pub(crate) fn encode_message(message: &eraftpb::Message) -> Bytes {
     proto.encode_to_vec().into()
 }
 
-/// Data of entries are slices of `bytes`, not copies.
+/// Decodes a Raft message. The data of its entries are slices of `bytes`, not copies.
 pub(crate) fn decode_message(bytes: Bytes) -> Result<eraftpb::Message, DecodeError> {
     let proto = MessageProto::decode(bytes)?;
     let entries: Result<Vec<_>, _> = proto.entries.into_iter().map(entry_from_proto).collect();
@@ -334,7 +337,8 @@ pub(crate) fn decode_message(bytes: Bytes) -> Result<eraftpb::Message, DecodeErr
 }
 
 fn message_type_from_number(number: u32) -> Result<eraftpb::MessageType, DecodeError> {
-    // The numbers are those of the crate, kept here so that its next release cannot move them.
+    // The numbers match raft-rs, but are fixed here so that a new release cannot change the wire
+    // format.
     use eraftpb::MessageType::*;
     Ok(match number {
         2 => MsgPropose,
@@ -351,7 +355,7 @@ fn message_type_from_number(number: u32) -> Result<eraftpb::MessageType, DecodeE
         16 => MsgReadIndexResp,
         17 => MsgRequestPreVote,
         18 => MsgRequestPreVoteResponse,
-        // 0, 1, 10, 11 and 12 never leave a node.
+        // Types 0, 1, 10, 11 and 12 are local to a node and are never sent.
         number => {
             let enum_name = "message type";
             return Err(DecodeError::UnknownEnumValue { enum_name, number });
@@ -365,12 +369,12 @@ pub(crate) fn build_snapshot(index: u64, term: u64, members: &RaftMembership) ->
     metadata.index = index;
     metadata.term = term;
     metadata.set_conf_state(to_conf_state(members));
-    // Consensus knows ids alone.
+    // `ConfState` holds only node IDs, so the full membership goes into the snapshot data.
     snapshot.data = membership_to_proto(members).encode_to_vec().into();
     snapshot
 }
 
-/// The members that a ticket names.
+/// Returns the membership stored in a snapshot message.
 pub(crate) fn snapshot_membership(snapshot: &eraftpb::Snapshot) -> RaftMembership {
     match MembershipProto::decode(snapshot.data.clone()) {
         Ok(proto) if !snapshot.data.is_empty() => membership_from_proto(proto),
@@ -429,7 +433,7 @@ fn membership_from_proto(proto: MembershipProto) -> RaftMembership {
         metadata: metadata_from_proto(proto.notes),
         max_assigned_id: proto.last_id,
     };
-    // Records of before it was kept.
+    // Data from an older release has no `max_assigned_id`, so derive it from the member IDs.
     let largest = members.ids().last().copied().unwrap_or_default();
     members.max_assigned_id = members.max_assigned_id.max(largest);
     members
@@ -457,7 +461,7 @@ pub(crate) fn from_conf_state(state: &eraftpb::ConfState) -> RaftMembership {
     }
 }
 
-/// The data of a proposal that changes the members.
+/// Encodes the entry data of a membership change proposal.
 pub(crate) fn encode_conf_change(
     changes: &[MemberChange],
     metadata: &BTreeMap<u64, Bytes>,
@@ -471,7 +475,7 @@ pub(crate) fn encode_conf_change(
         ConfChangeSingleProto { kind, node_id }
     };
     let proto = ConfChangeProto {
-        // Joint when more than one changes, left without being asked.
+        // `Auto`: use joint consensus if more than one member changes, and leave it automatically.
         transition: 0,
         changes: changes.iter().map(change_to_proto).collect(),
         context: match metadata.is_empty() {
@@ -487,7 +491,8 @@ pub(crate) fn encode_conf_change(
     proto.encode_to_vec().into()
 }
 
-/// The change and its notes. No bytes at all are the change that leaves a joint configuration.
+/// Decodes a membership change and its member metadata. Empty input is the change that leaves a
+/// joint configuration.
 pub(crate) fn decode_conf_change(
     bytes: &[u8],
 ) -> Result<(eraftpb::ConfChangeV2, BTreeMap<u64, Bytes>), DecodeError> {
@@ -607,7 +612,7 @@ mod tests {
         let ids: Vec<_> = change.changes.iter().map(|it| it.node_id).collect();
         assert_eq!(ids, [1, 2, 3]);
         assert_eq!(decoded_metadata, metadata);
-        // Consensus reads the same bytes with a decoder of its own, and must find the same.
+        // raft-rs parses the same bytes with its own decoder and must get the same change.
         let bytes = encode_conf_change(&changes, &BTreeMap::new());
         assert_eq!(decode_conf_change(&bytes).expect("round trip").0, change);
         let (leave, _) = decode_conf_change(&[]).expect("leave joint");

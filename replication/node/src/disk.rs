@@ -1,18 +1,19 @@
-//! What a node asks of the disk: bytes under indices, read back rarely, written in batches.
+//! Storage interface of a Raft node: log entries keyed by index, written in batches and rarely read
+//! back.
 
 use bytes::Bytes;
 
 use crate::{NodeId, codec, codec::PersistentState, membership::RaftMembership};
 
-/// Reads the log back. A node keeps the newest entries in memory and asks for older ones
-/// alone: after a start, and for peers that lag behind.
+/// Reads log entries from disk. A node caches the newest entries in memory, so it reads only older
+/// ones: after a restart, and for lagging peers.
 pub trait LogReader {
-    /// Encoded entries from `low` up to but not including `high`: at least the first one, then
-    /// about `max_bytes` in all. Every one asked for has been in a batch that is written.
+    /// Returns the encoded entries in `low..high`: at least the first one, and about `max_bytes` in
+    /// total. Every requested entry belongs to a batch that has been written.
     ///
     /// # Errors
-    /// The disk failed or an entry is missing. The node cannot go on without and panics, which
-    /// must end the process.
+    /// The disk failed or an entry is missing. The node cannot continue and panics, which must
+    /// terminate the process.
     fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, LogReadError>;
 }
 
@@ -22,51 +23,51 @@ impl<D: LogReader> LogReader for &D {
     }
 }
 
-/// Why the log could not be read.
+/// Error from reading or decoding the log.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the Raft log: {0}")]
 pub struct LogReadError(pub String);
 
-/// What a disk holds when a node starts.
+/// The contents of the disk when a node starts.
 #[derive(Clone, Debug, Default)]
 pub struct StoredLog {
-    /// [`Batch::state`] of the newest batch; `None` on an empty disk.
+    /// The most recently written [`LogBatch::state`], or `None` on an empty disk.
     pub state: Option<Bytes>,
-    /// Index of the last entry; 0 when there is none.
+    /// Index of the last entry, or 0 if the log is empty.
     pub last_index: u64,
-    /// Where the rows came from, when another master sent them and until later ones are stored:
-    /// they may be ahead of the log, which then begins anew behind them.
+    /// Set if the records were installed from another master's snapshot and nothing newer has been
+    /// flushed. The snapshot may be ahead of the log, which is then reset to start after it.
     pub snapshot_origin: Option<SnapshotOrigin>,
 }
 
-/// What rows that come from another master stand for.
+/// The log position and membership that a snapshot of the records corresponds to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotOrigin {
-    /// Last entry whose effects they hold.
+    /// Index of the last entry included in the snapshot.
     pub index: u64,
-    /// Its term.
+    /// Term of that entry.
     pub term: u64,
-    /// The members as of that entry.
+    /// The membership as of that entry.
     pub members: RaftMembership,
 }
 
 impl SnapshotOrigin {
-    /// For a record beside the rows, and for the wire.
+    /// Encodes the origin for the state database and for the wire.
     pub fn encode(&self) -> Bytes {
         codec::encode_origin(self)
     }
 
-    /// What [`Origin::encode`] made.
+    /// Decodes the output of [`SnapshotOrigin::encode`].
     ///
     /// # Errors
-    /// The bytes are something else.
+    /// The bytes are not a valid encoding.
     pub fn decode(bytes: &[u8]) -> Result<SnapshotOrigin, LogReadError> {
         codec::decode_origin(bytes).map_err(|it| LogReadError(it.to_string()))
     }
 }
 
-/// [`Stored::state`] of a member that has heard nothing yet: so that its members are on the disk
-/// before it votes, and do not come from flags at its next start.
+/// Returns the initial [`StoredLog::state`] of a new member. Writing it makes the membership
+/// durable before the node votes, so that the next start does not take it from flags.
 pub fn encode_initial_state(members: &RaftMembership) -> Bytes {
     let state = PersistentState {
         members: members.clone(),
@@ -75,33 +76,35 @@ pub fn encode_initial_state(members: &RaftMembership) -> Bytes {
     state.encode()
 }
 
-/// The members that a record beside the entries names.
+/// Returns the membership in an encoded [`StoredLog::state`].
 ///
 /// # Errors
-/// The record is damaged.
+/// The state is corrupted.
 pub fn decode_membership(encoded_state: &[u8]) -> Result<RaftMembership, LogReadError> {
     let state =
         PersistentState::decode(encoded_state).map_err(|it| LogReadError(it.to_string()))?;
     Ok(state.members)
 }
 
-/// The last entry that is not in the log any more, as the record beside the entries says: rows
-/// from before are of no use to this log.
+/// Returns the index of the last compacted entry in an encoded [`StoredLog::state`]. A snapshot
+/// older than that index cannot be combined with this log.
 ///
 /// # Errors
-/// The record is damaged.
+/// The state is corrupted.
 pub fn decode_compacted_index(encoded_state: &[u8]) -> Result<u64, LogReadError> {
     let state =
         PersistentState::decode(encoded_state).map_err(|it| LogReadError(it.to_string()))?;
     Ok(state.compacted_index)
 }
 
-/// A record beside the entries in which this node alone votes, for a cluster that has lost its
-/// quorum for good. Term, vote and log stay as they are; changes of members up to `last_index`, which the log or the rows
-/// still hold, are of the members before and have no effect.
+/// Rewrites an encoded [`StoredLog::state`] so that node `id` is the only voter, to recover a
+/// cluster that has permanently lost its quorum.
+///
+/// The term, vote and log are unchanged. Membership changes up to `last_index` that remain in the
+/// log or the snapshot refer to the old membership and are ignored.
 ///
 /// # Errors
-/// The record is damaged.
+/// The state is corrupted.
 pub fn force_single_voter_state(
     encoded_state: &[u8],
     id: NodeId,
@@ -117,23 +120,24 @@ pub fn force_single_voter_state(
     Ok(state.encode())
 }
 
-/// Written as one, in the order of the batches: all of it or nothing survives a crash.
+/// An atomic write to the log: a crash preserves all of it or none. Batches are written in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogBatch {
-    /// Entries with a smaller or equal index are deleted.
+    /// Deletes the entries up to and including this index (log compaction).
     pub delete_to: Option<u64>,
-    /// Entries with this or a larger index are deleted, before `entries` are put.
+    /// Deletes the entries from this index on, before `entries` are written.
     pub delete_from: Option<u64>,
-    /// Index and bytes, without gaps; each replaces what lies under its index.
+    /// Consecutive encoded entries with their indexes. Each overwrites any entry at the same index.
     pub entries: Vec<(u64, Bytes)>,
-    /// Replaces the record beside the entries.
+    /// Replaces the persistent Raft state that is stored alongside the entries.
     pub state: Option<Bytes>,
-    /// Whether it must be durable before it is confirmed. Otherwise losing it does no harm.
+    /// Whether the batch must be synced before it is reported as written. If not, losing it is
+    /// harmless.
     pub must_sync: bool,
 }
 
 impl LogBatch {
-    /// Whether there is nothing to write.
+    /// Returns whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.delete_to.is_none()
             && self.delete_from.is_none()
@@ -141,7 +145,7 @@ impl LogBatch {
             && self.state.is_none()
     }
 
-    /// Bytes of the entries.
+    /// Returns the total size of the entries in bytes.
     pub fn entry_bytes(&self) -> usize {
         self.entries.iter().map(|(_, bytes)| bytes.len()).sum()
     }

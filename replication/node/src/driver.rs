@@ -1,8 +1,8 @@
-//! Drives a [`Node`]: in which order what has come is taken in, and what must be done is done.
+//! Drives a [`RaftNode`]: defines the order in which inputs are processed and effects are executed.
 //!
-//! Whoever owns the threads, sockets and disks calls [`Driver::step`] whenever something has come,
-//! at [`Driver::next_tick`] at the latest, and does what it answers: one [`Effect`] after the other,
-//! in their order. A writer that is slow makes nobody wait: how far it has come is an [`Input`].
+//! The I/O shell calls [`RaftDriver::step`] whenever an input arrives, and at
+//! [`RaftDriver::next_tick`] at the latest, then executes the returned [`DriverEffect`]s in order.
+//! A slow disk never blocks the driver, because write progress is reported as a [`DriverInput`].
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,194 +18,202 @@ use crate::{
     SnapshotOrigin, StepError, log_compaction::LogCompactionTracker,
 };
 
-/// A write that takes longer than this hangs: longer than disks that work take, and shorter than
-/// people wait. Handing over costs little when it was none after all.
+/// A log write that takes longer than this counts as stalled. The value exceeds the latency of a
+/// healthy disk but is less than users will wait. A false alarm costs only a leadership transfer.
 const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What has come. Times are those of a clock of the owner's choice that never goes back.
+/// An input to the driver. Times come from a monotonic clock of the caller's choice.
 #[derive(Debug)]
 pub enum DriverInput {
-    /// An entry, with the term in which it was decided and its sequence there
-    /// ([`crate::Office::next`]).
+    /// Proposes an entry, with the leader term and sequence number from
+    /// [`crate::ProposalGuard::next_sequence`].
     Propose {
-        /// The term.
+        /// The leader term that made the proposal.
         term: u64,
-        /// 1 for the first of the term, rising by one.
+        /// Sequence number within the term, starting at 1.
         sequence: u64,
-        /// The entry.
+        /// The entry data.
         entry: Bytes,
     },
-    /// Somebody wants to know whether this node still leads: [`Effect::Confirmed`] answers with this
-    /// round or a later one, or never.
+    /// Requests confirmation that this node is still the leader. The reply is
+    /// [`DriverEffect::LeadershipConfirmed`] with this round or a later one, and may never come.
     ConfirmLeadership(u64),
-    /// A message of a peer, but no ticket.
+    /// A Raft message from a peer, other than a snapshot message.
     Message(Bytes),
-    /// A peer's ticket, and rows that were fetched for it. They wait for [`Effect::Restore`] or
-    /// [`Effect::Refuse`]; one at a time.
+    /// A snapshot message from a peer, after its records have been fetched. The caller holds the
+    /// records until [`DriverEffect::InstallSnapshot`] or [`DriverEffect::DiscardSnapshot`]. Only
+    /// one snapshot may be pending at a time.
     Snapshot {
-        /// The message with the ticket.
+        /// The encoded snapshot message.
         message: Bytes,
-        /// What the rows stand for.
+        /// The log position of the fetched records.
         origin: SnapshotOrigin,
     },
-    /// Every [`Effect::Write`] up to this number is done.
+    /// Every [`DriverEffect::WriteLog`] up to this number has completed.
     LogWritten(u64),
-    /// Rows as of this entry are durable ([`Effect::Flush`]).
+    /// The records as of this index are durable ([`DriverEffect::FlushState`]).
     StateFlushed(u64),
-    /// The connection on which a peer sends has broken.
+    /// The inbound connection from a peer was closed.
     PeerDisconnected(NodeId),
-    /// A peer could not be reached.
+    /// A message could not be sent to a peer.
     PeerUnreachable(NodeId),
-    /// What became of the rows that a peer was promised.
+    /// The outcome of a snapshot transfer to a peer.
     SnapshotSent {
-        /// The peer.
+        /// The receiving peer.
         peer: NodeId,
-        /// Whether it has them.
+        /// Whether the peer received the snapshot.
         delivered: bool,
     },
-    /// This node is to ask for votes.
+    /// Starts a leader election on this node.
     StartLeaderElection,
-    /// This node is to give up its leadership.
+    /// Makes this node step down as leader.
     StepDown,
-    /// This node is to hand its leadership to a voter.
+    /// Transfers leadership to the given voter.
     TransferLeadership(NodeId),
 }
 
-/// Something to be done, once everything before it is.
+/// An action for the I/O shell, to be executed after all earlier effects.
 #[derive(Debug)]
 pub enum DriverEffect {
-    /// May leave at once: what it rests on is durable. Losing it does no harm, but what becomes of a
-    /// ticket must be said ([`Input::RowsSent`]).
+    /// Send a message. It can go out immediately, because the state it depends on is durable.
+    /// Losing it is harmless, but the outcome of a snapshot message must be reported
+    /// ([`DriverInput::SnapshotSent`]).
     Send(OutgoingMessage),
-    /// To be made durable, after all such writes before it; nobody waits for that here. What must
-    /// not leave or be applied before comes out of a step after [`Input::Written`].
+    /// Write a batch to the log asynchronously, after all earlier batches. Messages and entries
+    /// that depend on it are released by a step after [`DriverInput::LogWritten`].
     WriteLog(LogWrite),
-    /// The rows that were fetched take the place of those that are there, and must be durable before
-    /// anything else is done. They hold everything up to this entry.
+    /// Replace the local records with the fetched snapshot, which includes everything up to this
+    /// entry. The replacement must be durable before the next effect is executed.
     InstallSnapshot(SnapshotMeta),
-    /// The rows that were fetched are not needed.
+    /// Discard the fetched snapshot, which is not needed.
     DiscardSnapshot,
-    /// Durable here and on a quorum: to be applied, and then anybody may see it.
+    /// Apply an entry that is durable on this node and on a quorum. It may then be exposed to
+    /// clients.
     Apply(CommittedEntry),
-    /// Rows that have changed are to be written as one, with what they stand for. The log is cut
-    /// behind them once they are durable ([`Input::Flushed`]).
+    /// Write the dirty records and their log position atomically. Once they are durable
+    /// ([`DriverInput::StateFlushed`]), the log can be compacted up to that position.
     FlushState(FlushRequest),
-    /// This node leads the term, and everything from before is applied. [`crate::Office::begin`]
-    /// first.
+    /// This node is the leader of the term, and all earlier entries are applied. Call
+    /// [`crate::ProposalGuard::begin_term`] first.
     BecameLeader(u64),
-    /// This node does not lead (any more); who does, when known. [`crate::Office::begin`] first.
+    /// This node is not the leader. Carries the current leader, if known. Call
+    /// [`crate::ProposalGuard::begin_term`] with 0 first.
     BecameFollower(Option<NodeId>),
-    /// This node still led when this round was given to [`Input::Confirm`], and everything that was
-    /// committed then is applied.
+    /// This node was still the leader when this round was passed to
+    /// [`DriverInput::ConfirmLeadership`], and every entry committed by then is applied.
     LeadershipConfirmed(u64),
-    /// The newest term seen has risen.
+    /// The current term has increased.
     TermChanged(u64),
-    /// The members have changed.
+    /// The membership has changed.
     MembershipChanged(RaftMembership),
-    /// For people: what happened.
+    /// Report an event to operators.
     Report(RaftEvent),
 }
 
-/// Rows to be written.
+/// A request to write the dirty records to the state database.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FlushRequest {
-    /// What they stand for: everything that was applied until now.
+    /// The log position of the records: the last applied entry.
     pub origin: SnapshotOrigin,
-    /// Nothing was applied since they came from another master: the log behind them may not be
-    /// durable yet ([`crate::Stored::origin`]).
+    /// Whether nothing has been applied since the records were installed from a snapshot. If so,
+    /// the log reset that follows the snapshot may not be durable yet
+    /// ([`crate::StoredLog::snapshot_origin`]).
     pub from_snapshot: bool,
 }
 
-/// What people may want to know. Nothing needs to be done.
+/// A diagnostic event for logs and metrics.
 #[derive(Debug)]
 pub enum RaftEvent {
-    /// An election begins here, or this node's leadership ends.
+    /// This node started a leader election or lost its leadership.
     LeaderElection(LeaderElectionCause),
-    /// The log's disk hangs; leadership is handed to a node whose disk works.
+    /// The log disk is stalled, and leadership is being transferred to this node, whose disk is
+    /// making progress.
     DiskStalled(NodeId),
-    /// An entry was refused, the first of its term: the leadership that decided it ends.
+    /// A proposal was rejected, so the leader steps down. Reported once per term.
     ProposalRejected {
-        /// Its term.
+        /// The term of the proposal.
         term: u64,
-        /// Why.
+        /// The reason for the rejection.
         error: ProposeError,
     },
-    /// A message of a peer was of no use.
+    /// A message from a peer was dropped.
     MessageDropped(StepError),
 }
 
-/// What a step answers.
+/// The result of [`RaftDriver::step`].
 #[derive(Debug, Default)]
 pub struct DriverOutput {
-    /// Bytes of proposals of which it is known by now what becomes of them: for
-    /// [`crate::Office::landed`], before anything else.
+    /// Bytes of proposals that left the in-flight set in this step. Pass them to
+    /// [`crate::ProposalGuard::release_bytes`] before executing the effects.
     pub resolved_bytes: usize,
-    /// To be done, in this order.
+    /// The effects to execute, in order.
     pub effects: Vec<DriverEffect>,
-    /// There is more to do: take in what has come meanwhile, and step again without waiting.
+    /// Whether more work is pending. If so, collect new inputs and step again without waiting.
     pub has_more: bool,
 }
 
-/// Where a change of the members stands in the log, as long as the leader of its term leads: another
-/// leader's entry may take the index.
+/// Log position of a proposed membership change. It is valid only while the leader of `term`
+/// remains leader, because another leader may overwrite the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProposedMemberChange {
     /// Index of the entry.
     pub index: u64,
-    /// Its term.
+    /// Term of the entry.
     pub term: u64,
 }
 
-/// How often things are done.
+/// Tick, flush and log compaction settings of a driver.
 #[derive(Clone, Debug)]
 pub struct DriverConfig {
-    /// Length of a tick.
+    /// Duration of one tick.
     pub tick: Duration,
-    /// Rows are written at least this often while entries are committed ...
+    /// Maximum time between flushes of the records while entries are being committed.
     pub flush_interval: Duration,
-    /// ... or when the log has grown by so many bytes since.
+    /// Log growth in bytes since the last flush that triggers an early flush.
     pub flush_bytes: u64,
-    /// Bytes of entries kept in the log behind the rows, for peers that lag.
+    /// Bytes of the newest entries that log compaction retains for lagging peers.
     pub log_retention_bytes: u64,
 }
 
-/// So many times more of the log is kept while a peer loads rows.
+/// Factor by which log retention grows while a peer is loading a snapshot.
 const SNAPSHOT_LOG_RETENTION_FACTOR: u64 = 64;
 
-/// See the module's documentation.
+/// Turns inputs into an ordered list of effects for one [`RaftNode`]. See the module documentation.
 pub struct RaftDriver<D: LogReader> {
     node: RaftNode<D>,
     config: DriverConfig,
     next_tick: Duration,
-    // The term of the leadership that was announced, and the newest that was told; 0 for none.
+    // The term reported by `BecameLeader` (0 if not leader), and the last term reported by
+    // `TermChanged` (0 if none).
     leader_term: u64,
     reported_term: u64,
-    // Sequence and bytes of this term's proposals on their way.
+    // Sequence number and size of each uncommitted proposal of this term.
     in_flight: VecDeque<(u64, usize)>,
-    // The last term in which a proposal was refused.
     last_rejected_term: u64,
-    // Proposals that wait for the end of an attempt to hand leadership over: as many bytes as
-    // may be in flight.
+    // Proposals deferred until a leadership transfer completes or times out. The limit on in-flight
+    // bytes bounds this queue.
     deferred_proposals: VecDeque<(u64, u64, Bytes)>,
-    // The newest confirmation asked for, and the one on its way: one question at a time, which
-    // stands for all before it.
+    // The latest requested confirmation round and the round in flight. Only one read-index request
+    // is in flight at a time, and it covers all earlier rounds.
     requested_round: Option<u64>,
     in_flight_round: Option<u64>,
-    // Index and round of confirmations that wait until that entry is applied.
+    // Read index and round of each confirmation that is waiting for that index to be applied.
     pending_confirmations: VecDeque<(u64, u64)>,
-    // Rows wait for the node to say whether they are needed.
+    // Whether a fetched snapshot is waiting for the node to install or discard it.
     snapshot_pending: bool,
-    // Entry as of which the newest such rows are.
+    // Index of the most recently installed snapshot.
     snapshot_index: u64,
-    // The last write given out, the last one done, and when that was, or when none was under way.
+    // Numbers of the last issued and last completed log write, and the last time a write completed
+    // or none was pending.
     last_issued_write: u64,
     last_completed_write: u64,
     last_write_progress_at: Duration,
     compaction: LogCompactionTracker,
-    // Entry as of which rows were last given to a peer that may still load them, and bytes of the log then.
+    // Index of a snapshot that a peer may still be loading, and the total log bytes when it was
+    // sent.
     snapshot_in_transfer: Option<(u64, u64)>,
-    // Entry as of which rows are durable, or will be with the last flush given out; bytes of the
-    // log up to there.
+    // Index up to which the records are durable, index of the last issued flush, and the total log
+    // bytes at that flush.
     flushed_index: u64,
     flushing_index: u64,
     flushed_bytes: u64,
@@ -222,7 +230,8 @@ impl<D: LogReader> fmt::Debug for RaftDriver<D> {
 }
 
 impl<D: LogReader> RaftDriver<D> {
-    /// Drives a node that was just made. One that is alone asks for its own vote at once.
+    /// Creates a driver for a newly created node. A sole voter starts its leader election
+    /// immediately.
     pub fn new(mut node: RaftNode<D>, config: DriverConfig, now: Duration) -> RaftDriver<D> {
         if node.members().is_sole_voter(node.id()) {
             node.start_leader_election();
@@ -254,12 +263,12 @@ impl<D: LogReader> RaftDriver<D> {
         }
     }
 
-    /// The node, to be looked at.
+    /// Returns the underlying node.
     pub fn node(&self) -> &RaftNode<D> {
         &self.node
     }
 
-    /// What everything that was applied so far stands for.
+    /// Returns the index, term and membership as of the last applied entry.
     pub fn applied_origin(&self) -> SnapshotOrigin {
         SnapshotOrigin {
             index: self.node.applied(),
@@ -268,12 +277,12 @@ impl<D: LogReader> RaftDriver<D> {
         }
     }
 
-    /// When the next step must be, whatever comes.
+    /// Returns the time at which the next step is due even if no input arrives.
     pub fn next_tick(&self) -> Duration {
         self.next_tick
     }
 
-    /// How long the log's disk has not got on with what it has to write.
+    /// Returns how long pending log writes have made no progress, or zero if none is pending.
     pub fn disk_stall_duration(&self, now: Duration) -> Duration {
         match self.last_completed_write >= self.last_issued_write {
             true => Duration::ZERO,
@@ -281,7 +290,7 @@ impl<D: LogReader> RaftDriver<D> {
         }
     }
 
-    /// Takes in everything that has come since the last step, and says what is to be done.
+    /// Processes the inputs received since the last step and returns the effects to execute.
     pub fn step(
         &mut self,
         now: Duration,
@@ -356,11 +365,12 @@ impl<D: LogReader> RaftDriver<D> {
         }
     }
 
-    /// Proposes a change of the members, and notes what is to be known of some. [`Effect::Members`]
-    /// tells when it is done.
+    /// Proposes a membership change, with new metadata for some members.
+    /// [`DriverEffect::MembershipChanged`] reports its completion.
     ///
     /// # Errors
-    /// It cannot be done now; why.
+    /// Returns a message if another change is in progress, the change adds back a removed member,
+    /// or the proposal is rejected.
     pub fn change_members(
         &mut self,
         changes: &[MemberChange],
@@ -386,17 +396,19 @@ impl<D: LogReader> RaftDriver<D> {
         proposed.map_err(|it| it.to_string())
     }
 
-    /// What must be written before rows can be sent to a peer that needs them as of `min_index`:
-    /// even when nothing has changed, since their record must be one that others can go on from.
+    /// Returns the flush that must precede sending a snapshot that includes at least `min_index`.
+    /// It is required even if no record is dirty, because the stored metadata must hold the full
+    /// origin that the receiver continues from.
     ///
     /// # Errors
-    /// They are older; as of which entry they are.
+    /// Returns the applied index if it is below `min_index`.
     pub fn flush_for_snapshot(&mut self, min_index: u64) -> Result<FlushRequest, u64> {
         match self.node.applied() {
             applied if applied < min_index => Err(applied),
             _ => {
                 let flush = self.begin_flush();
-                // A peer that gets these rows goes on with the log behind them; a backup does not.
+                // A peer continues with the entries after the snapshot, so they must be retained. A
+                // backup (`min_index` 0) does not need them.
                 if min_index > 0 {
                     let transfer = (flush.origin.index, self.compaction.total_bytes());
                     self.snapshot_in_transfer.get_or_insert(transfer);
@@ -406,7 +418,8 @@ impl<D: LogReader> RaftDriver<D> {
         }
     }
 
-    /// What is to be written before the process ends, so that the next one has little to do.
+    /// Returns the flush to perform at shutdown, if any, so that the next start has few entries to
+    /// replay.
     pub fn final_flush(&mut self) -> Option<FlushRequest> {
         (self.node.applied() != self.flushing_index).then(|| self.begin_flush())
     }
@@ -415,15 +428,15 @@ impl<D: LogReader> RaftDriver<D> {
         let Some(overdue) = now.checked_sub(self.next_tick) else {
             return;
         };
-        // Each tick that was missed; the node knows what to make of many.
+        // Count every missed tick. The node treats a large count as a process pause.
         let (overdue, tick) = (overdue.as_nanos(), self.config.tick.as_nanos().max(1));
         self.next_tick = now + self.config.tick - Duration::from_nanos((overdue % tick) as u64);
         self.node.advance_ticks((overdue / tick) as usize + 1);
     }
 
-    // A leader whose disk hangs goes on with its heartbeats while nothing that it proposes is
-    // ever handed out: others, whose disks work, are better leaders. One whose disk hangs as well
-    // is none, and the change would end every subscription.
+    // A leader with a stalled disk keeps sending heartbeats but never applies its proposals, so a
+    // peer with a working disk should take over. A peer whose disk is also stalled would not help,
+    // and the failover would close every subscription.
     fn transfer_leadership_if_disk_stalled(&mut self, now: Duration, output: &mut DriverOutput) {
         if self.last_completed_write >= self.last_issued_write {
             self.last_write_progress_at = now;
@@ -442,8 +455,8 @@ impl<D: LogReader> RaftDriver<D> {
         }
     }
 
-    // The voter that has taken most of what the disk here has not. None when all disks hang, as when
-    // they are one, and when this node does not lead.
+    // Returns the active voter that has persisted the most entries beyond this node's own. Returns
+    // `None` if all disks are stalled (for example a shared disk) or this node is not the leader.
     fn pick_transfer_target(&self) -> Option<NodeId> {
         let peers = self.node.peers();
         let own_matched = peers.iter().find(|it| it.id == self.node.id())?.matched;
@@ -468,7 +481,8 @@ impl<D: LogReader> RaftDriver<D> {
             Ok(_) => self.in_flight.push_back((sequence, bytes)),
             Err(error) => {
                 output.resolved_bytes += bytes;
-                // What this term's machine proposes later may rest on what is lost here.
+                // Later proposals of this term may depend on the lost one, so the leader must step
+                // down.
                 if self.leader_term == term
                     && std::mem::replace(&mut self.last_rejected_term, term) != term
                 {
@@ -480,7 +494,8 @@ impl<D: LogReader> RaftDriver<D> {
         }
     }
 
-    // One question to the peers at a time; the next stands for all that came meanwhile.
+    // Keeps at most one read-index request in flight. The next one covers all rounds requested in
+    // the meantime.
     fn request_leadership_confirmation(&mut self) {
         if self.in_flight_round.is_none()
             && let Some(round) = self.requested_round.take()
@@ -514,7 +529,7 @@ impl<D: LogReader> RaftDriver<D> {
         }
         let messages = ready.messages.into_iter();
         output.effects.extend(messages.map(DriverEffect::Send));
-        // Before the log that begins behind them.
+        // The snapshot must be installed before the log write that starts after it.
         if let Some(snapshot_meta) = ready.install_snapshot {
             self.install_snapshot(snapshot_meta, output);
         }
@@ -537,7 +552,7 @@ impl<D: LogReader> RaftDriver<D> {
             .effects
             .extend(ready.members.map(DriverEffect::MembershipChanged));
         for read in ready.reads {
-            // Of a leadership that has ended meanwhile.
+            // Ignore replies for a leader term that has since ended.
             if self.leader_term == 0 {
                 break;
             }
@@ -575,7 +590,7 @@ impl<D: LogReader> RaftDriver<D> {
     }
 
     fn release_committed_bytes(&mut self, term: u64, sequence: u64, output: &mut DriverOutput) {
-        // Another term's sequences say nothing about this one's.
+        // Sequence numbers of different terms are unrelated.
         if self.leader_term != term {
             return;
         }
@@ -604,7 +619,8 @@ impl<D: LogReader> RaftDriver<D> {
             .push(DriverEffect::InstallSnapshot(snapshot_meta));
     }
 
-    // Whether somebody loads rows to which the log has to be kept. Who is away for longer than some of it gets others.
+    // Returns whether log compaction must wait for a peer that is loading a snapshot. The wait ends
+    // when the log outgrows the extended retention limit, and the peer then needs a new snapshot.
     fn is_log_needed_for_snapshot(&mut self) -> bool {
         let Some((index, start_bytes)) = self.snapshot_in_transfer else {
             return false;
@@ -622,7 +638,7 @@ impl<D: LogReader> RaftDriver<D> {
         {
             self.node.compact_log(index);
         }
-        // One at a time: what changes meanwhile is coalesced.
+        // Only one flush runs at a time. Changes made in the meantime are coalesced into the next.
         if self.flushed_index < self.flushing_index || self.node.applied() == self.flushing_index {
             return;
         }

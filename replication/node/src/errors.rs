@@ -1,78 +1,78 @@
-//! Why a node refuses something.
+//! Errors returned by a Raft node.
 
 use crate::NodeId;
 
-/// Why a node cannot start.
+/// Error from starting a node.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeStartError {
-    /// The settings contradict each other.
+    /// The configuration is invalid.
     #[error("invalid Raft configuration: {0}")]
     InvalidConfig(String),
-    /// The record beside the entries is damaged.
+    /// The persistent Raft state is corrupted.
     #[error("cannot read the persistent Raft state: {0}")]
     CorruptState(String),
-    /// The log lacks entries which its owner has seen committed.
+    /// The log is missing entries that the application has already applied.
     #[error(
         "the Raft log ends at entry {last_index}, but entry {applied} was already applied: the \
          log is truncated"
     )]
     LogTooShort {
-        /// Last entry of the log.
+        /// Index of the last log entry.
         last_index: u64,
-        /// Last entry whose effects are stored.
+        /// Index of the last entry included in the stored records.
         applied: u64,
     },
-    /// Entries whose effects the owner lacks are not in the log any more.
+    /// Log compaction has removed entries that the stored records do not include.
     #[error(
         "the Raft log is compacted up to entry {compacted_index}, but the state database is at \
          entry {applied}: the state database is too old for this log"
     )]
     SnapshotTooOld {
-        /// Last entry that is not in the log any more.
+        /// Index of the last compacted entry.
         compacted_index: u64,
-        /// Last entry whose effects are stored.
+        /// Index of the last entry included in the stored records.
         applied: u64,
     },
 }
 
-/// Why a message of a peer was dropped. The connection may stay.
+/// The reason a peer's message was dropped. The connection can stay open.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    /// Not a message of this protocol.
+    /// The message cannot be decoded.
     #[error("malformed Raft message from a peer: {0}")]
     Malformed(String),
-    /// It is addressed to another node.
+    /// The message is addressed to another node.
     #[error("message is addressed to node {to}, but this is node {id}")]
     WrongRecipient {
-        /// The node it names.
+        /// The node that the message is addressed to.
         to: NodeId,
         /// This node.
         id: NodeId,
     },
-    /// Only the leader's own machine proposes.
+    /// A peer forwarded a proposal. Only the leader's own state machine may propose.
     #[error("node {from} forwarded a proposal; only the leader may propose")]
     ForwardedProposal {
         /// The sender.
         from: NodeId,
     },
-    /// A ticket without its rows.
+    /// A snapshot message arrived without the snapshot's records.
     #[error("node {from} sent a snapshot message without the snapshot data")]
     SnapshotDataMissing {
         /// The sender.
         from: NodeId,
     },
-    /// What this node has confirmed is not on its disk.
+    /// Entries that this node has acknowledged are missing from its disk.
     #[error(
         "this node acknowledged entry {committed} to the leader, but its log ends at entry \
          {last_index}: its disk was rolled back to an older state"
     )]
     LogRolledBack {
-        /// An entry that it has had.
+        /// Index of an entry that this node has acknowledged.
         committed: u64,
-        /// The last one that it has.
+        /// Index of the last entry in its log.
         last_index: u64,
     },
-    /// The sender is no member (any more).
+    /// The sender is not a member of the group.
     #[error("message is from node {from}, which is not a member")]
     UnknownPeer {
         /// The sender.
@@ -80,16 +80,16 @@ pub enum StepError {
     },
 }
 
-/// Why a proposal was refused. The leadership that decided it is over.
+/// The reason a proposal was rejected. The leader term that made the proposal is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This node does not lead the term named, or its leadership is not announced yet.
+    /// This node is not the leader of the given term, or its election has not been reported yet.
     #[error("this master is not the leader of term {term}")]
     NotLeader {
         /// The term of the proposal.
         term: u64,
     },
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     #[error("the proposal was dropped: a leadership transfer is in progress")]
     Dropped,
 }

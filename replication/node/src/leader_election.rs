@@ -1,28 +1,33 @@
-//! What begins an election, or ends a leadership: noticed here, told by the owner.
+//! Leader election tracking: records why an election started or a leadership ended, for the I/O
+//! shell to log.
+//!
+//! raft-rs implements the voting, with pre-vote. An election is triggered by the timeout in
+//! [`crate::RaftNode::tick`], by [`crate::RaftNode::start_leader_election`], by
+//! [`crate::RaftNode::on_peer_disconnected`] or by [`crate::RaftNode::transfer_leadership`].
 
 use raft::{Raft, StateRole, Storage};
 
-/// Why there is an election, as this node knows it; see [`crate::Ready::unrest`].
+/// The cause of a leader election, as seen by this node. See [`crate::Ready::election_cause`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaderElectionCause {
-    /// Nobody has led since this node was started.
+    /// This node has seen no leader since it started.
     Startup,
-    /// The leader was not heard of for an election time-out.
+    /// No message arrived from the leader within the election timeout.
     ElectionTimeout,
-    /// The connection on which the leader sends broke.
+    /// The inbound connection from the leader was closed.
     LeaderDisconnected,
-    /// The leader hands over, to this node or to another.
+    /// The leader is transferring leadership, to this node or another.
     LeadershipTransfer,
-    /// This node led, and heard of no majority for [`crate::Config::quorum_ticks`].
+    /// This node was the leader and had no quorum for [`crate::NodeConfig::quorum_timeout_ticks`].
     QuorumLost,
-    /// This node led, and its owner had it give up.
+    /// This node was the leader and was asked to step down.
     SteppedDown,
-    /// This node led, and the others have elected somebody else.
+    /// This node was the leader, and the others elected a new one.
     Replaced,
 }
 
 impl LeaderElectionCause {
-    /// All of them, in order.
+    /// All causes, in declaration order.
     pub const ALL: [LeaderElectionCause; 7] = [
         LeaderElectionCause::Startup,
         LeaderElectionCause::ElectionTimeout,
@@ -33,7 +38,7 @@ impl LeaderElectionCause {
         LeaderElectionCause::Replaced,
     ];
 
-    /// Its name in metrics and logs.
+    /// Returns the label used in metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             LeaderElectionCause::Startup => "start",
@@ -47,15 +52,15 @@ impl LeaderElectionCause {
     }
 }
 
-/// Watches the role of consensus. Between two leaders there is one cause, however often somebody
-/// asks for votes until the next one is found.
+/// Watches the raft-rs role and reports one cause per leaderless period, however many election
+/// rounds it takes.
 #[derive(Debug)]
 pub(crate) struct LeaderElectionTracker {
     role: StateRole,
-    // A leader was known, and no cause was told since.
+    // Whether no cause has been reported since startup or since a leader was last known.
     is_armed: bool,
     had_leader: bool,
-    // What will have been the cause, should there be an election.
+    // The cause to report if an election starts.
     expected_cause: Option<LeaderElectionCause>,
     is_transferring: bool,
     pending_cause: Option<LeaderElectionCause>,
@@ -73,12 +78,13 @@ impl LeaderElectionTracker {
         }
     }
 
-    /// If an election begins or a leadership ends before the next leader is known, this was it.
+    /// Sets the cause to report if an election starts or the leadership ends before the next leader
+    /// is known.
     pub(crate) fn expect_cause(&mut self, cause: LeaderElectionCause) {
         self.expected_cause = Some(cause);
     }
 
-    /// After anything that may have changed the role.
+    /// Checks for a role change. Call it after every operation that may cause one.
     pub(crate) fn observe<S: Storage>(&mut self, raft: &Raft<S>) {
         let previous_role = std::mem::replace(&mut self.role, raft.state);
         let lost_leadership = previous_role == StateRole::Leader && self.role != StateRole::Leader;
@@ -95,7 +101,7 @@ impl LeaderElectionTracker {
             self.is_armed = false;
         }
         self.is_transferring = raft.lead_transferee.is_some();
-        // Whoever has just lost its office may know its successor already.
+        // A node that has just lost leadership may already know its successor.
         if raft.leader_id != 0 {
             self.had_leader = true;
             self.is_armed = true;

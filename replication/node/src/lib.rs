@@ -1,23 +1,32 @@
-//! One voter of the replicated log, without I/O: a deterministic wrapper of `raft`.
+//! One Raft node without I/O: a deterministic wrapper around raft-rs (the `raft` crate).
 //!
-//! A [`Driver`] is told what has come and answers what is to be done, in which order; who may
-//! propose stands in its [`Office`]. Masters and simulator alike own nothing but the threads, sockets
-//! and disks around it. Inside is the node:
+//! A [`RaftDriver`] takes inputs and returns an ordered list of effects, and a [`ProposalGuard`]
+//! decides whether a proposal is accepted. The master and the simulator share this logic and supply
+//! only the threads, sockets and disks.
 //!
-//! A [`Node`] is told about ticks, messages, proposals and finished writes, and answers
-//! with a [`Ready`]: what to send, what to persist, what has been committed. It reads
-//! old entries back through a [`Disk`]; everything else it needs it holds in memory.
-//! Bytes on the wire and on the disk are messages of our own (`codec`).
+//! The driver wraps a [`RaftNode`], which takes ticks, messages, proposals and completed writes and
+//! returns a [`Ready`]: the messages to send, the data to persist and the committed entries. It
+//! reads old entries through a [`LogReader`] and holds everything else in memory. The wire and disk
+//! formats are Tepui-specific protobuf messages (`codec`).
+//!
+//! # Where to look
+//! - Leader election: [`RaftNode::start_leader_election`], [`RaftNode::tick`],
+//!   [`RaftNode::on_peer_disconnected`] and the `leader_election` module.
+//! - Log compaction: [`RaftNode::compact_log`] and the `log_compaction` module.
+//! - Snapshots: [`SnapshotMeta`] and [`RaftNode::step_with_snapshot`]. A snapshot consists of the
+//!   application's records as of one log index. A Raft message carries only its metadata; the
+//!   records are transferred separately.
+//! - Membership changes: [`RaftMembership`] and [`RaftDriver::change_members`].
 //!
 //! # Invariants
-//! - No clock, no thread, no randomness: same calls, same bytes out. Election time-outs
-//!   are a function of seed, node, term and leader.
-//! - A vote, and what a follower acknowledges, leaves after it is durable; a leader's
-//!   entries leave before, but it counts its own copy only when it is durable.
-//! - What [`Ready::committed`] hands out is durable here and on a quorum, in order,
-//!   without gaps, each entry once in the life of a node.
-//! - A proposal is accepted by an announced leader alone and never forwarded; an entry
-//!   whose decided term is not its Raft term is skipped by every node.
+//! - The crate uses no clock, thread or randomness, so the same calls produce the same bytes.
+//!   Election timeouts are a function of the seed, node ID, term and leader.
+//! - Votes and follower acknowledgements are sent only after they are durable. A leader sends
+//!   entries before they are durable, but counts its own copy only afterwards.
+//! - Entries in [`Ready::committed`] are durable on this node and on a quorum. They are delivered
+//!   in order, without gaps, and once in the lifetime of a node.
+//! - Only a leader whose election has been reported accepts proposals, and proposals are never
+//!   forwarded. Every node skips an entry that was proposed for a term other than its Raft term.
 
 mod codec;
 mod disk;
@@ -47,5 +56,5 @@ pub use node::{
 };
 pub use proposal_guard::{ProposalGuard, ProposalRejection};
 
-/// Names a member of the group; never 0.
+/// ID of a member of the Raft group. Never 0.
 pub type NodeId = u64;

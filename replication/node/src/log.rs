@@ -1,4 +1,4 @@
-//! The log as consensus reads it: the newest entries from memory, older ones from the disk.
+//! Log storage for raft-rs: serves the newest entries from a memory cache and older ones from disk.
 
 use std::collections::VecDeque;
 
@@ -16,15 +16,15 @@ use crate::{
 pub(crate) struct LogStorage<D> {
     disk: D,
     pub(crate) state: PersistentState,
-    // Without gaps up to the last entry; those before lie on the disk alone.
+    // A contiguous suffix of the log. Earlier entries exist only on disk.
     cache: VecDeque<Entry>,
     cache_bytes: u64,
     last_index: u64,
-    // Index and term of the newest entry handed out as committed.
+    // Index and term of the last committed entry delivered to the application.
     pub(crate) last_delivered: (u64, u64),
 }
 
-// What an entry costs in memory and, about, on the wire.
+// Returns the approximate size of an entry in memory and on the wire.
 fn entry_size(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 32) as u64
 }
@@ -46,8 +46,8 @@ impl<D: LogReader> LogStorage<D> {
         self.last_index + 1 - self.cache.len() as u64
     }
 
-    /// Appends entries; those with the same or a larger index are replaced. Returns the first
-    /// index that was dropped without a replacement.
+    /// Appends entries, replacing all existing ones from the first new index on. If the log got
+    /// shorter, returns the first index that was removed without a replacement.
     pub(crate) fn append(&mut self, entries: &[Entry]) -> Option<u64> {
         let first = entries.first()?.index;
         let old_last_index = self.last_index;
@@ -70,7 +70,8 @@ impl<D: LogReader> LogStorage<D> {
         (self.last_index < old_last_index).then_some(self.last_index + 1)
     }
 
-    /// Forgets entries in memory, oldest first, down to `max_bytes`; those after `keep_from` stay.
+    /// Evicts the oldest cached entries until at most `max_bytes` remain. Entries from `keep_from`
+    /// on are never evicted.
     pub(crate) fn trim_cache(&mut self, keep_from: u64, max_bytes: u64) {
         while self.cache_bytes > max_bytes
             && let Some(entry) = self.cache.front()
@@ -81,7 +82,7 @@ impl<D: LogReader> LogStorage<D> {
         }
     }
 
-    /// Forgets everything up to and including `index`.
+    /// Compacts the log: drops all entries up to and including `index`.
     pub(crate) fn compact(&mut self, index: u64, term: u64) {
         self.state.compacted_index = index;
         self.state.compacted_term = term;
@@ -93,7 +94,7 @@ impl<D: LogReader> LogStorage<D> {
         }
     }
 
-    /// Forgets the whole log: it begins anew behind a ticket.
+    /// Drops the whole log, which then starts after the snapshot at `index`.
     pub(crate) fn reset_to_snapshot(&mut self, index: u64, term: u64) {
         self.cache.clear();
         self.cache_bytes = 0;
@@ -166,13 +167,13 @@ impl<D: LogReader> Storage for LogStorage<D> {
                 .map_err(to_raft_error)?;
         }
         let mut bytes: u64 = entries.iter().map(entry_size).sum();
-        // The disk stopped early, at its limit.
+        // If the disk read stopped early at the size limit, the cached entries do not follow it.
         let next_index = low + entries.len() as u64;
         if next_index < first_cached {
             return Ok(entries);
         }
         for index in next_index..high {
-            // Below `high`, which is inside the log.
+            // In bounds: `index` is below `high`, which was checked against the end of the log.
             let entry = &self.cache[(index - first_cached) as usize];
             bytes += entry_size(entry);
             if bytes > max_bytes && !entries.is_empty() {
@@ -211,7 +212,7 @@ impl<D: LogReader> Storage for LogStorage<D> {
         Ok(self.last_index)
     }
 
-    /// A ticket alone: rows travel beside consensus.
+    /// Returns only the snapshot metadata. The records are transferred outside of Raft messages.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let (index, term) = self.last_delivered;
         if index < request_index || index == 0 {
@@ -268,7 +269,8 @@ mod tests {
         let mut log = LogStorage::new(disk, PersistentState::default(), 4);
         assert_eq!(log.append(&[entry(5, 2), entry(6, 2)]), None);
         assert_eq!(indices(&log, 1, 7, u64::MAX), [1, 2, 3, 4, 5, 6]);
-        // At least one; then as many as fit in; also when the disk stops short of the memory.
+        // A read returns at least one entry and then as many as fit, even if it stops before
+        // reaching the cache.
         assert_eq!(indices(&log, 2, 7, 0), [2]);
         assert_eq!(indices(&log, 2, 7, 200), [2, 3]);
         assert_eq!(indices(&log, 5, 7, 0), [5]);
@@ -277,7 +279,7 @@ mod tests {
         assert_eq!(log.term(5).expect("in memory"), 2);
         assert!(log.term(7).is_err());
 
-        // Another leader's entries replace a part of the memory and one of the disk.
+        // An entry from a new leader replaces the cached entries and one entry on disk.
         assert_eq!(log.append(&[entry(4, 3)]), Some(5));
         assert_eq!(log.last_index().expect("last"), 4);
         assert_eq!(log.term(4).expect("in memory"), 3);

@@ -1,22 +1,26 @@
-//! How many bytes of the log lie behind which entry.
+//! Log compaction policy: decides up to which index the Raft log can be deleted.
+//!
+//! An entry is compacted once the flushed records include it and at least
+//! [`crate::DriverConfig::log_retention_bytes`] of newer entries follow it. The driver checks this
+//! on every step, unless a peer is loading a snapshot, and calls [`crate::RaftNode::compact_log`].
 
 use std::collections::VecDeque;
 
-/// Remembers where the log stood, to cut it by bytes.
+/// Tracks cumulative byte offsets of the log, so that it can be compacted by size.
 #[derive(Debug)]
 pub(crate) struct LogCompactionTracker {
-    // Index of an entry, and bytes of all entries up to it, both rising.
+    // Pairs of an entry index and the total bytes up to that entry, both ascending.
     offsets: VecDeque<(u64, u64)>,
     total_bytes: u64,
     retention_bytes: u64,
 }
 
-/// So many marks for what is kept: more would only cost memory.
+/// Resolution of the offsets within the retained bytes. A higher value would only cost memory.
 const OFFSETS_PER_RETENTION_WINDOW: u64 = 256;
 
 impl LogCompactionTracker {
-    /// About `keep` bytes of entries are to stay. Those up to `last` lie in the log from before;
-    /// their bytes are unknown and count as none.
+    /// Creates a tracker that retains about `retention_bytes` of entries. The size of the existing
+    /// entries up to `last_index` is unknown and counts as zero.
     pub(crate) fn new(last_index: u64, retention_bytes: u64) -> LogCompactionTracker {
         LogCompactionTracker {
             offsets: VecDeque::from([(last_index, 0)]),
@@ -25,20 +29,20 @@ impl LogCompactionTracker {
         }
     }
 
-    /// The log begins anew behind the entry `last`.
+    /// Resets the tracker for a log that starts after `last_index`.
     pub(crate) fn reset(&mut self, last_index: u64) {
         *self = LogCompactionTracker::new(last_index, self.retention_bytes);
     }
 
-    /// Bytes of all entries so far.
+    /// Returns the total bytes appended since the tracker was created or reset.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.total_bytes
     }
 
-    /// The log has grown by `bytes`, up to the entry `last`.
+    /// Records that `bytes` were appended and the log now ends at `last_index`.
     pub(crate) fn record_append(&mut self, last_index: u64, bytes: u64) {
         self.total_bytes += bytes;
-        // Entries replaced by another leader's are shorter than what was marked.
+        // Drop the offsets of entries that a new leader has overwritten.
         while self
             .offsets
             .back()
@@ -55,7 +59,8 @@ impl LogCompactionTracker {
         self.offsets.push_back((last_index, self.total_bytes));
     }
 
-    /// The last entry that may be cut, when those after `flushed` must stay as well.
+    /// Returns the highest index up to which the log can be compacted, and drops the offsets up to
+    /// it. Entries after `flushed_index` are always retained.
     pub(crate) fn take_compaction_index(&mut self, flushed_index: u64) -> Option<u64> {
         let mut compaction_index = None;
         while let Some(&(index, bytes)) = self.offsets.front()

@@ -1,4 +1,4 @@
-//! Who belongs to the group.
+//! Membership of the Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,29 +6,30 @@ use bytes::Bytes;
 
 use crate::NodeId;
 
-/// The members of the group; joint while a change of several is under way.
+/// The members of the Raft group. A change of several members passes through a joint configuration
+/// (joint consensus).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftMembership {
-    /// Those whose majority decides.
+    /// Members that count toward the quorum.
     pub voters: BTreeSet<NodeId>,
-    /// Those who receive everything and decide nothing.
+    /// Members that replicate the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-    /// While joint: the voters before, whose majority must agree too.
+    /// In a joint configuration, the old voters, a majority of which must also agree.
     pub voters_outgoing: BTreeSet<NodeId>,
-    /// While joint: voters before who will be learners.
+    /// In a joint configuration, the old voters that become learners afterwards.
     pub learners_next: BTreeSet<NodeId>,
-    /// While joint: the leader ends it without being asked.
+    /// Whether the leader leaves the joint configuration automatically.
     pub auto_leave: bool,
-    /// What is known of each member, its addresses say: bytes of the owner, who hands them in
-    /// with the change that adds a member.
+    /// Opaque application data for each member, such as its addresses. It is supplied with the
+    /// change that adds the member.
     pub metadata: BTreeMap<NodeId, Bytes>,
-    /// The largest id that any member ever had. Ids are never given twice, or what a member
-    /// said before its removal could be taken for its successor's.
+    /// The highest ID that any member has ever had. IDs are never reused, because a delayed message
+    /// from a removed member could be attributed to its successor.
     pub max_assigned_id: NodeId,
 }
 
 impl RaftMembership {
-    /// A group of voters, as a cluster is founded.
+    /// Creates a membership that has only voters, as used to bootstrap a cluster.
     pub fn from_voters(voters: impl IntoIterator<Item = NodeId>) -> RaftMembership {
         let voters: BTreeSet<NodeId> = voters.into_iter().collect();
         RaftMembership {
@@ -38,7 +39,7 @@ impl RaftMembership {
         }
     }
 
-    /// Everybody, in order.
+    /// Returns the IDs of all members in ascending order.
     pub fn ids(&self) -> BTreeSet<NodeId> {
         let mut ids = self.voters.clone();
         ids.extend(&self.learners);
@@ -47,12 +48,13 @@ impl RaftMembership {
         ids
     }
 
-    /// Whether this node votes now or when the change under way is done.
+    /// Returns whether `id` is a voter, in either half of a joint configuration.
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.voters.contains(&id) || self.voters_outgoing.contains(&id)
     }
 
-    /// Takes over what consensus does not know: notes, without those of members that are gone.
+    /// Carries over the fields that raft-rs does not track from `previous`, adds `metadata`, and
+    /// drops the metadata of removed members.
     pub(crate) fn inherit_metadata(
         &mut self,
         previous: &RaftMembership,
@@ -67,18 +69,18 @@ impl RaftMembership {
             .max(ids.last().copied().unwrap_or_default());
     }
 
-    /// Whether this node alone decides.
+    /// Returns whether `id` is the only voter.
     pub fn is_sole_voter(&self, id: NodeId) -> bool {
         self.voters_outgoing.is_empty() && self.voters.len() == 1 && self.voters.contains(&id)
     }
 }
 
-/// One part of a change of the members.
+/// One step of a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Adds a voter, or lets a learner vote.
+    /// Adds a voter, or promotes a learner.
     AddVoter(NodeId),
-    /// Adds a learner, or takes a voter's vote.
+    /// Adds a learner, or demotes a voter.
     AddLearner(NodeId),
     /// Removes a voter or learner.
     Remove(NodeId),

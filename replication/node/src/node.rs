@@ -1,4 +1,5 @@
-//! The node: what happens goes in, what must be done comes out.
+//! The Raft node: leader election, log replication, log compaction and membership changes on top of
+//! raft-rs.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,39 +22,43 @@ use crate::{
     membership::{MemberChange, RaftMembership},
 };
 
-/// What a node is started with.
+/// Configuration of a [`RaftNode`].
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// This node; not 0.
+    /// ID of this node. Must not be 0.
     pub id: NodeId,
-    /// Election time-outs are drawn from this, the node, the term and the leader.
+    /// Seed for the election timeouts, which also depend on the node ID, term and leader.
     pub seed: u64,
-    /// Ticks without a leader before an election, at least; at most twice as many.
+    /// Minimum election timeout in ticks. The maximum is twice as long.
     pub election_ticks: usize,
-    /// Ticks between heartbeats; fewer than `election_ticks`.
+    /// Heartbeat interval in ticks. Must be less than `election_ticks`.
     pub heartbeat_ticks: usize,
-    /// Ticks without a majority before a leader gives up. Longer than an election time-out: a
-    /// follower that only stands still for a while is back before anybody else could lead, and
-    /// those who can do without this leader do not wait for it to give up.
+    /// Ticks without contact to a quorum before a leader steps down. This is longer than the
+    /// election timeout: a paused follower that the quorum depends on returns before another leader
+    /// could be elected, and a majority that has lost this leader holds an election without waiting
+    /// for it to step down.
     pub quorum_timeout_ticks: usize,
-    /// Entries sent in one message, in bytes; one entry may be larger.
+    /// Maximum bytes of entries per message. A single entry may exceed it.
     pub max_message_bytes: u64,
-    /// Messages with entries on their way to one peer.
+    /// Maximum number of unacknowledged append messages per peer.
     pub max_inflight_messages: usize,
-    /// Newest entries kept in memory, in bytes; what is not durable or not committed stays anyway.
+    /// Size limit in bytes of the cache of newest entries. Entries that are not yet durable or
+    /// committed stay cached regardless.
     pub cache_bytes: u64,
-    /// The members of a new group, the same on every founder. What is stored wins.
+    /// Membership for bootstrapping a new group, identical on all initial members. Ignored if a
+    /// membership is stored.
     pub initial_members: RaftMembership,
-    /// The last entry whose effects the owner has; the ones after are handed out.
+    /// Index of the last entry that the application has applied. Delivery resumes after it.
     pub applied: u64,
-    /// Take a ticket only with the rows it promises ([`Node::step_with_rows`]): so a node never
-    /// acknowledges a log whose beginning it does not have.
+    /// Whether a snapshot message is accepted only together with its records
+    /// ([`RaftNode::step_with_snapshot`]). This keeps a node from acknowledging a log whose prefix
+    /// it does not have.
     pub require_snapshot_data: bool,
 }
 
 impl NodeConfig {
-    /// The settings of a group with ticks of 10 ms: elections after 150 to 300 ms, and 3 s of
-    /// patience with a majority.
+    /// Returns the default configuration for 10 ms ticks: an election timeout of 150 to 300 ms and
+    /// a quorum timeout of 3 s.
     pub fn new(id: NodeId, seed: u64, initial_members: RaftMembership) -> NodeConfig {
         NodeConfig {
             id,
@@ -71,159 +76,162 @@ impl NodeConfig {
     }
 }
 
-/// What this node is.
+/// The Raft role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftRole {
-    /// Follows a leader, or none that it knows of.
+    /// A follower, possibly without a known leader.
     Follower {
-        /// The newest term seen.
+        /// The current term.
         term: u64,
-        /// The leader of the term, when known.
+        /// The leader of the term, if known.
         leader: Option<NodeId>,
     },
-    /// Asks for votes, or was elected but has not committed anything yet.
+    /// A node that is requesting votes, or has won the election but not yet committed an entry of
+    /// its term.
     Candidate {
-        /// The term it asks for.
+        /// The current term.
         term: u64,
     },
-    /// Leads, and everything committed before its term has been handed out: a machine may be
-    /// born.
+    /// A leader that has delivered all entries committed in earlier terms, so that its state
+    /// machine can be recovered from them.
     Leader {
-        /// The term it leads.
+        /// The leader term.
         term: u64,
     },
 }
 
-/// A message for a peer.
+/// A message to send to a peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OutgoingMessage {
-    /// The receiver.
+    /// The recipient.
     pub to: NodeId,
-    /// For [`Node::step`] there.
+    /// The encoded message, for [`RaftNode::step`] on the recipient.
     pub bytes: Bytes,
-    /// The receiver lags behind the log and must be sent rows at least as new as this. The
-    /// transport says how it went by [`Node::report_rows`], also when the message is lost; until
-    /// then the receiver gets nothing else.
+    /// Set if the recipient is behind the compacted log and needs a snapshot at least this recent.
+    /// The transport must report the outcome with [`RaftNode::report_snapshot`], even if the
+    /// message is lost. Replication to the recipient is paused until then.
     pub snapshot_meta: Option<SnapshotMeta>,
 }
 
-/// Something to write.
+/// A numbered write to the log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogWrite {
-    /// For [`Node::on_persisted`]; rises.
+    /// Increasing write number, to be passed to [`RaftNode::on_persisted`].
     pub number: u64,
-    /// What to write.
+    /// The data to write.
     pub batch: LogBatch,
 }
 
-/// A committed entry whose effects are to be applied.
+/// A committed entry to apply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommittedEntry {
-    /// Its place in the log. There are gaps: the log also holds entries of consensus itself.
+    /// The log index. Indexes have gaps, because the log also holds Raft's internal entries.
     pub index: u64,
-    /// The term in which it was decided and proposed.
+    /// The leader term that proposed the entry.
     pub term: u64,
-    /// Which of the term's proposals it is, as given to [`Node::propose`].
+    /// Sequence number within the term, as passed to [`RaftNode::propose`].
     pub sequence: u64,
-    /// What was proposed.
+    /// The proposed data.
     pub data: Bytes,
 }
 
-/// The answer to [`Node::read_index`].
+/// The response to [`RaftNode::read_index`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReadState {
-    /// As given.
+    /// The context passed with the request.
     pub context: Bytes,
-    /// When entries up to this one are applied, reads are as new as the question.
+    /// Once the entries up to this index are applied, a read reflects everything committed before
+    /// the request.
     pub index: u64,
 }
 
-/// A place in the log that everything before is folded into. In [`Ready::restore`]: the log
-/// begins anew behind this entry; rows must come from another master, at least as new as this,
-/// before anything later is applied.
+/// Snapshot metadata: the index and term of the last entry that a snapshot includes.
+///
+/// In [`Ready::install_snapshot`] it means that the log restarts after this entry. A snapshot at
+/// least this recent must be installed from another master before any later entry is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// Last entry whose effects the rows must hold.
+    /// Index of the last entry that the snapshot must include.
     pub index: u64,
-    /// Its term.
+    /// Term of that entry.
     pub term: u64,
 }
 
-/// What must be done, in the order of the fields.
+/// Pending work of a node, to be processed in field order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Ready {
-    /// The role, when it changed to anything but leader: before what follows.
+    /// The new role, if it changed to anything other than leader. Handle it before the other
+    /// fields.
     pub non_leader_role: Option<RaftRole>,
-    /// To be sent at once. Losing them does no harm.
+    /// Messages to send immediately. Losing them is harmless.
     pub messages: Vec<OutgoingMessage>,
-    /// To be written, after everything earlier; then [`Node::on_persisted`].
+    /// A batch to write after all earlier ones. Call [`RaftNode::on_persisted`] when it completes.
     pub log_write: Option<LogWrite>,
-    /// Rows to fetch from another master.
+    /// A snapshot to install from another master.
     pub install_snapshot: Option<SnapshotMeta>,
-    /// To be applied.
+    /// Committed entries to apply.
     pub committed: Vec<CommittedEntry>,
-    /// With this, everything up to the entry has been handed out: for [`Node::advance_applied`].
+    /// Index up to which all entries have now been delivered. Pass it to
+    /// [`RaftNode::advance_applied`].
     pub committed_to: Option<u64>,
-    /// The members, when they changed.
+    /// The new membership, if it changed.
     pub members: Option<RaftMembership>,
-    /// Answers to [`Node::read_index`].
+    /// Responses to [`RaftNode::read_index`].
     pub reads: Vec<ReadState>,
-    /// The term, when this node became the leader that may propose: after everything above.
+    /// The term, if this node became leader and may now propose. Handle it after the fields above.
     pub elected_term: Option<u64>,
-    /// What began an election here, or ended this node's leadership: once for each time without a
-    /// leader. For people; nothing needs to be done.
+    /// The reason this node started a leader election or lost its leadership. Set once per
+    /// leaderless period, for diagnostics only.
     pub election_cause: Option<LeaderElectionCause>,
 }
 
-/// How far the leader has brought a peer.
+/// Replication progress of a member, as tracked by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// The peer, or the leader itself.
+    /// ID of the peer, or of the leader itself.
     pub id: NodeId,
-    /// It has everything up to this entry on its disk.
+    /// Highest index known to be durable on the peer.
     pub matched: u64,
-    /// It was heard of within the last election time-out or so.
+    /// Whether the peer responded within roughly the last election timeout.
     pub is_active: bool,
-    /// It waits for rows.
+    /// Whether the peer is waiting for a snapshot.
     pub needs_snapshot: bool,
 }
 
-// Of one Ready, until its write is confirmed.
+// A `Ready` whose log write has not completed yet.
 struct PendingReady {
-    // The write's number; several Readies may wait for one.
+    // Several `Ready`s may wait for the same write.
     write_number: u64,
-    // The number that consensus knows.
+    // The number that raft-rs assigned to the `Ready`.
     ready_number: u64,
-    // What must not leave before.
+    // Messages that must not be sent until the write completes.
     messages: Vec<OutgoingMessage>,
 }
 
-/// One member of the group; see the crate's documentation.
+/// One member of the Raft group. See the crate documentation.
 pub struct RaftNode<D: LogReader> {
     raw: RawNode<LogStorage<D>>,
     config: NodeConfig,
     role: RaftRole,
     pending_readies: VecDeque<PendingReady>,
-    // The last write given out.
     last_write_number: u64,
-    // Entries up to this one are durable.
     durable_index: u64,
-    // Members or cut changed since the record was written.
+    // Whether the persistent state (term, vote, membership or compacted index) needs to be written.
     state_changed: bool,
     clear_log: bool,
     pending_compaction: Option<u64>,
-    // Messages that became free with a confirmed write.
+    // Messages whose write has completed, for the next `Ready`.
     released_messages: Vec<OutgoingMessage>,
-    // Last entry that the owner has applied.
+    // Index of the last entry that the application has applied.
     applied: u64,
-    // Ticks until a campaign, after the leader's connection broke.
+    // Ticks until an early leader election, scheduled when the leader disconnects.
     early_election_ticks: Option<usize>,
-    // Ticks that a time of standing still is worth, until what came meanwhile has been read.
+    // Ticks charged for a process pause, deferred until the messages received during the pause have
+    // been read.
     deferred_ticks: usize,
-    // As a leader: ticks since a majority was looked for, and since there was one.
+    // The next two counters are used only on the leader.
     ticks_since_quorum_check: usize,
     ticks_without_quorum: usize,
-    // Messages that came from a leader.
     leader_message_count: u64,
     election_tracker: LeaderElectionTracker,
 }
@@ -239,10 +247,11 @@ impl<D: LogReader> fmt::Debug for RaftNode<D> {
 }
 
 impl<D: LogReader> RaftNode<D> {
-    /// Starts over what `disk` holds.
+    /// Creates a node from the log and state on `disk`.
     ///
     /// # Errors
-    /// The settings, the stored record, or log and applied index do not go together.
+    /// The configuration is invalid, the persistent state is corrupted, or the log does not match
+    /// the applied index.
     pub fn new(
         config: NodeConfig,
         disk: D,
@@ -268,8 +277,8 @@ impl<D: LogReader> RaftNode<D> {
         }
         let applied = config.applied;
         let mut last_index = stored.last_index.max(state.compacted_index);
-        // Rows that were fetched before the log behind them was durable: the log that is here ends
-        // before them, or holds another leader's entry in their place.
+        // Recover from a crash between installing a snapshot and persisting the log reset. The
+        // local log then ends before the snapshot, or has another leader's entry at its index.
         let mut members_changed = false;
         let mut origin = stored
             .snapshot_origin
@@ -280,8 +289,8 @@ impl<D: LogReader> RaftNode<D> {
             let stored_log = LogStorage::new(&disk, state.clone(), last_index);
             let term = raft::Storage::term(&stored_log, snapshot.index)
                 .map_err(|it| NodeStartError::CorruptState(it.to_string()))?;
-            // The log goes on behind them. Changes of members up to there have been applied by whom
-            // the rows come from, and are not handed out again.
+            // The log matches the snapshot and is kept. The snapshot already includes the
+            // membership changes up to its index, so they are not delivered again.
             if term == snapshot.term && snapshot.index > state.members_index {
                 state.members = snapshot.members.clone();
                 state.members_index = snapshot.index;
@@ -313,7 +322,8 @@ impl<D: LogReader> RaftNode<D> {
                 applied,
             });
         }
-        // The record is not rewritten for a commit alone; what was applied was committed.
+        // The state is not rewritten when only the commit index changes, but every applied entry
+        // was committed.
         state.commit = state.commit.max(applied).min(last_index);
         let raft_config = raft::Config {
             id: config.id,
@@ -324,14 +334,14 @@ impl<D: LogReader> RaftNode<D> {
             applied,
             max_size_per_msg: config.max_message_bytes,
             max_inflight_msgs: config.max_inflight_messages,
-            // One step of applying is short: who applies hears nobody meanwhile.
+            // Keep each apply step short, because no messages are processed during it.
             max_committed_size_per_ready: 1 << 20,
             check_quorum: true,
             pre_vote: true,
             batch_append: true,
-            // Followers learn what is committed from the next entries, or from a heartbeat: a
-            // message of its own for that, and its answer, would double what one writer costs.
-            // Changes of members are told at once all the same.
+            // Followers learn the commit index from the next append or heartbeat. A dedicated
+            // message and its response would double the cost per commit for a single writer.
+            // Membership changes are still broadcast immediately.
             skip_bcast_commit: true,
             ..raft::Config::default()
         };
@@ -370,8 +380,9 @@ impl<D: LogReader> RaftNode<D> {
         Ok(node)
     }
 
-    // Replaces the election time-out that the crate drew from the thread's randomness; after
-    // everything that may have drawn one, and without looking first, or chance would leak.
+    // Replaces the election timeout that raft-rs drew from the thread RNG with a deterministic one,
+    // and updates the election tracker. Must run unconditionally after every call that may draw a
+    // timeout, or randomness would leak into the node's behavior.
     fn reset_election_timeout(&mut self) {
         let raft = &mut self.raw.raft;
         let mut hash = self.config.seed ^ 0x9e37_79b9_7f4a_7c15;
@@ -392,10 +403,10 @@ impl<D: LogReader> RaftNode<D> {
         members.is_sole_voter(self.config.id)
     }
 
-    // A sole voter wins its election in the instant it begins it, and consensus does not expect
-    // entries of its earlier leadership to be on their way to the disk then.
-    // Nor does it expect a node to campaign that has a ticket and not yet the log behind it: what
-    // lies between its applied index and the ticket is nowhere to be read.
+    // Returns whether a leader election must be postponed, in two cases that raft-rs does not
+    // handle. A sole voter wins instantly, so it must not have writes pending from its previous
+    // term. A node that is installing a snapshot cannot read the entries between its applied index
+    // and the snapshot.
     fn is_election_blocked(&self) -> bool {
         let sole_voter_has_pending_writes = self.raw.raft.state != StateRole::Leader
             && !self.pending_readies.is_empty()
@@ -407,10 +418,12 @@ impl<D: LogReader> RaftNode<D> {
         self.raw.raft.raft_log.applied < self.raw.store().state.compacted_index
     }
 
-    /// So many ticks have passed since the last call. More than a few at once mean that this process
-    /// stood still: the leader was not silent then, nobody listened. Such a time counts as one pause
-    /// between two heartbeats, and only at the next call, when what came meanwhile has been read; a
-    /// leader sends its heartbeat at once.
+    /// Advances time by the `ticks` elapsed since the last call.
+    ///
+    /// More than one heartbeat interval at once means that this process was paused, not that the
+    /// leader was silent. The pause counts as one heartbeat interval. A follower defers it to the
+    /// next call, after it has read the messages that arrived in the meantime. A leader counts it
+    /// immediately, and so sends a heartbeat.
     pub fn advance_ticks(&mut self, ticks: usize) {
         let max_ticks = self.config.heartbeat_ticks;
         let mut count = std::mem::take(&mut self.deferred_ticks);
@@ -426,13 +439,14 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    /// One tick of time has passed.
+    /// Advances time by one tick, which drives heartbeats and the election timeout.
     pub fn tick(&mut self) {
         if self.is_election_blocked() {
             return;
         }
         let is_leader = self.raw.raft.state == StateRole::Leader;
-        // Consensus would end a leadership after one election time-out without a majority.
+        // Disable the quorum check of raft-rs on the leader: it would step down after a single
+        // election timeout. `check_quorum` replaces it.
         self.raw.raft.set_check_quorum(!is_leader);
         self.raw.tick();
         self.raw.raft.set_check_quorum(true);
@@ -448,7 +462,8 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    // With one of three masters dead, every pause of another one is a time without a majority.
+    // Steps down after `quorum_timeout_ticks` without a quorum. The timeout is long because, with
+    // one of three masters down, every pause of the remaining follower interrupts the quorum.
     fn check_quorum(&mut self) {
         self.ticks_since_quorum_check += 1;
         if self.ticks_since_quorum_check < self.config.election_ticks {
@@ -456,7 +471,8 @@ impl<D: LogReader> RaftNode<D> {
         }
         self.ticks_without_quorum += std::mem::take(&mut self.ticks_since_quorum_check);
         let raft = &mut self.raw.raft;
-        // Forgets who was active: each is to be heard of anew.
+        // This also clears the activity flags, so each peer must respond again before the next
+        // check.
         if raft.mut_prs().quorum_recently_active(self.config.id) {
             self.ticks_without_quorum = 0;
         } else if self.ticks_without_quorum >= self.config.quorum_timeout_ticks {
@@ -467,22 +483,25 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    /// Asks for votes at once: a sole voter at its start, or one whose leader's connection broke.
-    /// Nothing happens on a leader or on a node without a vote.
+    /// Starts a leader election immediately (`campaign` in raft-rs). Used by a sole voter at
+    /// startup and by a follower whose leader disconnected. Does nothing on a leader or a
+    /// non-voter.
     pub fn start_leader_election(&mut self) {
         self.early_election_ticks = None;
         if self.is_election_blocked() {
             return;
         }
-        // Refused by nodes that may not campaign, which is no mistake.
+        // An error only means that this node may not campaign.
         let _ = self.raw.campaign();
         self.reset_election_timeout();
     }
 
-    /// The connection on which `peer` sends has broken. If it leads, this node forgets it, which
-    /// lets it vote for others at once, and asks for votes itself in a few ticks, others in
-    /// others. A leader that lives nevertheless stays: unless a majority has lost it too,
-    /// nobody is elected, and its next heartbeat makes it known again.
+    /// Handles the loss of the inbound connection from `peer`, and schedules an early leader
+    /// election if `peer` is the leader.
+    ///
+    /// This node forgets the leader, which lets it vote for others immediately, and campaigns after
+    /// a few ticks, staggered by node. A leader that is still alive is not displaced: no election
+    /// succeeds unless a majority has lost it too, and its next heartbeat makes it known again.
     pub fn on_peer_disconnected(&mut self, peer: NodeId) {
         let raft = &mut self.raw.raft;
         if raft.state != StateRole::Follower || raft.leader_id != peer {
@@ -493,14 +512,15 @@ impl<D: LogReader> RaftNode<D> {
         self.election_tracker
             .expect_cause(LeaderElectionCause::LeaderDisconnected);
         self.reset_election_timeout();
-        // Two ticks between any two, so that the first is elected before the second asks.
+        // Stagger the voters by two ticks, so that the first is elected before the second
+        // campaigns.
         let voters = self.raw.store().state.members.voters.clone();
         let voters = voters.into_iter().filter(|it| *it != peer);
         let rank = voters.take_while(|it| *it != self.config.id).count();
         self.early_election_ticks = Some(2 * rank);
     }
 
-    /// Gives up leadership, if this node leads. What was proposed may still be committed.
+    /// Steps down if this node is the leader. Earlier proposals may still be committed.
     pub fn step_down(&mut self) {
         if self.raw.raft.state == StateRole::Leader {
             self.election_tracker
@@ -511,16 +531,17 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    /// Asks another voter to lead. Proposals are refused until it does or the attempt times out.
+    /// Starts a leadership transfer to another voter. Proposals are rejected until it completes or
+    /// times out.
     pub fn transfer_leadership(&mut self, to: NodeId) {
         self.raw.transfer_leader(to);
         self.reset_election_timeout();
     }
 
-    /// A message of a peer has arrived.
+    /// Processes a message from a peer.
     ///
     /// # Errors
-    /// It was dropped; see [`StepError`].
+    /// The message was dropped; see [`StepError`].
     pub fn step(&mut self, bytes: Bytes) -> Result<(), StepError> {
         let message =
             codec::decode_message(bytes).map_err(|it| StepError::Malformed(it.to_string()))?;
@@ -533,7 +554,7 @@ impl<D: LogReader> RaftNode<D> {
             return Err(StepError::ForwardedProposal { from });
         }
         if message.msg_type == MessageType::MsgTimeoutNow && self.is_installing_snapshot() {
-            // Leadership is offered to a node that cannot take it; the attempt times out.
+            // This node cannot accept a leadership transfer yet. The transfer times out.
             return Ok(());
         }
         if message.msg_type == MessageType::MsgSnapshot && self.config.require_snapshot_data {
@@ -543,14 +564,16 @@ impl<D: LogReader> RaftNode<D> {
         self.step_message(message)
     }
 
-    /// A ticket of a peer has arrived, and so have rows of committed state: the log is to begin
-    /// behind them. Those that are older than what the ticket promised, as rows of an earlier
-    /// leader may be, are as good as far as they go: the leader hears how far that is, and goes on
-    /// from there once it is told that the transfer is over ([`Node::report_rows`]). When nothing
-    /// comes of it, [`Ready::restore`] stays away and the rows are not needed.
+    /// Processes a snapshot message whose records have been fetched, so that the log restarts after
+    /// `origin`.
+    ///
+    /// The snapshot may be older than the message announced, for example if it came from an earlier
+    /// leader. It is still used: the leader learns its index and resumes from there once the
+    /// transfer is reported complete ([`RaftNode::report_snapshot`]). If the snapshot is not
+    /// needed, [`Ready::install_snapshot`] is not set.
     ///
     /// # Errors
-    /// It was dropped; see [`StepError`].
+    /// The message was dropped; see [`StepError`].
     pub fn step_with_snapshot(
         &mut self,
         bytes: Bytes,
@@ -598,16 +621,16 @@ impl<D: LogReader> RaftNode<D> {
         }
         match result {
             Err(raft::Error::StepPeerNotFound) => Err(StepError::UnknownPeer { from }),
-            // Consensus drops what it cannot use; senders repeat what matters.
+            // raft-rs drops messages that it cannot use, and senders retry the ones that matter.
             _ => Ok(()),
         }
     }
 
-    /// Proposes what was decided in `term` as the term's `sequence`th proposal; returns its
+    /// Proposes `data` as proposal number `sequence` of leader term `term`, and returns its log
     /// index.
     ///
     /// # Errors
-    /// The leadership that decided it is over.
+    /// This node is not the leader of `term`, or a leadership transfer is in progress.
     pub fn propose(&mut self, term: u64, sequence: u64, data: Bytes) -> Result<u64, ProposeError> {
         let is_leader = self.raw.raft.state == StateRole::Leader && self.raw.raft.term == term;
         if !is_leader || self.role != (RaftRole::Leader { term }) {
@@ -620,20 +643,19 @@ impl<D: LogReader> RaftNode<D> {
         })
     }
 
-    /// Proposes a change of the members.
+    /// Proposes a membership change. It has no effect if the previous change has not completed.
     ///
     /// # Errors
-    /// This node does not lead, or leadership is being handed over. A change proposed before the
-    /// last one is done has no effect.
+    /// This node is not the leader, or a leadership transfer is in progress.
     pub fn propose_member_change(&mut self, changes: &[MemberChange]) -> Result<u64, ProposeError> {
         self.propose_member_change_with_metadata(changes, &BTreeMap::new())
     }
 
-    /// The same, with [`Members::notes`] of some members, who may be members already: adding one
-    /// again as what it is changes its note alone.
+    /// Proposes a membership change that also sets the [`RaftMembership::metadata`] of some
+    /// members. Adding an existing member in its current role updates only its metadata.
     ///
     /// # Errors
-    /// As [`Node::propose_members`].
+    /// See [`RaftNode::propose_member_change`].
     pub fn propose_member_change_with_metadata(
         &mut self,
         changes: &[MemberChange],
@@ -668,24 +690,26 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    /// Asks whether this node still leads, and for the index that a read must have seen. The
-    /// answer, if any, is in a later [`Ready::reads`]; none comes when it does not lead.
+    /// Starts a ReadIndex request, which confirms leadership and yields the index that a
+    /// linearizable read must wait for. The response appears in a later [`Ready::reads`]. There is
+    /// none if this node is not the leader.
     pub fn read_index(&mut self, context: Bytes) {
-        // A follower's question would travel to the leader, and come back as if it led.
+        // A follower would forward the request to the leader, and the response would look like
+        // proof of its own leadership.
         if self.raw.raft.state == StateRole::Leader {
             self.raw.read_index(context.to_vec());
             self.reset_election_timeout();
         }
     }
 
-    /// The owner has applied everything up to the entry.
+    /// Records that the application has applied all entries up to `index`.
     pub fn advance_applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
         self.sync_applied_index();
     }
 
-    // Behind a ticket, rows are there before the log that begins behind them is durable; only
-    // then consensus may hear of it.
+    // Passes the applied index to raft-rs, capped at the persisted index. A snapshot is applied
+    // before the log reset is durable, and raft-rs must not learn of it earlier.
     fn sync_applied_index(&mut self) {
         let log = &self.raw.raft.raft_log;
         let to = self.applied.min(log.persisted).min(log.committed);
@@ -695,8 +719,8 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    /// Entries up to and including the one named are not needed any more: their effects are
-    /// durable. Beyond what is applied nothing is cut.
+    /// Log compaction: deletes the entries up to and including `index`, whose effects must be
+    /// durable in the records. Never compacts beyond the applied or the durable index.
     pub fn compact_log(&mut self, index: u64) {
         let index = index.min(self.applied).min(self.durable_index);
         let log = self.raw.mut_store();
@@ -709,13 +733,13 @@ impl<D: LogReader> RaftNode<D> {
         self.state_changed = true;
     }
 
-    /// A peer could not be reached: what was sent last may be lost.
+    /// Reports that a peer is unreachable, so the last messages sent to it may be lost.
     pub fn report_unreachable(&mut self, peer: NodeId) {
         self.raw.report_unreachable(peer);
         self.reset_election_timeout();
     }
 
-    /// A peer has got, or failed to get, the rows that a ticket promised.
+    /// Reports whether a snapshot was delivered to a peer.
     pub fn report_snapshot(&mut self, peer: NodeId, delivered: bool) {
         let status = match delivered {
             true => SnapshotStatus::Finish,
@@ -725,8 +749,8 @@ impl<D: LogReader> RaftNode<D> {
         self.reset_election_timeout();
     }
 
-    /// Everything up to the write has been written and, where asked for, is durable. What it
-    /// releases is in the next [`Ready`].
+    /// Reports that all writes up to `number` have completed and, where required, are synced. The
+    /// next [`Ready`] contains the messages and entries that were waiting for them.
     pub fn on_persisted(&mut self, number: u64) {
         let mut ready = None;
         while let Some(first) = self.pending_readies.front()
@@ -744,7 +768,7 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    /// Whether there is something to be done: [`Node::ready`] says what.
+    /// Returns whether [`RaftNode::ready`] has pending work.
     pub fn has_ready(&self) -> bool {
         self.raw.has_ready()
             || !self.released_messages.is_empty()
@@ -753,7 +777,8 @@ impl<D: LogReader> RaftNode<D> {
             || self.current_role() != self.role
     }
 
-    /// What must be done now; `None` when nothing. To be called again until then.
+    /// Returns the pending work, or `None` if there is none. Call it repeatedly until it returns
+    /// `None`.
     pub fn ready(&mut self) -> Option<Ready> {
         if !self.has_ready() {
             return None;
@@ -776,8 +801,9 @@ impl<D: LogReader> RaftNode<D> {
         let mut messages = raw.take_messages();
         messages.retain_mut(|it| self.fix_prev_log_position(it));
         ready.messages.extend(outgoing(messages));
-        // On a follower everything waits for the disk, but these promise nothing that a crash could
-        // break: a leader must not lose its office because the disks of others are slow.
+        // raft-rs holds all of a follower's messages until its write completes. Responses that make
+        // no durability promise are sent immediately instead, so that slow follower disks do not
+        // cost the leader its quorum.
         let (immediate, after_persist): (Vec<_>, Vec<_>) = raw
             .take_persisted_messages()
             .into_iter()
@@ -805,7 +831,8 @@ impl<D: LogReader> RaftNode<D> {
             log.reset_to_snapshot(index, term);
             log.state.members = members.clone();
             log.state.members_index = index;
-            // All of the old log goes; the new one's entries come in the same batch or later.
+            // Delete the whole old log. Entries after the snapshot are written in this batch or
+            // later.
             batch.delete_from = Some(0);
             self.pending_compaction = None;
             self.state_changed = true;
@@ -867,9 +894,10 @@ impl<D: LogReader> RaftNode<D> {
         Some(ready)
     }
 
-    // Consensus adds entries to a message for the same peer that was not given out yet, and when that
-    // one has none it does not look where it stands in the log: a peer would take them for others, or
-    // panic. False when it cannot be known any more where they stand.
+    // Corrects the previous index and term of an append message. With `batch_append`, raft-rs adds
+    // entries to an unsent message for the same peer, and skips the continuity check if that
+    // message is empty. The peer would then misplace the entries or panic. Returns false if the
+    // previous term is unavailable, in which case the message must be dropped.
     fn fix_prev_log_position(&self, message: &mut eraftpb::Message) -> bool {
         if let Some(first) = message.entries.first()
             && first.index != message.index + 1
@@ -894,7 +922,8 @@ impl<D: LogReader> RaftNode<D> {
         ready.committed_to = Some(entry.index);
         match entry.entry_type {
             EntryType::EntryNormal => {
-                // Empty ones are consensus' own; others without a decision are nobody's.
+                // Skip the empty entries of raft-rs and any other entry without a proposal context
+                // of the same term.
                 let proposal = ProposalContext::decode(&entry.context);
                 if let Some(proposal) = proposal.filter(|it| it.term == entry.term) {
                     ready.committed.push(CommittedEntry {
@@ -906,11 +935,13 @@ impl<D: LogReader> RaftNode<D> {
                 }
             }
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                // Done before the last stop; the stored members are ahead of the applied index.
+                // Already applied before the last restart: the stored membership is ahead of the
+                // applied index.
                 if entry.index <= self.raw.store().state.members_index {
                     return;
                 }
-                // What cannot be decoded or applied is so on every node, and changes nothing.
+                // A change that cannot be decoded or applied fails on every node alike, so it is
+                // ignored.
                 let Ok((change, metadata)) = codec::decode_conf_change(&entry.data) else {
                     return;
                 };
@@ -929,7 +960,8 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    // Gives the batch out as a write, or lets the Ready wait for the last one when it has none.
+    // Issues the batch as a new write. If the batch is empty, the `Ready` waits for the last
+    // pending write instead.
     fn queue_write(
         &mut self,
         number: u64,
@@ -974,24 +1006,26 @@ impl<D: LogReader> RaftNode<D> {
         }
     }
 
-    /// What this node was when [`Node::ready`] was called last.
+    /// Returns the role as of the last call to [`RaftNode::ready`].
     pub fn role(&self) -> RaftRole {
         self.role
     }
 
-    /// Leadership is being handed over; proposals are refused meanwhile.
+    /// Returns whether a leadership transfer is in progress. Proposals are rejected during a
+    /// transfer.
     pub fn is_transferring_leadership(&self) -> bool {
         self.raw.raft.lead_transferee.is_some()
     }
 
-    /// A change of members that consensus has not finished.
+    /// Returns whether a membership change is in progress.
     pub fn is_changing_members(&self) -> bool {
         let raft = &self.raw.raft;
         raft.pending_conf_index > self.raw.store().last_delivered.0
             || !self.raw.store().state.members.voters_outgoing.is_empty()
     }
 
-    /// Everybody's progress, in order of id, as the leader knows it; nothing on others.
+    /// Returns the replication progress of all members, sorted by ID. Empty unless this node is the
+    /// leader.
     pub fn peers(&self) -> Vec<PeerProgress> {
         let raft = &self.raw.raft;
         if raft.state != StateRole::Leader {
@@ -1008,50 +1042,51 @@ impl<D: LogReader> RaftNode<D> {
         peers
     }
 
-    /// Messages that came from whoever led then, since the start.
+    /// Returns the number of messages received from any leader since startup.
     pub fn leader_message_count(&self) -> u64 {
         self.leader_message_count
     }
 
-    /// The newest term seen.
+    /// Returns the current term.
     pub fn term(&self) -> u64 {
         self.raw.raft.term
     }
 
-    /// This node's id.
+    /// Returns the ID of this node.
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// The newest entry handed out as committed: what rows stand for once it is applied.
+    /// Returns the index and term of the last committed entry that was delivered. Once it is
+    /// applied, this is the position of a snapshot of the records.
     pub fn last_committed(&self) -> SnapshotMeta {
         let (index, term) = self.raw.store().last_delivered;
         SnapshotMeta { index, term }
     }
 
-    /// The members, as of what was handed out.
+    /// Returns the membership as of the last delivered entry.
     pub fn members(&self) -> &RaftMembership {
         &self.raw.store().state.members
     }
 
-    /// Index of the last entry of the log.
+    /// Returns the index of the last log entry.
     pub fn last_index(&self) -> u64 {
         self.raw.raft.raft_log.last_index()
     }
 
-    /// Last entry that is not in the log any more.
+    /// Returns the index of the last entry removed by log compaction.
     pub fn compacted_index(&self) -> u64 {
         self.raw.store().state.compacted_index
     }
 
-    /// Last entry that the owner has applied.
+    /// Returns the index of the last entry that the application has applied.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 }
 
-/// Whether an answer says only what was heard, and nothing of what is on the disk or will be: that a
-/// leader is known, and that somebody would be voted for if he stood.
+/// Returns whether a message can be sent before pending writes complete. Heartbeat and pre-vote
+/// responses qualify, because they promise nothing about what is on disk.
 fn can_send_before_persist(message_type: MessageType) -> bool {
     matches!(
         message_type,

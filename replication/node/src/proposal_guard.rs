@@ -1,47 +1,48 @@
-//! The office of a leader: who may propose, and as what.
+//! Admission control for proposals: checks the leader term, assigns sequence numbers and limits
+//! in-flight bytes.
 
 use crate::driver::DriverInput;
 
-/// Why nothing can be proposed.
+/// The reason a proposal is not admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalRejection {
-    /// This node does not lead the term named, or will not for long.
+    /// This node is not the leader of the given term, or is about to step down.
     NotLeader,
-    /// Too much is on its way.
+    /// The limit on in-flight bytes is reached (backpressure).
     Full,
 }
 
-/// What whoever proposes has in common with the [`crate::Driver`]. Each has its own thread, so this
-/// stands between them, and neither waits for the other.
+/// State shared between the proposer and the [`crate::RaftDriver`]. They run on separate threads,
+/// and this state lets each proceed without waiting for the other.
 #[derive(Debug, Default)]
 pub struct ProposalGuard {
-    // 0 when this node does not lead.
+    // The leader term, or 0 if this node is not the leader.
     term: u64,
-    // Of the newest proposal of the term.
+    // Sequence number of the latest proposal in this term.
     sequence: u64,
-    // Bytes proposed, of any term, of which it is not known what becomes of them.
+    // Bytes of unresolved proposals, from any term.
     in_flight_bytes: usize,
-    // The newest confirmation that was asked for and not looked at.
+    // The latest confirmation round that has not been passed to the driver yet.
     requested_round: Option<u64>,
     step_down_requested: bool,
 }
 
 impl ProposalGuard {
-    /// The term that this node leads, if it does.
+    /// Returns the leader term, or `None` if this node is not the leader.
     pub fn term(&self) -> Option<u64> {
         (self.term != 0).then_some(self.term)
     }
 
-    /// Bytes proposed and not yet committed.
+    /// Returns the bytes proposed but not yet committed.
     pub fn bytes_in_flight(&self) -> usize {
         self.in_flight_bytes
     }
 
-    /// The sequence that an entry of so many bytes would have, decided in `term`, when at most
-    /// `limit` bytes may be in flight.
+    /// Returns the sequence number for a proposal of size `bytes` in `term`, given at most `limit`
+    /// in-flight bytes.
     ///
     /// # Errors
-    /// It cannot be proposed.
+    /// The proposal is not admitted; see [`ProposalRejection`].
     pub fn next_sequence(
         &self,
         term: u64,
@@ -51,39 +52,42 @@ impl ProposalGuard {
         if term == 0 || self.term != term || self.step_down_requested {
             return Err(ProposalRejection::NotLeader);
         }
-        // One entry alone may be larger than the limit, or it could never be proposed.
+        // A single entry may exceed the limit. Otherwise it could never be proposed.
         if self.in_flight_bytes > 0 && self.in_flight_bytes.saturating_add(bytes) > limit {
             return Err(ProposalRejection::Full);
         }
         Ok(self.sequence + 1)
     }
 
-    /// The next entry, of so many bytes, is on its way to the driver ([`Input::Propose`]).
+    /// Records that a proposal of size `bytes` was sent to the driver ([`DriverInput::Propose`]).
     pub fn record_proposal(&mut self, bytes: usize) {
         self.sequence += 1;
         self.in_flight_bytes += bytes;
     }
 
-    /// It is known what became of so many bytes ([`crate::Output::landed`]).
+    /// Releases the in-flight bytes of resolved proposals
+    /// ([`crate::DriverOutput::resolved_bytes`]).
     pub fn release_bytes(&mut self, bytes: usize) {
         self.in_flight_bytes -= bytes;
     }
 
-    /// Somebody wants to know whether this node still leads `term`. `round`s rise.
+    /// Requests confirmation that this node is still the leader of `term`. Rounds must increase.
     pub fn request_confirmation(&mut self, term: u64, round: u64) {
         if term != 0 && self.term == term {
             self.requested_round = self.requested_round.max(Some(round));
         }
     }
 
-    /// What was decided in `term` cannot be proposed: its leadership is to end.
+    /// Requests that the leader of `term` step down, because one of its entries could not be
+    /// proposed.
     pub fn request_step_down(&mut self, term: u64) {
         if term != 0 && self.term == term {
             self.step_down_requested = true;
         }
     }
 
-    /// What the driver is to hear of all that, at each of its steps.
+    /// Returns the pending step-down and confirmation requests as driver inputs. Call it before
+    /// each driver step.
     pub fn take_inputs(&mut self) -> impl Iterator<Item = DriverInput> + use<> {
         let step_down = self.step_down_requested.then_some(DriverInput::StepDown);
         let confirm = self
@@ -93,8 +97,8 @@ impl ProposalGuard {
         step_down.into_iter().chain(confirm)
     }
 
-    /// This node leads `term` from now on, or nothing when that is 0: before anybody hears of it.
-    /// What was asked for before is void.
+    /// Starts a leader term, or ends leadership if `term` is 0, and discards pending requests. Must
+    /// be called before the change is announced.
     pub fn begin_term(&mut self, term: u64) {
         *self = ProposalGuard {
             term,

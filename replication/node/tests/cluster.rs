@@ -1,6 +1,5 @@
-//! Whole groups in one thread and in virtual time, over a network that loses, delays, reorders
-//! and doubles messages, and over disks that persist late and forget at a crash what they
-//! had not synced.
+//! Simulates whole Raft groups on one thread in virtual time. The network drops, delays, reorders
+//! and duplicates messages. Disks complete writes late and lose unsynced data in a crash.
 
 use std::{
     cell::RefCell,
@@ -33,7 +32,7 @@ impl DiskImage {
         if let Some(state) = &batch.state {
             self.state = Some(state.clone());
         }
-        // Without gaps, and nothing is left of what other leaders' entries replaced.
+        // The log must have no gaps, and no overwritten entries may remain after the new ones.
         let (first, last) = (
             self.entries.first_key_value(),
             self.entries.last_key_value(),
@@ -65,7 +64,7 @@ impl LogReader for SimDisk {
     }
 }
 
-/// What an application keeps: the rows of this simulation.
+/// The simulated application's state, which stands in for the records.
 #[derive(Clone, Default, Debug, PartialEq)]
 struct AppState {
     applied: u64,
@@ -77,10 +76,10 @@ struct AppState {
 
 struct SimHost {
     disk: SimDisk,
-    // Written, not yet confirmed; `None` for what was down when a write came.
+    // Pending writes, each with the tick at which it completes.
     writes: Vec<(u64, LogWrite)>,
     state: AppState,
-    // As of the last flush.
+    // The state as of the last flush.
     flushed_state: AppState,
     node: Option<RaftNode<SimDisk>>,
     last_write_due: u64,
@@ -113,16 +112,16 @@ struct SimCluster {
     network: BTreeMap<(u64, u64), (NodeId, OutgoingMessage)>,
     sent: u64,
     faults: FaultConfig,
-    // Sequence numbers of proposals, which differ everywhere.
+    // Sequence number of the last proposal, unique across all nodes and terms.
     proposed: u64,
-    // Reported as committed by a leader: what a client may rely on.
+    // Entries that a leader reported as committed, which clients may rely on.
     acknowledged: BTreeMap<u64, Bytes>,
     leaders: BTreeMap<u64, NodeId>,
     reads: Vec<(NodeId, Bytes, u64)>,
     member_changes: u32,
     digest: u64,
     log_retention: Option<u64>,
-    // Nodes that stand still, with the ticks that they have missed.
+    // Paused nodes and the number of ticks that each has missed.
     paused: BTreeMap<NodeId, usize>,
     election_causes: Vec<(NodeId, LeaderElectionCause)>,
 }
@@ -168,7 +167,7 @@ impl SimCluster {
     }
 
     fn random_below(&mut self, limit: u64) -> u64 {
-        // xorshift*; anything but the crate's own randomness.
+        // xorshift*, independent of the RNG that raft-rs uses.
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
         self.random ^= self.random >> 27;
@@ -189,7 +188,7 @@ impl SimCluster {
         host.state = host.flushed_state.clone();
         let config = NodeConfig {
             applied: host.state.applied,
-            // Small, so that disks are read.
+            // Small limits, so that entries are read from disk.
             cache_bytes: 2000,
             max_message_bytes: 500,
             ..NodeConfig::new(id, self.seed, initial_members)
@@ -208,7 +207,7 @@ impl SimCluster {
         host.node = Some(RaftNode::new(config, host.disk.clone(), stored).expect("start"));
     }
 
-    /// Unconfirmed writes: of those, some may have reached the disk, in order, the rest not.
+    /// Crashes a node. A random prefix of its pending writes reaches the disk.
     fn crash(&mut self, id: NodeId) {
         let surviving_writes = self.random_below(4) as usize;
         let host = self.hosts.get_mut(&id).expect("host");
@@ -256,7 +255,7 @@ impl SimCluster {
                     Ok(()) | Err(StepError::UnknownPeer { .. }) => {}
                     Err(error) => panic!("{from} to {to}: {error}"),
                 }
-                // Now and then several are taken in at once.
+                // Sometimes let several messages accumulate before processing the `Ready`.
                 if self.random_below(3) > 0 {
                     self.process_ready(to);
                 }
@@ -268,7 +267,8 @@ impl SimCluster {
         }
     }
 
-    /// These stand still for so many ticks. Their timers ring before they read what has come.
+    /// Pauses the nodes for `ticks`. On resuming, their timers fire before they read the queued
+    /// messages.
     fn pause_nodes(&mut self, ids: &[NodeId], ticks: usize) {
         self.paused = ids.iter().map(|id| (*id, 0)).collect();
         for _ in 0..ticks {
@@ -284,7 +284,7 @@ impl SimCluster {
         }
     }
 
-    /// Two of three voters: the leader and its last follower.
+    /// Returns a three-voter cluster with one follower down, its leader and its remaining follower.
     fn with_one_node_down(seed: u64) -> (SimCluster, NodeId, NodeId) {
         let mut cluster = SimCluster::new(seed, 3);
         let (leader, _) = cluster.await_leader();
@@ -318,7 +318,7 @@ impl SimCluster {
             if let Some(log_write) = ready.log_write {
                 let delay = 1 + self.random_below(self.faults.max_write_delay);
                 let host = self.hosts.get_mut(&id).expect("host");
-                // In order, however long each takes.
+                // Writes complete in order, whatever their individual delay.
                 host.last_write_due = host.last_write_due.max(self.now + delay);
                 host.writes.push((host.last_write_due, log_write));
             }
@@ -338,7 +338,7 @@ impl SimCluster {
                     from_snapshot: true,
                     ..newest
                 };
-                // New rows are durable before the log that begins behind them.
+                // The snapshot is durable before the log that starts after it.
                 host.flushed_state = host.state.clone();
             }
             self.member_changes += u32::from(ready.members.is_some());
@@ -353,7 +353,7 @@ impl SimCluster {
                         .insert(committed.index, committed.data.clone());
                     assert!(before.is_none_or(|it| it == committed.data));
                 }
-                // Rows fetched from another master may be ahead of the log.
+                // An installed snapshot may be ahead of the log.
                 if committed.index > host.state.applied {
                     host.state.commands.push((committed.index, committed.data));
                 }
@@ -436,7 +436,8 @@ impl SimCluster {
         Some(data)
     }
 
-    /// Ends all faults, starts everybody and waits until all have applied the same.
+    /// Disables faults, restarts all nodes and waits until they have applied the same entries.
+    /// Checks that no acknowledged entry was lost or applied twice.
     fn converge_and_verify(&mut self) {
         self.faults = NO_FAULTS;
         let down = self.hosts.iter().filter(|it| it.1.node.is_none());
@@ -488,7 +489,7 @@ impl SimCluster {
     }
 }
 
-/// Proposals under every fault; returns the digest of all bytes sent.
+/// Makes proposals under all kinds of faults and returns a digest of the bytes sent.
 fn run_with_faults(seed: u64, voters: u64) -> u64 {
     let mut cluster = SimCluster::new(seed, voters);
     cluster.log_retention = seed.is_multiple_of(2).then_some(5);
@@ -707,7 +708,7 @@ fn every_leader_election_reports_one_cause() {
 fn slow_follower_disks_do_not_depose_leader() {
     let mut cluster = SimCluster::new(11, 3);
     let (leader, term) = cluster.await_leader();
-    // Many election time-outs long.
+    // Stall the followers' disks for many election timeouts.
     let until = cluster.now + 500;
     cluster.propose().expect("the leader accepts proposals");
     while cluster.now < until {
@@ -765,7 +766,7 @@ fn node_does_not_campaign_while_installing_snapshot() {
         cluster.propose();
         cluster.tick();
     }
-    // Its disk is so slow that elections pass before the new log is durable.
+    // Make the disk so slow that election timeouts expire before the log reset is durable.
     cluster.faults.max_write_delay = 200;
     cluster.start(lagging);
     cluster.run_until("installed snapshot", |cluster| {
@@ -792,7 +793,7 @@ fn membership_change_replaces_voter_and_survives_restart() {
         cluster.propose();
         cluster.tick();
     }
-    // Knows the founders, is none of them.
+    // Node 4 knows the initial members but is not one of them.
     cluster.add_host(4);
     let dead = (1..=3).find(|id| *id != leader).expect("follower");
     cluster.crash(dead);
@@ -810,7 +811,8 @@ fn membership_change_replaces_voter_and_survives_restart() {
         })
     });
     cluster.hosts.remove(&dead);
-    // Members survive a restart of everybody; rows are older, but changes are not done again.
+    // The membership survives a restart of all nodes. The flushed state is older, but the change is
+    // not applied again.
     let wait = cluster.now + 10;
     cluster.run_until("writes", |cluster| cluster.now > wait);
     for id in expected.clone() {
@@ -836,7 +838,7 @@ fn read_index_requires_quorum() {
         node.read_index(Bytes::from_static(context));
         cluster.process_ready(id);
     };
-    // Followers are not confirmed to lead.
+    // A read-index request on a follower gets no response.
     for id in (1..=3).filter(|it| *it != leader) {
         request_read(&mut cluster, id, b"follower");
     }
@@ -844,7 +846,7 @@ fn read_index_requires_quorum() {
     cluster.run_until("read-index response", |cluster| !cluster.reads.is_empty());
     let (_, context, index) = cluster.reads.pop().expect("read");
     assert_eq!((context, index > 0), (Bytes::from_static(b"first"), true));
-    // Alone, a leader learns nothing and gives up.
+    // Without a quorum, the leader gets no response and steps down.
     for id in 1..=3 {
         if id != leader {
             cluster.crash(id);
@@ -884,7 +886,7 @@ fn sole_voter_becomes_leader_immediately() {
     let host = cluster.hosts.get_mut(&1).expect("host");
     host.node.as_mut().expect("up").start_leader_election();
     cluster.process_ready(1);
-    // Two writes of at most three ticks each: its vote, and its empty entry.
+    // Two writes of at most three ticks each: the vote and the new leader's empty entry.
     for _ in 0..6 {
         cluster.tick();
     }
@@ -906,7 +908,7 @@ fn sole_voter_waits_for_pending_writes_before_reelection() {
     cluster.run_until("a later term", |cluster| {
         cluster.leader().is_some_and(|it| it.1 > term)
     });
-    // What was on its way is committed all the same.
+    // The entry that was in flight is still committed.
     let payloads: Vec<_> = cluster.hosts[&1]
         .state
         .commands

@@ -1,4 +1,5 @@
-//! What a driver wants done, and when: a group of three whose disks are quick or hang.
+//! Tests the effects of a driver and their order, in groups of up to three nodes with instant or
+//! stalled disks.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,7 +14,7 @@ use tepui_replication_node::{
 
 const TICK: Duration = Duration::from_millis(10);
 
-/// Everything is in the node's memory.
+/// A disk that is never read, because all entries stay in the node's cache.
 struct NoDisk;
 
 impl LogReader for NoDisk {
@@ -26,10 +27,10 @@ struct TestHost {
     driver: RaftDriver<NoDisk>,
     guard: ProposalGuard,
     inputs: Vec<DriverInput>,
-    // Its disk writes nothing, and nothing reaches it.
+    // Faults: a stalled disk completes no writes, and a partitioned host exchanges no messages.
     is_disk_stalled: bool,
     is_partitioned: bool,
-    // Writes that the disk has not done.
+    // Number of the last write passed to the disk.
     last_issued_write: u64,
     applied: Vec<Bytes>,
     flushes: Vec<u64>,
@@ -76,7 +77,7 @@ impl TestCluster {
         self.hosts.get_mut(&id).expect("a host")
     }
 
-    /// Steps everybody until nobody has anything to do.
+    /// Steps all hosts until none has pending work.
     fn run_until_idle(&mut self) {
         let mut due: VecDeque<NodeId> = self.hosts.keys().copied().collect();
         while let Some(id) = due.pop_front() {
@@ -98,7 +99,7 @@ impl TestCluster {
         }
     }
 
-    /// Who has something to do then.
+    /// Executes an effect and returns the host that has new work as a result.
     fn execute_effect(&mut self, id: NodeId, effect: DriverEffect) -> Option<NodeId> {
         let host = self.host(id);
         match effect {
@@ -186,7 +187,7 @@ fn apply_waits_for_log_write_and_log_compaction_waits_for_flush() {
     let host = cluster.host(1);
     assert_eq!(host.applied, ["entry"]);
     assert_eq!(host.guard.bytes_in_flight(), 0);
-    // Until the rows of the first flush are durable there is no other, and the log stays.
+    // Until the first flush is durable, there is no second flush and no log compaction.
     cluster.advance_time(Duration::from_secs(3));
     let host = cluster.host(1);
     assert_eq!(
@@ -208,7 +209,7 @@ fn proposals_are_deferred_during_leadership_transfer() {
     cluster.advance_time(Duration::from_secs(1));
     let leader = cluster.leader().expect("a leader");
     let target = leader % 3 + 1;
-    // To one that does not answer: the attempt fails.
+    // A transfer to an unreachable node times out, and the deferred proposals are committed.
     cluster.host(target).is_partitioned = true;
     cluster
         .host(leader)
@@ -223,7 +224,7 @@ fn proposals_are_deferred_during_leadership_transfer() {
     assert_eq!(cluster.leader(), Some(leader));
     assert_eq!(cluster.host(leader).applied, ["held", "behind it"]);
 
-    // To one that does: what waited is nobody's.
+    // A transfer to a reachable node succeeds, and the deferred proposal is dropped.
     cluster.host(target).is_partitioned = false;
     cluster.advance_time(Duration::from_secs(1));
     cluster

@@ -1,4 +1,4 @@
-//! Stores that are in use, foreign, incomplete or damaged.
+//! Tests stores that are locked, incomplete, corrupted or belong to another cluster.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -53,7 +53,7 @@ fn store_of_another_cluster_is_rejected() {
     let error = RaftStore::open(&other).expect_err("foreign");
     let message = error.to_string();
     assert!(message.contains("belongs to cluster cluster, not to cluster another"));
-    // What is stored wins over what is drawn.
+    // The stored identity takes precedence over the one in the options.
     let same = ReplicaOptions {
         expected_cluster: Some("cluster".to_owned()),
         ..other
@@ -91,7 +91,7 @@ fn truncated_log_is_rejected() {
         running.commit(&[n; 100]);
     }
     running.replica.stop();
-    // The rows are as of the last entry; the log's newest file is cut to a half.
+    // The records include the last entry. Truncate the log's newest WAL file to half its size.
     let wal = newest_wal(dir.path());
     let length = fs::metadata(&wal).expect("file").len();
     let file = OpenOptions::new().write(true).open(&wal).expect("file");
@@ -108,7 +108,7 @@ fn torn_wal_tail_is_dropped() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     fill_store(&options, 20);
-    // As a crash amid a write leaves it: the last record lacks its end.
+    // Simulate a crash during a write, which leaves the last WAL record incomplete.
     let wal = newest_wal(dir.path());
     let length = fs::metadata(&wal).expect("file").len();
     let file = OpenOptions::new().write(true).open(&wal).expect("file");
@@ -126,7 +126,7 @@ fn wal_corruption_is_reported() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     fill_store(&options, 50);
-    // In the middle, where no crash writes.
+    // Flip a byte in the middle of the file, which a torn write cannot explain.
     let wal = newest_wal(dir.path());
     let file = File::options()
         .read(true)
@@ -150,7 +150,7 @@ fn interrupted_store_creation_is_resumed() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let options = options(dir.path());
     drop(RaftStore::open(&options).expect("new"));
-    // Rows are made first, then the log.
+    // The state database is created before the log.
     fs::remove_dir_all(dir.path().join("log")).expect("remove");
     let store = RaftStore::open(&options).expect("completed");
     assert_eq!(store.identity(), &options.identity);

@@ -1,4 +1,4 @@
-//! An owner of committed state for tests: one row per entry.
+//! Test harness: a replica whose listener stores one record per entry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,10 +17,10 @@ use tepui_replication::{
 };
 use tokio::runtime::{self, Runtime};
 
-/// Long enough for any disk; nothing waits that long unless it is broken.
+/// Long enough for any disk. Only a broken test waits this long.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Data of an entry that removes the row of the one before.
+/// Entry data that removes the record of the previous entry.
 pub const REMOVE: &[u8] = b"remove the row before";
 
 #[derive(Debug, PartialEq)]
@@ -78,7 +78,7 @@ impl ReplicaListener for TestListener {
     }
 }
 
-/// As a master's: one thread.
+/// Returns a runtime with one worker thread, as in a master.
 pub fn runtime() -> Runtime {
     let mut runtime = runtime::Builder::new_multi_thread();
     runtime.worker_threads(1).enable_time();
@@ -89,7 +89,8 @@ pub fn identity() -> StoreIdentity {
     StoreIdentity::for_first_member("store", "cluster")
 }
 
-/// Rows are written only when a test ends well, unless it says otherwise.
+/// Returns options under which records are flushed only on a clean stop, unless a test overrides
+/// them.
 pub fn options(dir: &Path) -> ReplicaOptions {
     ReplicaOptions {
         flush_interval: Duration::from_secs(3600),
@@ -102,18 +103,19 @@ pub struct TestReplica {
     pub handle: RaftHandle,
     pub term: u64,
     events: Receiver<ListenerEvent>,
-    /// Data by index: rows found at the start, and everything committed since.
+    /// Entry data by index: the records found at startup and everything committed since.
     pub entries: BTreeMap<u64, Bytes>,
-    /// Committed in this life.
+    /// Number of entries delivered as committed since this start.
     pub replayed: usize,
-    /// Applied index of the rows found.
+    /// Applied index of the records found at startup.
     pub applied: u64,
-    // Ends after the replica.
+    // Declared last, so that it is dropped after the replica.
     _runtime: Runtime,
 }
 
 impl TestReplica {
-    /// Starts and waits until it leads. What would end the process is an event.
+    /// Starts a replica and waits until it is the leader. Fatal errors become events instead of
+    /// aborting.
     pub fn start(options: &ReplicaOptions) -> Result<TestReplica, StoreOpenError> {
         let (sender, events) = channel();
         let fatal_sender = sender.clone();
@@ -126,7 +128,7 @@ impl TestReplica {
         TestReplica::start_with(&options, sender, events)
     }
 
-    /// The same, with a process that really ends.
+    /// Like [`TestReplica::start`], but a fatal error aborts the process.
     pub fn start_with_abort_on_fatal(
         options: &ReplicaOptions,
     ) -> Result<TestReplica, StoreOpenError> {
@@ -196,7 +198,7 @@ impl TestReplica {
         self.handle.propose(self.term, data).expect("leads")
     }
 
-    /// Waits until the proposal has been committed.
+    /// Waits until the proposal is committed.
     pub fn await_commit(&mut self, proposal: ProposalId) {
         loop {
             if let ListenerEvent::Committed(entry) = self.next_event()
@@ -212,7 +214,7 @@ impl TestReplica {
         self.await_commit(proposal);
     }
 
-    /// The datas in the order of the log.
+    /// Returns the entry data in log order.
     pub fn payloads(&self) -> Vec<&[u8]> {
         self.entries.values().map(AsRef::as_ref).collect()
     }

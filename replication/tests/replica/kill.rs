@@ -1,4 +1,4 @@
-//! A process killed amid its proposals: whatever it had acknowledged is found again.
+//! Kills a process while it is proposing and checks that every acknowledged entry is recovered.
 
 use std::{
     collections::BTreeSet,
@@ -20,15 +20,15 @@ const ABORT_ON_FATAL_ENV: &str = "TEPUI_TEST_KILL_OWN_END";
 
 fn child_options(dir: &Path) -> ReplicaOptions {
     ReplicaOptions {
-        // Rows are written and the log is cut all the time, so that kills meet that too.
+        // Flush and compact the log constantly, so that kills also interrupt those operations.
         flush_interval: Duration::from_millis(5),
         log_retention_bytes: 0,
         ..options(dir)
     }
 }
 
-/// The child: proposes without end and tells what was committed. Does nothing when it is not
-/// started by one of the tests below.
+/// The child process: proposes forever and prints each committed entry. Does nothing unless one of
+/// the tests below starts it.
 #[test]
 #[ignore = "child process started by the other tests"]
 fn child() {
@@ -36,7 +36,7 @@ fn child() {
         return;
     };
     let options = child_options(Path::new(&dir));
-    // With the callback that a master has, which aborts.
+    // Use the master's default fatal error callback, which aborts.
     let start = match std::env::var_os(ABORT_ON_FATAL_ENV) {
         Some(_) => TestReplica::start_with_abort_on_fatal,
         None => TestReplica::start,
@@ -50,7 +50,7 @@ fn child() {
             Ok(_) | Err(ProposeError::Full) => {}
             Err(error) => panic!("{error}"),
         }
-        // Wait for one, so that there is always something acknowledged and something not.
+        // Wait for one commit, so that some entries are always acknowledged and some in flight.
         if let ListenerEvent::Committed(entry) = running.next_event() {
             let text = std::str::from_utf8(&entry.data).expect("text");
             let name = text.rsplit_once(':').expect("padded").0;
@@ -75,7 +75,7 @@ fn acknowledged_entries_survive_kill() {
         let out = BufReader::new(child.stdout.take().expect("piped"));
         let mut ack_count = 0;
         for line in out.lines() {
-            // The last line may be cut off.
+            // The last line may be truncated.
             let Ok(line) = line else { break };
             let Some((_, name)) = line.split_once("acknowledged ") else {
                 continue;
@@ -95,7 +95,7 @@ fn acknowledged_entries_survive_kill() {
     assert_acknowledged_entries_present(dir.path(), &acknowledged);
 }
 
-/// Everything acknowledged is found again, once.
+/// Asserts that every acknowledged entry is recovered exactly once.
 fn assert_acknowledged_entries_present(dir: &Path, acknowledged: &BTreeSet<String>) {
     let running = TestReplica::start(&child_options(dir)).expect("start");
     let recovered: BTreeSet<_> = running
@@ -120,7 +120,7 @@ fn assert_acknowledged_entries_present(dir: &Path, acknowledged: &BTreeSet<Strin
 #[test]
 fn disk_write_failure_aborts_the_process() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    // No file may grow beyond a few hundred kilobytes: soon a write to the log fails.
+    // Limit files to a few hundred kilobytes, so that a log write soon fails.
     let limited = r#"ulimit -f 512; trap "" XFSZ; exec "$0" "$@""#;
     let output = Command::new("sh")
         .args(["-c", limited])
@@ -142,5 +142,5 @@ fn disk_write_failure_aborts_the_process() {
     assert_acknowledged_entries_present(dir.path(), &acknowledged);
 }
 
-/// What `abort` sends.
+/// The signal that `abort` raises.
 const SIGABRT: i32 = 6;

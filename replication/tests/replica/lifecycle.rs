@@ -1,4 +1,4 @@
-//! Starts, stops, leadership and back-pressure.
+//! Tests starts, stops, leadership, log compaction and backpressure.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ fn stop_flushes_records() {
     let running = TestReplica::start(&options).expect("start");
     assert_eq!(running.applied, last);
     assert_eq!(running.replayed, 0);
-    // One of ten removed another one.
+    // Every tenth entry removed the record before it.
     let expected: Vec<_> = (0..100).filter(|n| n % 10 != 8).map(data).collect();
     assert_eq!(running.payloads(), expected);
 }
@@ -64,13 +64,14 @@ fn flush_by_size_enables_log_compaction() {
     }
     drop(running);
 
-    // Only rows of the newest entries can be missing: the flush under way, and what came since.
+    // Only the newest entries can be missing from the records: those of the flush in progress and
+    // later ones.
     let mut running = TestReplica::start(&options).expect("start");
     assert!(running.applied > 200, "{}", running.applied);
     assert!(running.replayed < 100, "{}", running.replayed);
     let newest = *running.entries.last_key_value().expect("entries").0;
     assert!(newest >= 301, "{newest}");
-    // The next life does so too.
+    // Flushing continues after a restart.
     for _ in 0..300 {
         running.commit(&data);
     }
@@ -79,7 +80,7 @@ fn flush_by_size_enables_log_compaction() {
     assert!(running.applied > newest + 200, "{}", running.applied);
     drop(running);
 
-    // Without its rows, the log is of no use any more.
+    // The compacted log is useless without the state database.
     std::fs::remove_dir_all(dir.path().join("rows")).expect("remove");
     let error = RaftStore::open(&options).expect_err("the state database is missing");
     assert!(
@@ -99,7 +100,8 @@ fn records_are_flushed_after_interval() {
     };
     let mut running = TestReplica::start(&options).expect("start");
     running.commit(b"early");
-    // Commits go on until a start finds rows: each life is long enough for a flush or it is not.
+    // Commit and restart until a start finds flushed records, because a single run may end before a
+    // flush.
     for run in 0.. {
         assert!(run < 1000, "records are never flushed");
         running.commit(b"more");
@@ -130,7 +132,7 @@ fn step_down_is_followed_by_leader_election() {
         .handle
         .propose(old_term, Bytes::from_static(b"late"));
     assert_eq!(rejected, Err(ProposeError::NotLeader { term: old_term }));
-    // Sequences begin anew.
+    // Sequence numbers restart in the new term.
     let proposal = running.propose(b"second");
     assert_eq!((proposal.term, proposal.sequence), (running.term, 1));
     running.await_commit(proposal);
@@ -142,7 +144,7 @@ fn ended_leader_term_rejects_proposals() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let running = TestReplica::start(&options(dir.path())).expect("start");
     let (handle, term) = (running.handle.clone(), running.term);
-    // Of another term: nothing happens.
+    // Ending a different term has no effect.
     handle.end_leader_term(term + 1);
     let entry = bytes::Bytes::from_static(b"entry");
     assert!(handle.propose(term, entry.clone()).is_ok());
@@ -168,7 +170,7 @@ fn in_flight_limit_rejects_proposals() {
         ..options(dir.path())
     };
     let mut running = TestReplica::start(&options).expect("start");
-    // More than the limit, but alone.
+    // A single entry may exceed the limit.
     let large = running.propose(&[1; 5000]);
     let mut rejected = 0;
     let mut accepted = Vec::new();
@@ -186,7 +188,7 @@ fn in_flight_limit_rejects_proposals() {
     if let Some((_, last)) = accepted.last() {
         running.await_commit(*last);
     }
-    // Everything has landed: there is room again, and nothing refused was committed.
+    // All proposals are resolved: the capacity is free again, and no rejected entry was committed.
     running.commit(&[3; 900]);
     assert_eq!(running.handle.bytes_in_flight(), 0);
     assert_eq!(running.entries.len(), accepted.len() + 2);
@@ -202,7 +204,7 @@ fn apply_error_is_fatal() {
         panic!("expected a fatal error");
     };
     assert!(message.contains("cannot apply"), "{message}");
-    // The log goes on to hold it: the next start ends the same way, before it leads.
+    // The entry stays in the log, so the next start would fail the same way before becoming leader.
     let handle = running.handle.clone();
     drop(running);
     let rejected = handle.propose(1, Bytes::from_static(b"x"));

@@ -1,4 +1,4 @@
-//! A replica over real disks, through starts, stops, crashes and damage.
+//! Tests a replica on a real disk: starts, stops, crashes and corruption.
 
 mod corruption;
 mod harness;

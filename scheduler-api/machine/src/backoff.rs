@@ -1,14 +1,13 @@
-//! How long to wait before the next attempt to reach a master.
+//! Backoff between attempts to reach a master.
 
 use std::time::Duration;
 use tepui_model::hash;
 
-/// Exponential back-off with full jitter.
+/// Exponential backoff with full jitter.
 ///
-/// The first wait after a success is at most [`Backoff::MIN`], so that a failover of
-/// the masters costs a framework next to nothing; repeated failures double the bound
-/// up to [`Backoff::MAX`]. Full jitter spreads ten thousand frameworks that lost the
-/// same leader at the same moment.
+/// The first delay after a success is at most [`Backoff::MIN`], so a master failover barely delays
+/// a framework. Each failure doubles the limit, up to [`Backoff::MAX`]. Full jitter spreads out the
+/// retries of thousands of frameworks that lost the same leader at once.
 #[derive(Debug)]
 pub struct Backoff {
     limit: Duration,
@@ -16,12 +15,12 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Bound of the first wait.
+    /// Upper limit of the first delay.
     pub const MIN: Duration = Duration::from_millis(100);
-    /// Bound of every wait.
+    /// Upper limit of any delay.
     pub const MAX: Duration = Duration::from_secs(10);
 
-    /// One whose waits follow from `seed`.
+    /// Creates a backoff whose jitter is derived from `seed`.
     pub fn new(seed: u64) -> Self {
         Self {
             limit: Self::MIN,
@@ -29,8 +28,8 @@ impl Backoff {
         }
     }
 
-    /// The wait before the next attempt.
-    #[allow(clippy::should_implement_trait)] // endless, and no iterator
+    /// Returns the delay before the next attempt.
+    #[allow(clippy::should_implement_trait)] // The sequence is infinite, and not meant as an iterator.
     pub fn next(&mut self) -> Duration {
         self.random_state = hash::bytes(self.random_state, &[]);
         let delay = self
@@ -40,7 +39,7 @@ impl Backoff {
         delay
     }
 
-    /// An attempt succeeded.
+    /// Resets the limit after a successful attempt.
     pub fn reset(&mut self) {
         self.limit = Self::MIN;
     }

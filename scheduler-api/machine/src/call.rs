@@ -1,7 +1,7 @@
-//! The calls of the scheduler API as messages.
+//! Builders for scheduler API calls.
 //!
-//! Each function builds one `mesos.v1.scheduler.Call`; the session adds the framework
-//! id. A `Driver` sends them.
+//! The functions build `mesos.v1.scheduler.Call` messages for a `Driver` to send. The session fills
+//! in the framework id.
 
 use bytes::Bytes;
 use tepui_proto::mesos::v1;
@@ -14,7 +14,7 @@ fn empty_call(kind: call::Type) -> Call {
     }
 }
 
-/// Subscribes, or subscribes again when `framework` carries an id.
+/// Builds SUBSCRIBE. It is a resubscription if `framework` has an id.
 pub fn subscribe(framework: v1::FrameworkInfo, suppressed_roles: Vec<String>) -> Call {
     Call {
         framework_id: framework.id.clone(),
@@ -27,8 +27,8 @@ pub fn subscribe(framework: v1::FrameworkInfo, suppressed_roles: Vec<String>) ->
     }
 }
 
-/// Uses offers of one agent: the operations are applied in order, the rest is declined
-/// with `filters`.
+/// Builds ACCEPT for offers of one agent. The operations are applied in order, and the remaining
+/// resources are declined with `filters`.
 pub fn accept(
     offer_ids: Vec<v1::OfferId>,
     operations: Vec<v1::offer::Operation>,
@@ -44,7 +44,7 @@ pub fn accept(
     }
 }
 
-/// The operation that launches `tasks`.
+/// Builds a LAUNCH operation for `tasks`, to be passed to [`accept`].
 pub fn launch(tasks: Vec<v1::TaskInfo>) -> v1::offer::Operation {
     v1::offer::Operation {
         r#type: Some(v1::offer::operation::Type::Launch as i32),
@@ -53,7 +53,7 @@ pub fn launch(tasks: Vec<v1::TaskInfo>) -> v1::offer::Operation {
     }
 }
 
-/// Gives offers back; what they held is not offered again for the filter's time.
+/// Builds DECLINE. The resources are not offered to the framework again until the filter expires.
 pub fn decline(offer_ids: Vec<v1::OfferId>, filters: Option<v1::Filters>) -> Call {
     Call {
         decline: Some(call::Decline { offer_ids, filters }),
@@ -61,7 +61,7 @@ pub fn decline(offer_ids: Vec<v1::OfferId>, filters: Option<v1::Filters>) -> Cal
     }
 }
 
-/// Asks for offers again: filters of these roles (all when empty) are forgotten.
+/// Builds REVIVE, which resumes offers and clears the filters of `roles` (all roles if empty).
 pub fn revive(roles: Vec<String>) -> Call {
     Call {
         revive: Some(call::Revive { roles }),
@@ -69,7 +69,7 @@ pub fn revive(roles: Vec<String>) -> Call {
     }
 }
 
-/// Wants no offers for these roles (all when empty) until revived.
+/// Builds SUPPRESS, which stops offers for `roles` (all roles if empty) until they are revived.
 pub fn suppress(roles: Vec<String>) -> Call {
     Call {
         suppress: Some(call::Suppress { roles }),
@@ -77,7 +77,7 @@ pub fn suppress(roles: Vec<String>) -> Call {
     }
 }
 
-/// Kills a task, with its own kill policy or the one given.
+/// Builds KILL. `kill_policy`, if given, overrides the task's own policy.
 pub fn kill(
     task_id: v1::TaskId,
     agent_id: Option<v1::AgentId>,
@@ -93,7 +93,7 @@ pub fn kill(
     }
 }
 
-/// Acknowledges a status that carried a uuid.
+/// Builds ACKNOWLEDGE for the status update with this uuid.
 pub fn acknowledge(agent_id: v1::AgentId, task_id: v1::TaskId, uuid: Bytes) -> Call {
     Call {
         acknowledge: Some(call::Acknowledge {
@@ -105,7 +105,8 @@ pub fn acknowledge(agent_id: v1::AgentId, task_id: v1::TaskId, uuid: Bytes) -> C
     }
 }
 
-/// Acknowledges `status`; nothing for one without a uuid, which needs no answer.
+/// Builds ACKNOWLEDGE for `status`. Returns `None` if it has no uuid or agent id, and so needs no
+/// acknowledgement.
 pub fn acknowledgement(status: &v1::TaskStatus) -> Option<Call> {
     Some(acknowledge(
         status.agent_id.clone()?,
@@ -114,7 +115,7 @@ pub fn acknowledgement(status: &v1::TaskStatus) -> Option<Call> {
     ))
 }
 
-/// Asks for the state of these tasks, or of all active ones when empty.
+/// Builds RECONCILE for `tasks`, or for all active tasks if empty (implicit reconciliation).
 pub fn reconcile(tasks: Vec<call::reconcile::Task>) -> Call {
     Call {
         reconcile: Some(call::Reconcile { tasks }),
@@ -122,7 +123,7 @@ pub fn reconcile(tasks: Vec<call::reconcile::Task>) -> Call {
     }
 }
 
-/// Sends bytes to an executor.
+/// Builds MESSAGE, which sends opaque data to an executor.
 pub fn message(agent_id: v1::AgentId, executor_id: v1::ExecutorId, data: Bytes) -> Call {
     Call {
         message: Some(call::Message {
@@ -134,7 +135,7 @@ pub fn message(agent_id: v1::AgentId, executor_id: v1::ExecutorId, data: Bytes) 
     }
 }
 
-/// Ends an executor of the framework's own.
+/// Builds SHUTDOWN, which stops a custom executor.
 pub fn shutdown(agent_id: v1::AgentId, executor_id: v1::ExecutorId) -> Call {
     Call {
         shutdown: Some(call::Shutdown {
@@ -145,12 +146,12 @@ pub fn shutdown(agent_id: v1::AgentId, executor_id: v1::ExecutorId) -> Call {
     }
 }
 
-/// Ends the framework and all its tasks.
+/// Builds TEARDOWN, which removes the framework and kills all its tasks.
 pub fn teardown() -> Call {
     empty_call(call::Type::Teardown)
 }
 
-/// Changes what the framework subscribed with.
+/// Builds UPDATE_FRAMEWORK, which replaces the framework info and the suppressed roles.
 pub fn update_framework(framework: v1::FrameworkInfo, suppressed_roles: Vec<String>) -> Call {
     Call {
         update_framework: Some(call::UpdateFramework {

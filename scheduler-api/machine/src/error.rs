@@ -1,31 +1,30 @@
-//! What can go wrong between a framework and the masters.
+//! Errors of the scheduler client.
 
-/// Why a session ended or a call was not taken.
+/// The reason why a session ended or a call failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The list of masters is empty or one of them is not `host:port`.
+    /// The list of masters is empty, or an address is not `host:port`.
     #[error("invalid master address {0:?}: expected host:port")]
     InvalidMaster(String),
-    /// The master refused the subscription or removed the framework, for good. Trying
-    /// again with the same framework info will not help.
+    /// The master permanently rejected the subscription or removed the framework. Retrying with the
+    /// same framework info will not help.
     #[error("the master rejected the framework: {0}")]
     Refused(String),
-    /// The master answered a call with an error; nothing of the call took effect.
+    /// The master rejected a call. No part of the call took effect.
     #[error("the master returned {status}: {message}")]
     Rejected {
-        /// HTTP status, also for gRPC (mapped from its code).
+        /// The HTTP status. gRPC status codes are mapped to it.
         status: u16,
-        /// The master's words.
+        /// The master's error message.
         message: String,
     },
-    /// The call was not sent, or its answer was lost, because the connection to the
-    /// master broke. The framework cannot know whether it took effect; reconciliation
-    /// tells.
+    /// The connection to the master broke before the call was sent or its response arrived. The
+    /// call may or may not have taken effect; reconcile to find out.
     #[error("the connection to the master was lost: {0}")]
     Disconnected(String),
-    /// A write of the state service was sent again after its answer was lost, and the masters do
-    /// not remember any more whether it took effect. Reading tells what is there.
+    /// A state service write was retried after its response was lost, and the masters cannot tell
+    /// whether it took effect. Read the variable to find out.
     #[error("the outcome of the write is unknown: {0}")]
     Unknown(String),
     /// The session has ended.
@@ -34,7 +33,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// An answer without anything that this release knows.
+    /// Returns the error for a response whose outcome this release does not recognize.
     pub fn unknown_response() -> Error {
         Error::Unknown("unrecognized response: the master runs a newer release".into())
     }

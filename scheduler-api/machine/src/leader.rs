@@ -1,27 +1,27 @@
-//! Which master to try next.
+//! Leader discovery: chooses the master to try next.
 //!
-//! A master that does not lead names the one that does, or - asked to wait - answers as soon
-//! as there is one. So after the end of a leader one question to one of the others is enough,
-//! and nobody asks again and again.
+//! A follower redirects to the leader or, if asked to wait, responds as soon as a leader is
+//! elected. After a leader fails, one request to any other master is therefore enough, and clients
+//! do not poll.
 
 use crate::error::{Error, Result};
 use std::time::Duration;
 
-/// How long a master is asked to wait for a leader before it says that it knows of none.
-/// Longer than an election, short enough to leave a master that is cut off from the others.
+/// How long a master is asked to wait for a leader before it reports that there is none. It is
+/// longer than an election, but short enough to move on from a partitioned master.
 pub const LEADER_WAIT: Duration = Duration::from_secs(2);
 
-/// The masters known to a session and the one to try now.
+/// The masters known to a client, and the one to try now.
 #[derive(Debug)]
 pub struct MasterSelector {
-    /// Those that the framework was given.
+    /// The masters that the client was configured with.
     configured: Vec<String>,
-    /// Those and what a leader named since.
+    /// The configured masters plus those that the leader reported.
     known: Vec<String>,
     position: usize,
-    /// Named by another master as the leader; tried first, once.
+    /// The presumed leader. It is tried first, once.
     leader_hint: Option<String>,
-    /// Where the last leader was that broke or could not be reached.
+    /// The address of the last master tried, if it failed or was unreachable.
     dead_leader: Option<String>,
 }
 
@@ -37,7 +37,7 @@ fn parse_address(master: &str) -> Result<String> {
 }
 
 impl MasterSelector {
-    /// Checks the list: at least one, each `host:port`.
+    /// Creates a selector. The list must be non-empty, and every entry must be `host:port`.
     pub fn new(masters: &[String]) -> Result<Self> {
         if masters.is_empty() {
             return Err(Error::InvalidMaster(String::new()));
@@ -55,21 +55,22 @@ impl MasterSelector {
         })
     }
 
-    /// The master to try now.
+    /// Returns the master to try now.
     pub fn current(&self) -> &str {
         self.leader_hint
             .as_deref()
             .unwrap_or(&self.known[self.position % self.known.len()])
     }
 
-    /// A leader that is none any more: not worth being sent to.
+    /// Returns the failed leader that other masters should not redirect to.
     pub fn dead_leader(&self) -> Option<&str> {
         self.dead_leader
             .as_deref()
             .filter(|it| *it != self.current())
     }
 
-    /// A leader named every master.
+    /// Updates the known masters from the leader's list, and records the current master as the
+    /// leader.
     pub fn update_masters(&mut self, masters: &[String]) {
         let current = self.current().to_owned();
         self.known.clone_from(&self.configured);
@@ -83,8 +84,9 @@ impl MasterSelector {
         self.dead_leader = None;
     }
 
-    /// A master named `leader`. False when that is the one that was just tried, so that
-    /// two masters that name each other do not make a busy loop.
+    /// Follows a redirect to `leader`. Returns false if that is the current master or the current
+    /// master was itself the presumed leader, so that two masters that redirect to each other cause
+    /// no busy loop.
     pub fn follow_redirect(&mut self, leader: &str) -> bool {
         if self.leader_hint.is_some() || self.current() == leader {
             return false;
@@ -93,9 +95,9 @@ impl MasterSelector {
         true
     }
 
-    /// The current one did not work; `dead` when it could not be reached or broke.
+    /// Moves on to the next master. `is_dead` means that the current one failed or was unreachable.
     pub fn advance(&mut self, is_dead: bool) {
-        // Once: it may be back before anybody else leads.
+        // Reported for one attempt only: the master may come back before another one is elected.
         self.dead_leader = is_dead.then(|| self.current().to_owned());
         let tried = self.leader_hint.take();
         let at_position = &self.known[self.position % self.known.len()];
@@ -155,7 +157,7 @@ mod tests {
             ("b:2", Some("a:1"))
         );
         masters.advance(false);
-        // It may be back.
+        // The failed leader may have come back.
         assert_eq!((masters.current(), masters.dead_leader()), ("a:1", None));
         masters.advance(false);
         assert!(masters.follow_redirect("a:1"));

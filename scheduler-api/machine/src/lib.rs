@@ -1,18 +1,18 @@
-//! What a client of the masters decides: pure, synchronous, deterministic.
+//! State machines of the scheduler client: pure, synchronous and deterministic.
 //!
-//! [`Session`] is a framework's life with the masters, [`state`] the client of their state service.
-//! `tepui-scheduler-api` gives it sockets and
-//! a clock; the simulator gives it a network and time of its own, and finds there what is wrong
-//! with the order of things.
+//! [`Session`] manages a framework's subscription, and [`state`] is the client of the masters'
+//! state service. `tepui-scheduler-api` is the I/O shell that supplies sockets and a clock. The
+//! simulator supplies a virtual network and virtual time instead, to find ordering bugs.
 //!
 //! # Invariants
-//! - At most one subscription at a time; the framework's id never changes in a session.
-//! - An update is acknowledged when the framework has taken it, and not before: the call is made
-//!   from the [`Receipt`] that came with the event.
-//! - Calls reach the master in the order in which they were made. One whose answer is lost took
-//!   effect before the next subscription or never does.
-//! - A write of the state service keeps its mark however often it is sent.
-//! - A subscription says what the framework said last: roles that were suppressed stay so.
+//! - There is at most one subscription at a time, and the framework id never changes within a
+//!   session.
+//! - A status update is acknowledged only after the framework has consumed it: the call is built
+//!   from the [`EventReceipt`] that came with the event.
+//! - Calls reach the master in the order in which they were made. A call whose response is lost
+//!   takes effect before the next subscription or not at all.
+//! - A state service write keeps its write mark (idempotency key) across retries.
+//! - A resubscription reflects the framework's latest calls: suppressed roles stay suppressed.
 
 pub mod backoff;
 pub mod call;

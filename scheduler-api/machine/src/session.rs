@@ -1,9 +1,9 @@
-//! One framework's life with the masters.
+//! The state machine of a framework's session with the masters.
 //!
-//! Whoever has the sockets does what an [`Output`] says and hands in what comes of it. At most one
-//! subscription is there at a time. When it ends, calls that were on their way are answered with
-//! [`Error::Disconnected`]; the master takes no call of a subscription of before, so that none of
-//! them takes effect behind the next one.
+//! The I/O shell executes each [`SessionOutput`] and feeds the results back as inputs. There is at
+//! most one subscription at a time. When it ends, in-flight calls fail with
+//! [`Error::Disconnected`]. The master rejects calls of an earlier subscription, so none of them
+//! takes effect after the next one has begun.
 
 use crate::{
     backoff::Backoff,
@@ -22,146 +22,152 @@ use tepui_proto::mesos::v1::{
     scheduler::{self, Call, call::Type},
 };
 
-/// A subscription that ends sooner was none.
+/// A subscription that ends sooner than this counts as a failed attempt, and is retried with
+/// backoff.
 const MIN_STABLE_SUBSCRIPTION: Duration = Duration::from_secs(1);
-/// Until the first event says otherwise: Mesos' interval.
+/// Mesos' heartbeat interval, assumed until SUBSCRIBED gives the actual one.
 const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
-/// Events that the framework was given and has not taken, and as many again that wait here.
-/// Behind them the stream is not read, and a framework that never reads is disconnected by the
-/// master.
+/// Maximum number of events that are delivered but not yet consumed. The same number may be queued
+/// in the session. Beyond that the stream is not read (backpressure), and the master disconnects a
+/// framework that never reads.
 pub const MAX_PENDING_EVENTS: usize = 64;
-/// Calls that wait here before those who make them wait themselves, and as many may be on their way
-/// on a stream.
+/// Maximum number of queued calls before callers have to wait. The same number may be in flight on
+/// a stream.
 pub const MAX_PENDING_CALLS: usize = 256;
 
-/// Who answers status updates.
+/// How status updates are acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Acknowledge {
-    /// The session, once the framework has taken the event.
+    /// The session acknowledges an update once the framework has consumed the event.
     #[default]
     Automatic,
-    /// The framework, by a call: for those that store the state first.
+    /// The framework sends the acknowledgement itself, for example after persisting the task's
+    /// state.
     Explicit,
 }
 
-/// How calls travel.
+/// How calls are sent to the master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallMode {
-    /// Each on its own and with an answer. The v1 HTTP API promises their order only to a client
-    /// that waits for each answer.
+    /// One request at a time, each with a response. The v1 HTTP API guarantees their order only if
+    /// the client waits for each response.
     Answered,
-    /// On the stream of the subscription: taken when written. A refusal ends the stream.
+    /// On the subscription stream. A call counts as accepted once it is written, and a rejection
+    /// ends the stream.
     Streamed,
 }
 
-/// How a session is made.
+/// The configuration of a [`Session`].
 #[derive(Debug, Clone)]
 pub struct SessionConfig {
     /// `host:port` of some or all masters.
     pub masters: Vec<String>,
-    /// Who the framework is.
+    /// The framework info to subscribe with.
     pub framework: v1::FrameworkInfo,
-    /// Roles that start without offers.
+    /// Roles that are suppressed initially.
     pub suppressed_roles: Vec<String>,
-    /// How calls travel.
+    /// How calls are sent.
     pub calls: CallMode,
-    /// Who acknowledges.
+    /// How status updates are acknowledged.
     pub acknowledge: Acknowledge,
-    /// Whether to ask for the state of all tasks after every reconnection.
+    /// Whether to request implicit reconciliation after every resubscription.
     pub reconcile: bool,
-    /// How long a master may take to answer.
+    /// Timeout for the master's response to a subscription or call.
     pub patience: Duration,
 }
 
-/// What a session is told. `T` names whoever made a call.
+/// An input to a [`Session`]. `T` identifies the caller of a call.
 #[derive(Debug)]
 pub enum SessionInput<T> {
-    /// Time has passed.
+    /// A deadline may have passed.
     Tick,
-    /// The framework makes a call; the framework's id is filled in.
+    /// A call from the framework. The session fills in the framework id.
     Call(Box<Call>, T),
-    /// The framework has taken an event.
+    /// The framework has consumed an event.
     Taken(EventReceipt),
-    /// The master took the subscription; `host:port` of every master that it knows of.
+    /// The master opened the subscription stream, and reported the `host:port` of all masters it
+    /// knows.
     Opened(Vec<String>),
-    /// It did not.
+    /// The subscription could not be opened.
     NotOpened(SubscribeError),
-    /// The next message of the subscription.
+    /// The next message of the subscription stream.
     Event(Box<scheduler::Event>),
-    /// The subscription's stream is over: in order, or for this reason.
+    /// The subscription stream ended, cleanly or with an error.
     Ended(Result<()>),
-    /// What became of the call of this number.
+    /// The result of the call with this id.
     Answered(u64, Result<()>),
 }
 
-/// Why no subscription was opened.
+/// The reason why a subscription could not be opened.
 #[derive(Debug)]
 pub enum SubscribeError {
-    /// This master does not lead; the one named may.
+    /// The master is not the leader. Holds the leader's address, if the master gave one.
     NotLeader(Option<String>),
-    /// It cannot be reached, or breaks: try again later.
+    /// The master is unreachable or failed. A retry may succeed.
     Unavailable(String),
-    /// Never like this.
+    /// The subscription was rejected permanently.
     Refused(Error),
 }
 
-/// What is to be done, all of it at once and in any order.
+/// The actions of one step. The shell must perform all of them; the order of the fields does not
+/// matter.
 #[derive(Debug)]
 #[must_use]
 pub struct SessionOutput<T> {
-    /// What becomes of the subscription.
+    /// Whether to open or close the subscription.
     pub link: Option<SubscriptionAction>,
-    /// Calls for the subscription that is open, in this order.
+    /// Calls to send on the open subscription, in order.
     pub send: Vec<OutgoingCall>,
-    /// For the framework, in this order.
+    /// Events to deliver to the framework, in order.
     pub deliver: Vec<EventDelivery>,
-    /// For those who made calls.
+    /// Results to return to callers.
     pub answer: Vec<(T, Result<()>)>,
-    /// The session has ended, as the framework wanted or for a reason that it must hear.
+    /// Set when the session has ended: `Ok` after a teardown, or an error to report to the
+    /// framework.
     pub over: Option<Result<()>>,
 }
 
-/// What becomes of a subscription.
+/// An instruction to open or close the subscription.
 #[derive(Debug)]
 pub enum SubscriptionAction {
-    /// The one that is there ends, if any, and this one is opened.
+    /// Close the current subscription, if any, and open this one.
     Open(Box<SubscribeRequest>),
-    /// It ends.
+    /// Close the current subscription.
     Close,
 }
 
-/// A subscription to be opened.
+/// The parameters for opening a subscription.
 #[derive(Debug)]
 pub struct SubscribeRequest {
-    /// `host:port` of the master to ask.
+    /// `host:port` of the master to connect to.
     pub master: String,
-    /// A leader that is none any more: not worth being sent to.
+    /// A failed leader that the master should not redirect to.
     pub dead: Option<String>,
-    /// SUBSCRIBE.
+    /// The SUBSCRIBE call.
     pub subscribe: Call,
 }
 
-/// A call on its way to the master.
+/// A call to send to the master.
 #[derive(Debug)]
 pub struct OutgoingCall {
-    /// To be given back with the answer.
+    /// The call id, to pass back in [`SessionInput::Answered`].
     pub number: u64,
-    /// With the framework's id.
+    /// The call, with the framework id filled in.
     pub call: Box<Call>,
 }
 
-/// An event for the framework.
+/// An event to deliver to the framework.
 #[derive(Debug)]
 pub struct EventDelivery {
-    /// What happened.
+    /// The event.
     pub event: Event,
-    /// To be given back when the framework has taken the event.
+    /// The receipt to pass back once the framework has consumed the event.
     pub receipt: EventReceipt,
 }
 
-/// Shows that the framework took an event. There is no other way to an acknowledgement of the
-/// session's own. One that is dropped says that nobody read the event: the master tells it again
-/// to whoever subscribes next.
+/// Proof that the framework consumed an event. Returning it is the only way to trigger an automatic
+/// acknowledgement. If it is dropped, the update stays unacknowledged and is sent again to the next
+/// subscription.
 #[derive(Debug)]
 #[must_use]
 pub struct EventReceipt {
@@ -173,28 +179,29 @@ struct InFlightCall<T> {
     call_id: u64,
     sent_at: Instant,
     caller: Option<T>,
-    /// The call, when it changes what the next subscription says.
+    /// A copy of the call, if it affects the next subscription.
     subscription_change: Option<Box<Call>>,
 }
 
 #[derive(Debug)]
 enum SessionPhase {
-    /// The next master is asked then.
+    /// Waiting to try the next master at `until`.
     BackingOff {
         until: Instant,
     },
-    /// A master was asked.
+    /// SUBSCRIBE was sent, and the response is pending.
     Opening {
         requested_at: Instant,
     },
-    /// A master took the subscription.
+    /// The subscription stream is open.
     Open {
         requested_at: Instant,
         last_event_at: Instant,
         heartbeat_interval: Duration,
         subscribed: bool,
     },
-    /// The stream ended with a TEARDOWN on its way: its answer says whether that is the end.
+    /// The stream ended while a TEARDOWN was in flight. Its response decides whether the session
+    /// ends.
     AwaitingTeardown {
         requested_at: Instant,
         until: Instant,
@@ -202,11 +209,12 @@ enum SessionPhase {
     Finished,
 }
 
-/// See the module's documentation.
+/// The state machine of a framework's session: leader discovery, resubscription, heartbeats, call
+/// ordering and acknowledgements.
 #[derive(Debug)]
 pub struct Session<T> {
     config: SessionConfig,
-    /// As the master should have it: what SUBSCRIBE says.
+    /// The body of the next SUBSCRIBE. It mirrors the master's view of the framework.
     subscribe: scheduler::call::Subscribe,
     masters: MasterSelector,
     backoff: Backoff,
@@ -214,13 +222,13 @@ pub struct Session<T> {
     subscribed_before: bool,
     /// TEARDOWN was written to a stream.
     teardown_sent: bool,
-    /// Calls that wait for a subscription or for their turn.
+    /// Calls that wait for a subscription or for earlier calls.
     calls: VecDeque<(Box<Call>, Option<T>)>,
     in_flight: VecDeque<InFlightCall<T>>,
     last_call_id: u64,
-    /// Events that the framework has no room for yet.
+    /// Events that are not delivered yet because the framework is at its limit.
     events: VecDeque<Event>,
-    /// Events that it was given and has not taken.
+    /// Number of events that are delivered but not yet consumed.
     unconsumed_events: usize,
 }
 
@@ -237,11 +245,11 @@ impl<T> Default for SessionOutput<T> {
 }
 
 impl<T> Session<T> {
-    /// A session that begins with its first [`Input::Tick`]; `seed` spreads those that lost the
-    /// same master.
+    /// Creates a session, which starts on its first [`SessionInput::Tick`]. `seed` determines the
+    /// backoff jitter, which spreads out sessions that lost the same master.
     ///
     /// # Errors
-    /// [`Error::InvalidMaster`] when the list of masters is empty or malformed.
+    /// [`Error::InvalidMaster`] if the list of masters is empty or malformed.
     pub fn new(config: SessionConfig, seed: u64) -> Result<Session<T>> {
         Ok(Session {
             subscribe: scheduler::call::Subscribe {
@@ -265,17 +273,18 @@ impl<T> Session<T> {
         })
     }
 
-    /// Whether the next message of the subscription is wanted. Otherwise it stays in the socket.
+    /// Returns whether the shell should read the next message of the stream. If not, the message
+    /// stays in the socket (backpressure).
     pub fn wants_events(&self) -> bool {
         self.events.len() < MAX_PENDING_EVENTS && self.calls.len() < 2 * MAX_PENDING_CALLS
     }
 
-    /// Whether there is room for another call.
+    /// Returns whether the queue has capacity for another call.
     pub fn accepts_calls(&self) -> bool {
         self.calls.len() < MAX_PENDING_CALLS
     }
 
-    /// Whether the framework is subscribed.
+    /// Returns whether the framework is subscribed.
     pub fn is_subscribed(&self) -> bool {
         let SessionPhase::Open { subscribed, .. } = self.phase else {
             return false;
@@ -283,7 +292,7 @@ impl<T> Session<T> {
         subscribed
     }
 
-    /// When [`Input::Tick`] is due.
+    /// Returns when the next [`SessionInput::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.phase {
             SessionPhase::BackingOff { until } | SessionPhase::AwaitingTeardown { until, .. } => {
@@ -299,7 +308,7 @@ impl<T> Session<T> {
         }
     }
 
-    /// Takes one input.
+    /// Handles one input and returns the actions to perform.
     pub fn step(&mut self, now: Instant, input: SessionInput<T>) -> SessionOutput<T> {
         let mut out = SessionOutput::default();
         match input {
@@ -323,7 +332,7 @@ impl<T> Session<T> {
         if !self.wants_events()
             && let SessionPhase::Open { last_event_at, .. } = &mut self.phase
         {
-            // Whoever does not listen cannot say that it is quiet.
+            // Do not run the heartbeat timeout while the stream is not being read.
             *last_event_at = now;
         }
         out
@@ -331,7 +340,8 @@ impl<T> Session<T> {
 
     // ------------------------------------------------------------ the subscription
 
-    /// Three missed heartbeats and a little: a master that is only slow keeps us.
+    /// Returns when the master is presumed dead: after three missed heartbeats plus one second, so
+    /// that a merely slow master is not abandoned.
     fn heartbeat_deadline(&self) -> Option<Instant> {
         match self.phase {
             SessionPhase::Open {
@@ -345,7 +355,7 @@ impl<T> Session<T> {
         }
     }
 
-    /// When the oldest call that needs an answer has had its time.
+    /// Returns when the oldest call that awaits a response times out.
     fn call_deadline(&self) -> Option<Instant> {
         let expects_response = self.config.calls == CallMode::Answered;
         let oldest = self.in_flight.front().filter(|_| expects_response)?;
@@ -392,7 +402,7 @@ impl<T> Session<T> {
         })));
     }
 
-    /// Asks the next master, at once or after a pause.
+    /// Moves on to the next master, immediately or after a backoff.
     fn try_next_master(
         &mut self,
         now: Instant,
@@ -440,7 +450,8 @@ impl<T> Session<T> {
             SubscribeError::NotLeader(_) => false,
             SubscribeError::Unavailable(_) => true,
         };
-        // One that took its time has waited for a leader with us.
+        // No backoff is needed if the master has already held the request while waiting for a
+        // leader.
         self.try_next_master(now, is_dead, now - requested_at >= leader::LEADER_WAIT, out);
     }
 
@@ -458,12 +469,13 @@ impl<T> Session<T> {
         }
     }
 
-    /// The subscription is over, and another one is needed.
+    /// Handles the loss of the subscription, normally by resubscribing.
     fn handle_disconnect(&mut self, now: Instant, cause: &str, out: &mut SessionOutput<T>) {
         let SessionPhase::Open { requested_at, .. } = self.phase else {
             return;
         };
-        // A master that removes a framework ends its stream, and answers.
+        // A master that removes a framework closes the stream and also responds to the TEARDOWN.
+        // Wait for that response.
         let mut calls = self.in_flight.iter();
         let teardown = calls.find(|it| {
             it.subscription_change
@@ -495,8 +507,8 @@ impl<T> Session<T> {
             let cause = cause.to_owned();
             self.events.push_back(Event::Disconnected { cause });
         }
-        // The others wait for the next leader with us. Subscriptions that end again and again
-        // are not worth a hurry.
+        // Retry immediately, since the other masters hold the request until a leader is elected.
+        // Back off only if the subscription was short-lived.
         self.try_next_master(
             now,
             true,
@@ -505,7 +517,7 @@ impl<T> Session<T> {
         );
     }
 
-    /// What is on its way takes effect before the next subscription or never.
+    /// Fails all in-flight calls. Each takes effect before the next subscription or not at all.
     fn fail_in_flight_calls(&mut self, out: &mut SessionOutput<T>) {
         for call in self.in_flight.drain(..) {
             let error =
@@ -521,7 +533,7 @@ impl<T> Session<T> {
         out.over = Some(result);
     }
 
-    /// Nothing that waits will be done.
+    /// Fails all queued and in-flight calls with [`Error::Closed`].
     fn fail_all_calls(&mut self, out: &mut SessionOutput<T>) {
         let calls = self.calls.drain(..).filter_map(|(_, caller)| caller);
         let sent = self.in_flight.drain(..).filter_map(|it| it.caller);
@@ -546,7 +558,7 @@ impl<T> Session<T> {
         match IncomingEvent::from(event) {
             IncomingEvent::Heartbeat | IncomingEvent::Unknown => {}
             IncomingEvent::Event(event) => self.events.push_back(event),
-            // The framework that is gone is ours.
+            // The error reports the removal that this session requested.
             IncomingEvent::Error(_) if self.teardown_sent => self.finish(Ok(()), out),
             IncomingEvent::Error(message) => self.finish(Err(Error::Refused(message)), out),
             IncomingEvent::Subscribed(body) => {
@@ -566,7 +578,7 @@ impl<T> Session<T> {
         self.subscribe.framework_info.id = Some(subscribed.framework_id.clone());
         let again = std::mem::replace(&mut self.subscribed_before, true);
         if self.teardown_sent {
-            // It was lost on its way.
+            // The TEARDOWN was lost in transit. Send it again.
             self.teardown_sent = false;
             self.calls.push_front((Box::new(call::teardown()), None));
         } else if again && self.config.reconcile {
@@ -598,7 +610,7 @@ impl<T> Session<T> {
 
     fn handle_event_consumed(&mut self, receipt: EventReceipt) {
         self.unconsumed_events = self.unconsumed_events.saturating_sub(1);
-        // Without a subscription it is not worth a call: the update comes again.
+        // Without a subscription, drop the acknowledgement: the update will be sent again.
         if let Some(call) = receipt.acknowledgement.filter(|_| self.is_subscribed()) {
             self.calls.push_back((call, None));
         }
@@ -660,19 +672,19 @@ impl<T> Session<T> {
         } else if let SessionPhase::AwaitingTeardown { requested_at, .. } = self.phase {
             self.resubscribe(now, requested_at, "the master closed the stream", out);
         } else if let Some(cause) = disconnect_cause {
-            // It may still reach the master, behind calls that are made now: unless those have a
-            // subscription of their own.
+            // The lost call may still reach the master and be reordered with later calls. A new
+            // subscription fences it off.
             self.handle_disconnect(now, &cause, out);
         }
     }
 
-    /// The master took a call that changes what the framework is to it.
+    /// Applies an accepted TEARDOWN, UPDATE_FRAMEWORK, SUPPRESS or REVIVE to the session's state.
     fn apply_subscription_change(&mut self, call: Call, out: &mut SessionOutput<T>) {
         let subscribe = &mut self.subscribe;
         if is_teardown(&call) {
             match self.config.calls {
                 CallMode::Answered => self.finish(Ok(()), out),
-                // The end of the stream says that it has arrived.
+                // Only the end of the stream confirms that the call arrived.
                 CallMode::Streamed => self.teardown_sent = true,
             }
         } else if let Some(it) = call.update_framework {
@@ -683,7 +695,7 @@ impl<T> Session<T> {
             subscribe.offer_constraints = it.offer_constraints;
         } else {
             let info = FrameworkInfo::from_wire(subscribe.framework_info.clone(), None);
-            // None stand for all of them.
+            // An empty list means all roles of the framework.
             let roles_or_all = |roles: Vec<String>| -> BTreeSet<String> {
                 match roles.is_empty() {
                     true => info.roles.iter().map(|it| it.as_str().to_owned()).collect(),
@@ -702,7 +714,7 @@ impl<T> Session<T> {
     }
 }
 
-/// Whether the next subscription depends on a call.
+/// Returns whether the call affects the next subscription.
 fn changes_subscription(call: &Call) -> bool {
     matches!(
         call.r#type(),

@@ -1,4 +1,4 @@
-//! Sessions without sockets: what leaves when.
+//! Tests of the session state machine: which calls and events it emits, and when.
 
 use std::time::Duration;
 use tepui_scheduler_machine::{
@@ -7,7 +7,7 @@ use tepui_scheduler_machine::{
 };
 use v1::scheduler::{self, Call, call::Type, event};
 
-/// A session with its time, and what it said last.
+/// A session with a virtual clock and its most recent output.
 struct SessionHarness {
     session: Session<&'static str>,
     now: Instant,
@@ -44,7 +44,7 @@ impl SessionHarness {
         &mut self.last_output
     }
 
-    /// Time passes until the session is due.
+    /// Advances the clock to the session's next deadline and ticks.
     fn advance_to_deadline(&mut self) -> &mut SessionOutput<&'static str> {
         self.now = self.session.next_deadline().unwrap().max(self.now);
         self.step(SessionInput::Tick)
@@ -54,7 +54,7 @@ impl SessionHarness {
         self.now = self.now + duration;
     }
 
-    /// The subscription that was asked for last.
+    /// Takes the subscribe request from the most recent output.
     fn take_subscribe_request(&mut self) -> SubscribeRequest {
         match self.last_output.link.take() {
             Some(SubscriptionAction::Open(request)) => *request,
@@ -62,7 +62,7 @@ impl SessionHarness {
         }
     }
 
-    /// A master takes the subscription that was asked for.
+    /// Simulates a master that accepts the pending subscription.
     fn subscribe(&mut self) -> &mut SessionOutput<&'static str> {
         self.step(SessionInput::Opened(vec!["a:1".into(), "b:2".into()]));
         self.step(SessionInput::Event(Box::new(scheduler::Event {
@@ -150,7 +150,7 @@ fn lost_call_response_ends_the_subscription() {
         output.answer[..],
         [("suppress", Err(Error::Disconnected(_)))]
     ));
-    // What may still be on its way belongs to a subscription of before.
+    // The call may still be in flight, but it belongs to the previous subscription.
     let request = harness.take_subscribe_request();
     assert_eq!(request.master, "b:2");
     assert!(suppressed_roles(&request.subscribe).is_empty());
@@ -275,7 +275,7 @@ fn teardown_ends_the_session_once_confirmed() {
     harness.subscribe();
     harness.step(SessionInput::Call(Box::new(call::teardown()), "teardown"));
     let call_id = harness.last_output.send[0].number;
-    // The stream may end before the answer comes.
+    // The stream may end before the response arrives.
     assert!(harness.step(SessionInput::Ended(Ok(()))).link.is_none());
     let output = harness.step(SessionInput::Answered(call_id, Ok(())));
     assert!(matches!(output.over, Some(Ok(()))));

@@ -1,4 +1,4 @@
-//! Requests of the state service without sockets: where they go, when and under which mark.
+//! Tests of the state service client: routing, retries, write marks and elections.
 
 use std::time::Duration;
 use tepui_scheduler_machine::{
@@ -23,7 +23,7 @@ impl RouterHarness {
         }
     }
 
-    /// What is sent after that, when any pause is over.
+    /// Steps with `input`, skips any backoff, and returns the next attempt.
     fn send(&mut self, request: &mut RoutedRequest, input: RequestInput) -> RequestAttempt {
         let mut output = self.router.step(self.now, request, input);
         loop {

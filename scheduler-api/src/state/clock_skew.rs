@@ -1,7 +1,7 @@
-//! Whether the clock here is that of the masters.
+//! Detects clock skew between this host and the leading master.
 //!
-//! Who keeps a schedule goes by its own clock. One that is far from the leading master's is wrong, or that one is: somebody
-//! should know before jobs run at the wrong time.
+//! A scheduler runs jobs by its own clock. If that differs greatly from the leader's, one of the
+//! two is wrong, and the operator should know before jobs run at the wrong time.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -9,17 +9,17 @@ use std::{
 };
 use tonic::metadata::MetadataMap;
 
-/// Answers take a while, and clocks differ a little.
+/// Tolerated skew. It allows for response latency and ordinary drift.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// Says once that they are far apart, and once that they are not any more.
+/// Logs once when the skew exceeds the limit, and once when it is back within it.
 #[derive(Debug, Default)]
 pub(super) struct ClockSkewMonitor {
     is_skewed: AtomicBool,
 }
 
 impl ClockSkewMonitor {
-    /// An answer of the leading master says what time it is there.
+    /// Compares the local clock with the `date` header of a response from the leader.
     pub fn check(&self, metadata: &MetadataMap) {
         let date = metadata.get("date").and_then(|it| it.to_str().ok());
         let Some(master_time) = date.and_then(|it| httpdate::parse_http_date(it).ok()) else {
@@ -49,7 +49,7 @@ impl ClockSkewMonitor {
     }
 }
 
-/// Whether it is later here, and by how much the clocks differ.
+/// Returns whether the local clock is ahead, and the absolute difference.
 fn clock_offset(local_time: SystemTime, master_time: SystemTime) -> (bool, Duration) {
     match local_time.duration_since(master_time) {
         Ok(ahead) => (true, ahead),

@@ -1,23 +1,25 @@
-//! Several variables in one step.
+//! Atomic transactions over several variables.
 
 use super::{Expect, Lease, State, Variable, wire};
 use crate::{Error, Result};
 use bytes::Bytes;
 
-/// Conditions and writes that happen together or not at all: see [`State::commit`].
+/// A transaction: preconditions and writes that are applied together or not at all. See
+/// [`State::commit`].
 ///
-/// Each name may be written once. Names, values and 128 bytes for each condition and write make
-/// 4 MiB at most.
+/// Each name may be written only once. The total size is limited to 4 MiB, counting names, values,
+/// and 128 bytes for each precondition and write.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Commit(wire::CommitRequest);
 
 impl Commit {
-    /// Of nothing.
+    /// Creates an empty transaction.
     pub fn new() -> Commit {
         Commit::default()
     }
 
-    /// Only if this is there, be it written or not. [`Expect::Any`] changes nothing.
+    /// Adds a precondition on a variable, whether or not the transaction writes it. [`Expect::Any`]
+    /// has no effect.
     #[must_use]
     pub fn expect(mut self, name: impl Into<String>, expect: Expect) -> Self {
         if let Some(version) = expect.to_wire() {
@@ -33,7 +35,7 @@ impl Commit {
         self.put(name.into(), value.into(), 0)
     }
 
-    /// Sets a variable that ends with the lease.
+    /// Sets a variable and attaches it to `lease`.
     #[must_use]
     pub fn set_leased(
         self,
@@ -44,14 +46,14 @@ impl Commit {
         self.put(name.into(), value.into(), lease.id())
     }
 
-    /// Removes a variable, if it is there.
+    /// Deletes a variable, if it exists.
     #[must_use]
     pub fn expunge(mut self, name: impl Into<String>) -> Self {
         self.0.expunge.push(name.into());
         self
     }
 
-    /// Whether it would write nothing.
+    /// Returns whether the transaction has no writes.
     pub fn is_empty(&self) -> bool {
         self.0.set.is_empty() && self.0.expunge.is_empty()
     }
@@ -66,24 +68,24 @@ impl Commit {
     }
 }
 
-/// What became of a [`Commit`].
+/// The outcome of a [`Commit`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Committed {
-    /// All of it is done and durable: the version of every variable that it set. For a commit
-    /// without writes the revision at which its conditions hold.
+    /// All writes are applied and durable. Holds the new version of every variable that was set or,
+    /// for a transaction without writes, the revision at which the preconditions held.
     Done(u64),
-    /// Nothing of it is done: what is there, by name, where a condition does not hold. Some may
-    /// be left out when there is more than about 1 MiB to show.
+    /// Nothing was written. Holds the name and current variable for each failed precondition. The
+    /// list may be truncated at about 1 MiB.
     Unmet(Vec<(String, Option<Variable>)>),
 }
 
 impl State {
-    /// Writes several variables in one step, if all conditions hold: whoever reads or watches
-    /// sees all of it or nothing. Done at most once, however often it has to be sent.
+    /// Applies a transaction atomically if all its preconditions hold: reads and watches see all of
+    /// its writes or none. It is applied at most once, however often it is retried.
     ///
     /// # Errors
-    /// As for [`State::set`].
+    /// See [`State::set`].
     pub async fn commit(&self, commit: Commit) -> Result<Committed> {
         use wire::commit_response::Outcome;
         let response = self.call(commit.0).await?;

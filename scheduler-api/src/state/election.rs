@@ -1,4 +1,4 @@
-//! One of several processes leads.
+//! Leader election among several processes.
 
 use super::{Expect, Lease, State, Written};
 use crate::Result;
@@ -6,8 +6,8 @@ use bytes::Bytes;
 use std::time::Duration;
 use tepui_scheduler_machine::state::{ElectionAction, ElectionEvent, next_election_action};
 
-/// Leadership that was won by [`elect`]. Dropped without [`Elected::resign`] (or with the
-/// process), it ends when the lease runs out.
+/// Leadership won by [`elect`]. If it is dropped without [`Elected::resign`], or the process dies,
+/// it ends when the lease expires.
 #[derive(Debug)]
 pub struct Elected {
     lease: Lease,
@@ -15,38 +15,40 @@ pub struct Elected {
 }
 
 impl Elected {
-    /// Higher than that of every leader before: who keeps the highest token that it has seen and
-    /// refuses lower ones is safe from a leader that does not know yet that it is none.
+    /// Returns the fencing token, which is higher than that of any earlier leader. A service that
+    /// remembers the highest token and rejects lower ones is safe from a deposed leader that has
+    /// not noticed yet.
     pub fn token(&self) -> u64 {
         self.version
     }
 
-    /// Whether this process certainly leads, to be asked before every act that only a leader may
-    /// do.
+    /// Returns whether this process is known to be the leader. Check it before every leader-only
+    /// action.
     pub fn is_leader(&self) -> bool {
         self.lease.is_held()
     }
 
-    /// Waits until this process does not certainly lead any more.
+    /// Waits until this process can no longer be sure that it is the leader.
     pub async fn lost(&self) {
         self.lease.lost().await;
     }
 
-    /// Makes way for the next one at once.
+    /// Gives up leadership, so that another candidate can take over immediately.
     ///
     /// # Errors
-    /// As for [`State::set`].
+    /// See [`State::set`].
     pub async fn resign(self) -> Result<()> {
         self.lease.revoke().await
     }
 }
 
-/// Waits until this process leads: at most one of those who call this with the same `name` does.
-/// `value` is for the others to read, an address perhaps. Without its renewals (the process died
-/// or is cut off) the leadership of one ends after `ttl`.
+/// Waits until this process is elected leader. At most one caller with the same `name` is the
+/// leader at a time. `value`, for example an address, is published for the other candidates. If the
+/// leader stops renewing its lease, because it died or is partitioned, its leadership ends after
+/// `ttl`.
 ///
 /// # Errors
-/// [`crate::Error::Rejected`] when the masters refuse it for good.
+/// [`crate::Error::Rejected`] if the masters reject a request permanently.
 pub async fn elect(
     state: &State,
     name: &str,
@@ -78,14 +80,15 @@ pub async fn elect(
     }
 }
 
-/// Takes the place of a leader that has died, without waiting for the end of its lease: `token` was its own.
-/// `None`: somebody else was faster.
+/// Takes over from a dead leader without waiting for its lease to expire. `token` is that leader's
+/// fencing token. Returns `None` if another candidate took over first.
 ///
-/// Who is so replaced and lives all the same still believes in its lease: only what depends on the
-/// variable's version (a [`Commit`](super::Commit) that expects it) is safe from it.
+/// If the old leader is in fact alive, it still believes that it holds its lease. Only writes that
+/// are conditional on the variable's version (a [`Commit`](super::Commit) that expects it) are
+/// fenced against it.
 ///
 /// # Errors
-/// As for [`State::set`].
+/// See [`State::set`].
 pub async fn take_over(
     state: &State,
     name: &str,
@@ -104,13 +107,13 @@ pub async fn take_over(
     }
 }
 
-/// Waits until there is no such variable.
+/// Waits until the variable `name` does not exist.
 async fn wait_until_absent(state: &State, name: &str) -> Result<()> {
     let mut watch = state.watch(name);
     let mut exists = false;
     while {
         let change = watch.next().await?;
-        // Others may begin with the same letters.
+        // The watch matches by prefix, so it may report other variables too.
         exists |= change.set.iter().any(|it| it.name == name);
         exists && !change.expunged.iter().any(|it| it == name)
     } {}

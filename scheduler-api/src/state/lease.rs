@@ -5,12 +5,12 @@ use crate::Result;
 use tepui_scheduler_machine::state::Lease as LeaseStatus;
 use tokio::{sync::watch, task::AbortHandle};
 
-/// A lease, renewed in the background as long as this value is kept.
+/// A lease that is renewed in the background until this value is dropped.
 ///
-/// The masters count its time from the moment at which they serve a renewal, this process from
-/// the moment at which it asks: so [`Lease::is_held`] ends before the lease does, also when the
-/// process was stopped for a while or cut off from the masters, as long as clocks run at the
-/// same pace. A dropped lease is not renewed any more; [`Lease::revoke`] ends it at once.
+/// The masters count the TTL from when they process a renewal, and this process from when it sends
+/// the request. [`Lease::is_held`] therefore turns false before the lease expires, even if the
+/// process was suspended or partitioned, provided that the clocks run at the same rate. A dropped
+/// lease expires after its TTL; [`Lease::revoke`] ends it immediately.
 #[derive(Debug)]
 pub struct Lease {
     status: watch::Receiver<LeaseStatus>,
@@ -35,17 +35,17 @@ impl Lease {
         }
     }
 
-    /// Its number.
+    /// Returns the lease id.
     pub fn id(&self) -> u64 {
         self.status.borrow().id()
     }
 
-    /// Whether it is certainly held.
+    /// Returns whether the lease is known to be held.
     pub fn is_held(&self) -> bool {
         self.status.borrow().is_held(self.state.now())
     }
 
-    /// Waits until it is not certainly held any more.
+    /// Waits until the lease is no longer known to be held.
     pub async fn lost(&self) {
         let mut status = self.status.clone();
         loop {
@@ -55,16 +55,17 @@ impl Lease {
             }
             tokio::select! {
                 () = self.state.0.clock.sleep_until(Some(lease.held_until())) => {}
-                // Without a task that renews it, it ends in time.
+                // If the renewal task has ended, this branch is disabled and the timer above fires.
                 Ok(()) = status.changed() => {}
             }
         }
     }
 
-    /// Ends it and the variables that hang on it. One that ended already is not an error.
+    /// Revokes the lease and deletes the variables attached to it. Revoking a lease that has
+    /// already ended is not an error.
     ///
     /// # Errors
-    /// As for [`State::set`].
+    /// See [`State::set`].
     pub async fn revoke(self) -> Result<()> {
         self.renewal.abort();
         let request = wire::RevokeLeaseRequest {
@@ -77,7 +78,7 @@ impl Lease {
     }
 }
 
-/// Renews the lease when it is due, until it is lost.
+/// Renews the lease whenever a renewal is due, until the lease is lost.
 async fn renew_until_lost(state: State, status: watch::Sender<LeaseStatus>) {
     loop {
         let lease = *status.borrow();

@@ -1,43 +1,44 @@
-//! The masters' state service: small, durable, versioned variables, leases and watches.
+//! Client of the masters' state service: small, durable, versioned variables, with leases and
+//! watches.
 //!
-//! What Mesos' State library and a ZooKeeper were for: a framework keeps its id and its plans
-//! here, and elects the one of its instances that leads. Every principal has a space of names
-//! of its own (those who need no credentials share one).
+//! The service replaces Mesos' State library and ZooKeeper. A framework stores its id and plans
+//! here, and elects a leader among its instances. Each principal has its own namespace;
+//! unauthenticated clients share one.
 //!
 //! ```no_run
 //! use tepui_scheduler_api::state::{Commit, Committed, Expect, State, Written};
 //!
 //! # async fn run() -> tepui_scheduler_api::Result<()> {
 //! let state = State::new(["127.0.0.1:5050"])?;
-//! // Whatever was there before.
+//! // An unconditional write.
 //! state.set("framework/id", "f-0001", Expect::Any).await?;
-//! // Only if nobody changed it since it was read.
+//! // Compare-and-swap: succeeds only if the variable is unchanged since the read.
 //! let plan = state.get("plan").await?;
-//! match state.set("plan", "two of each", Expect::what_was(&plan)).await? {
+//! match state.set("plan", "two of each", Expect::from_read(&plan)).await? {
 //!     Written::Done(version) => println!("version {version}"),
-//!     Written::Conflict(current) => println!("somebody was faster: {current:?}"),
+//!     Written::Conflict(current) => println!("conflicting write: {current:?}"),
 //! }
-//! // Several variables, all of them or none.
-//! let step = Commit::new()
+//! // A transaction: all writes are applied, or none.
+//! let transaction = Commit::new()
 //!     .expect("leader", Expect::Version(7))
 //!     .set("instances/1", "running")
 //!     .expunge("launching/1");
-//! if let Committed::Unmet(found) = state.commit(step).await? {
-//!     println!("somebody else leads: {found:?}");
+//! if let Committed::Unmet(found) = state.commit(transaction).await? {
+//!     println!("another instance is the leader: {found:?}");
 //! }
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! - **Reads** are linearizable: they see every write that was answered before they began.
-//! - **Writes** are answered when they are durable on most masters. Each is sent until a leader
-//!   has answered it and done at most once, also over a failover of the masters: it carries an
-//!   id by which the next leader knows it again.
-//! - **Watches** ([`State::watch`]) show what is there and then every change. Over a change of
-//!   leader they begin anew by themselves, with what changed meanwhile.
-//! - **Leases** ([`State::lease`]) bind variables to the life of a process. A new leader gives
-//!   every lease its whole time again, so that a failover of the masters ends none.
-//! - **[`elect`]** is an election made of these.
+//! - **Reads** are linearizable: they see every write that completed before they began.
+//! - **Writes** complete once they are durable on a majority of the masters. Each is retried until
+//!   a leader responds and is applied at most once, even across a master failover: it carries an
+//!   idempotency key that the next leader recognizes.
+//! - **Watches** ([`State::watch`]) yield the current variables and then every change. After a
+//!   leader change they resume automatically, starting with whatever changed in the meantime.
+//! - **Leases** ([`State::lease`]) tie variables to the lifetime of a process. A new leader resets
+//!   every lease to its full TTL, so a master failover expires none.
+//! - **[`elect`]** implements leader election on top of these primitives.
 
 mod clock_skew;
 mod commit;
@@ -77,23 +78,23 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// Over this a connection attempt is given up.
+/// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A page of a list is about 1 MiB, but one variable may be as large in addition.
+/// Maximum response size. A list page is about 1 MiB, and one variable can add as much again.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
-/// A variable.
+/// A variable of the state service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Variable {
-    /// Its name.
+    /// The name, unique within the principal's namespace.
     pub name: String,
-    /// What it is.
+    /// The opaque value.
     pub value: Bytes,
-    /// Rises with every write of the principal; never used twice, so it also serves as a
-    /// fencing token.
+    /// The version. It increases with every write of the principal and is never reused, so it can
+    /// serve as a fencing token.
     pub version: u64,
-    /// The lease with which it ends, if any.
+    /// The id of the lease that the variable is attached to, if any.
     pub lease: Option<u64>,
 }
 
@@ -108,19 +109,19 @@ impl From<wire::Variable> for Variable {
     }
 }
 
-/// What must be there for a write to happen.
+/// The precondition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expect {
-    /// Whatever there is.
+    /// No precondition.
     Any,
-    /// No variable of that name.
+    /// The variable must not exist.
     Absent,
-    /// The variable in this version.
+    /// The variable must have this version.
     Version(u64),
 }
 
 impl Expect {
-    /// What a read has shown.
+    /// Returns the precondition that the variable is unchanged since this result of [`State::get`].
     pub fn from_read(variable: &Option<Variable>) -> Expect {
         match variable {
             Some(variable) => Expect::Version(variable.version),
@@ -137,31 +138,31 @@ impl Expect {
     }
 }
 
-/// What became of a write.
+/// The outcome of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Written {
-    /// It is done and durable; the variable's new version.
+    /// The write is applied and durable. Holds the variable's new version.
     Done(u64),
-    /// It is not done: this is there instead of what was expected.
+    /// The precondition failed and nothing was written. Holds the current variable, if it exists.
     Conflict(Option<Variable>),
 }
 
-/// How a [`State`] is made.
+/// Options for [`State::with`].
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// `host:port` of some or all masters; the leader is found from any of them.
+    /// `host:port` of some or all masters. Any of them is enough to find the leader.
     pub masters: Vec<String>,
-    /// For masters that ask frameworks for them.
+    /// Credentials for masters that authenticate frameworks.
     pub credentials: Option<Credentials>,
-    /// How to know masters that speak TLS; in clear text without.
+    /// TLS settings. Without them, connections are in clear text.
     pub tls: Option<Tls>,
-    /// How long a request is tried before it ends with [`Error::Disconnected`].
+    /// Request timeout: how long a request is retried before it fails with [`Error::Disconnected`].
     pub patience: Duration,
 }
 
 impl Options {
-    /// Defaults: no credentials, 30 s of patience.
+    /// Creates options with the defaults: no credentials and a request timeout of 30 s.
     pub fn new<S: Into<String>>(masters: impl IntoIterator<Item = S>) -> Options {
         Options {
             masters: masters.into_iter().map(Into::into).collect(),
@@ -171,7 +172,7 @@ impl Options {
         }
     }
 
-    /// Says who asks.
+    /// Sets the credentials.
     #[must_use]
     pub fn credentials(mut self, principal: impl Into<String>, secret: impl Into<String>) -> Self {
         self.credentials = Some(Credentials {
@@ -181,14 +182,14 @@ impl Options {
         self
     }
 
-    /// Speaks TLS.
+    /// Enables TLS.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Chooses how long a request is tried.
+    /// Sets the request timeout, which includes all retries.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.patience = timeout;
@@ -196,7 +197,7 @@ impl Options {
     }
 }
 
-/// The state service of a cluster. Cheap to clone; the clones share one connection.
+/// A client of a cluster's state service. It is cheap to clone, and clones share one connection.
 #[derive(Debug, Clone)]
 pub struct State(Arc<StateInner>);
 
@@ -207,18 +208,18 @@ struct StateInner {
     request_timeout: Duration,
     clock: Clock,
     clock_skew_monitor: clock_skew::ClockSkewMonitor,
-    /// Never held while something is waited for.
+    /// Never held across an `await`.
     router: std::sync::Mutex<RequestRouter>,
-    /// The connection that is used now, and what came of opening it: those who wait for it open
-    /// no other one.
+    /// The current generation and the result of connecting in it. Concurrent requests wait on the
+    /// lock and reuse the result instead of connecting again.
     connection: tokio::sync::Mutex<Option<(u64, Result<Channel, String>)>>,
 }
 
-/// A request of the service.
+/// A request message of the state service, with its gRPC method and response type.
 trait StateRpc: Clone + Send + 'static {
     type Reply: Send;
 
-    /// Where the mark of a write goes.
+    /// Returns the field for the write mark, or `None` if the request is not a write.
     fn mark(&mut self) -> Option<&mut Option<wire::WriteMark>> {
         None
     }
@@ -261,21 +262,21 @@ calls! {
 }
 
 impl State {
-    /// The service of these masters (`host:port`), without credentials.
+    /// Creates a client for `masters` (`host:port`), without credentials.
     ///
     /// # Errors
-    /// [`Error::InvalidMaster`] when the list is empty or malformed. That no master answers is
-    /// no error before something is asked.
+    /// [`Error::InvalidMaster`] if the list is empty or malformed. The client connects on the first
+    /// request, so unreachable masters are not an error here.
     pub fn new<S: Into<String>>(masters: impl IntoIterator<Item = S>) -> Result<State> {
         State::with(Options::new(masters))
     }
 
-    /// As [`State::new`], with everything that can be chosen.
+    /// Creates a client with the given options.
     ///
     /// # Errors
-    /// As there.
+    /// See [`State::new`].
     pub fn with(options: Options) -> Result<State> {
-        // Base64 behind a word: always valid.
+        // `Basic` followed by Base64 is always a valid header value.
         let authorization = options
             .credentials
             .map(|it| it.authorization_header().parse());
@@ -291,11 +292,11 @@ impl State {
         })))
     }
 
-    /// A variable, as it is now.
+    /// Returns the current value of a variable, or `None` if it does not exist.
     ///
     /// # Errors
-    /// [`Error::Rejected`] names what is wrong with the request, [`Error::Disconnected`] says
-    /// that no leader answered in time. So it is with all methods.
+    /// [`Error::Rejected`] if the master rejects the request, and [`Error::Disconnected`] if no
+    /// leader responds in time. The same applies to all other requests.
     pub async fn get(&self, name: impl Into<String>) -> Result<Option<Variable>> {
         let name = name.into();
         let response = self.call(wire::GetRequest { name }).await?;
@@ -303,11 +304,11 @@ impl State {
         Ok(response.variable.map(Variable::from))
     }
 
-    /// The variables whose names begin with `prefix` (all when empty), by name. They come in
-    /// pages of about 1 MiB, each as of its own moment.
+    /// Returns the variables whose names start with `prefix` (all if empty), sorted by name. They
+    /// are fetched in pages of about 1 MiB, and different pages may reflect different revisions.
     ///
     /// # Errors
-    /// As for [`State::get`].
+    /// See [`State::get`].
     pub async fn list(&self, prefix: impl Into<String>) -> Result<Vec<Variable>> {
         let mut request = wire::ListRequest {
             prefix: prefix.into(),
@@ -325,11 +326,11 @@ impl State {
         }
     }
 
-    /// Sets a variable, if what is there is what is expected.
+    /// Sets a variable if the precondition holds.
     ///
     /// # Errors
-    /// As for [`State::get`]; with [`Error::Disconnected`] and [`Error::Unknown`] it may or may
-    /// not have been done.
+    /// See [`State::get`]. After [`Error::Disconnected`] or [`Error::Unknown`], the write may or
+    /// may not have been applied.
     pub async fn set(
         &self,
         name: impl Into<String>,
@@ -339,10 +340,11 @@ impl State {
         self.write(name.into(), value.into(), expect, 0).await
     }
 
-    /// As [`State::set`]; the variable ends with the lease.
+    /// Like [`State::set`], but attaches the variable to `lease`, so that it is deleted when the
+    /// lease ends.
     ///
     /// # Errors
-    /// As there; 404 when the lease has ended.
+    /// See [`State::set`]. The status is 404 if the lease has ended.
     pub async fn set_leased(
         &self,
         name: impl Into<String>,
@@ -371,11 +373,11 @@ impl State {
         self.handle_write_response(self.call(request).await?)
     }
 
-    /// Removes a variable, if what is there is what is expected. [`Expect::Any`] also succeeds
-    /// when there is none.
+    /// Deletes a variable if the precondition holds. With [`Expect::Any`], it also succeeds if the
+    /// variable does not exist.
     ///
     /// # Errors
-    /// As for [`State::set`].
+    /// See [`State::set`].
     pub async fn expunge(&self, name: impl Into<String>, expect: Expect) -> Result<Written> {
         let request = wire::ExpungeRequest {
             name: name.into(),
@@ -385,10 +387,10 @@ impl State {
         self.handle_write_response(self.call(request).await?)
     }
 
-    /// A lease that is renewed in the background for as long as it is kept.
+    /// Acquires a lease, which is renewed in the background until it is dropped.
     ///
     /// # Errors
-    /// As for [`State::set`]; `ttl` must be between a second and a day.
+    /// See [`State::set`]. `ttl` must be between one second and one day.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease> {
         let requested_at = self.now();
         let request = wire::GrantLeaseRequest {
@@ -401,8 +403,8 @@ impl State {
         Ok(Lease::start_renewing(self.clone(), lease))
     }
 
-    /// Everything whose name begins with `prefix` (all when empty), and every change from then
-    /// on.
+    /// Watches the variables whose names start with `prefix` (all if empty). Yields their current
+    /// values and then every change.
     pub fn watch(&self, prefix: impl Into<String>) -> Watch {
         Watch::start(self.clone(), prefix.into())
     }
@@ -431,7 +433,7 @@ impl State {
         self.router().observe_revision(revision);
     }
 
-    /// Asks until a leader answers.
+    /// Sends a request, retrying until a leader responds or the request timeout expires.
     async fn call<C: StateRpc>(&self, call: C) -> Result<C::Reply> {
         let deadline = self.now() + self.0.request_timeout;
         self.call_until(call, deadline).await
@@ -530,7 +532,8 @@ impl State {
             }
             Some(status) => RequestInput::Refused(Error::Rejected { status, message }),
             None => {
-                // A master that refuses says so at once; one that breaks is better not asked.
+                // A running master responds with a plain UNAVAILABLE. Any other code, or a
+                // transport error, marks the master as dead.
                 let dead = status.code() != Code::Unavailable
                     || std::error::Error::source(&status).is_some();
                 failed(message, true, dead)
@@ -538,7 +541,8 @@ impl State {
         })
     }
 
-    /// The connection to this master, opened if need be; nothing when another one is asked by now.
+    /// Returns the connection of `generation`, opening it if necessary. Returns `None` if the
+    /// client has since switched to another master.
     async fn channel(&self, generation: u64, master: &str) -> Option<Result<Channel, String>> {
         let mut connection = self.0.connection.lock().await;
         if let Some((_, opened)) = connection.as_ref().filter(|it| it.0 == generation) {
@@ -564,7 +568,7 @@ impl State {
     }
 }
 
-/// The HTTP status of a refusal that another try would get again.
+/// Maps a non-retryable gRPC code to its HTTP status. Returns `None` for retryable codes.
 fn permanent_error_status(code: Code) -> Option<u16> {
     Some(match code {
         Code::InvalidArgument => 400,

@@ -1,33 +1,35 @@
-//! Watches that go on over a change of leader.
+//! Watches that resume after a leader change.
 
 use super::{State, Variable, wire};
 use crate::{Error, Result};
 use std::collections::BTreeMap;
 use tokio::{sync::mpsc, task::AbortHandle};
 
-/// Changes that may wait for the framework. Behind it the socket's flow control is the queue;
-/// a master that cannot get rid of some MiB ends the watch, which then begins anew.
+/// Maximum number of changes buffered for the framework. Beyond that, the socket's flow control
+/// applies backpressure. A master with a backlog of a few MiB closes the watch, which then
+/// restarts.
 const MAX_BUFFERED_CHANGES: usize = 64;
 
-/// At most so long is the pause after a watch that ended before it had begun.
+/// Maximum random delay before restarting a watch that ended before its snapshot was complete.
 const MAX_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// What leads from the variables of one revision to those of a later one.
+/// The difference between the watched variables at two revisions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Change {
-    /// Up to which everything was shown.
+    /// The revision up to which all changes have been reported.
     pub revision: u64,
-    /// The watch began here, or had to begin anew: what changed more than once before it is
-    /// shown as it is now. False for a change that is what one revision did, whole.
+    /// Whether the watch started or restarted here. If so, several revisions may be merged, and
+    /// only the latest value of each variable is reported. If not, the change is exactly one whole
+    /// revision.
     pub began: bool,
-    /// What is there now, by name.
+    /// The variables that were created or updated, sorted by name.
     pub set: Vec<Variable>,
-    /// Names of what is not there any more.
+    /// The names of the deleted variables.
     pub expunged: Vec<String>,
 }
 
-/// The variables under a prefix and their changes. Ends when it is dropped.
+/// A stream of changes to the variables under a prefix. Dropping it cancels the watch.
 #[derive(Debug)]
 pub struct Watch {
     changes: mpsc::Receiver<Result<Change>>,
@@ -53,11 +55,11 @@ impl Watch {
         Watch { changes, task }
     }
 
-    /// The next change, in the order of their revisions. The first one holds everything that is
-    /// there, and comes also when there is nothing.
+    /// Returns the next change, in revision order. The first change holds all existing variables,
+    /// and is returned even if there are none.
     ///
     /// # Errors
-    /// [`Error::Rejected`] when the masters refuse the watch for good: nothing comes after it.
+    /// [`Error::Rejected`] if the masters reject the watch permanently. No changes follow it.
     pub async fn next(&mut self) -> Result<Change> {
         self.changes.recv().await.unwrap_or(Err(Error::Closed))
     }
@@ -66,12 +68,12 @@ impl Watch {
 struct WatchTask {
     state: State,
     prefix: String,
-    /// Versions of what was shown, by name.
+    /// The last reported version of each variable, by name.
     known_versions: BTreeMap<String, u64>,
     changes: mpsc::Sender<Result<Change>>,
 }
 
-/// Nobody listens any more.
+/// The [`Watch`] was dropped.
 struct ReceiverDropped;
 
 impl WatchTask {
@@ -80,7 +82,7 @@ impl WatchTask {
             let request = wire::WatchRequest {
                 prefix: self.prefix.clone(),
             };
-            // For as long as it takes.
+            // The loop retries after this deadline too, so the watch waits indefinitely.
             let until = self.state.now() + std::time::Duration::from_secs(3600);
             match self.state.call_until(request, until).await {
                 Ok(events) => {
@@ -88,7 +90,7 @@ impl WatchTask {
                         return;
                     };
                     if !complete {
-                        // Too many watches, perhaps: not again at once.
+                        // The master may be at its limit of watches, so do not retry immediately.
                         tokio::time::sleep(MAX_RETRY_DELAY.mul_f64(rand::random())).await;
                     }
                 }
@@ -96,7 +98,7 @@ impl WatchTask {
                     tracing::info!(cause, "cannot open the state service watch; retrying");
                 }
                 Err(error) => {
-                    // The receiver may be gone, too.
+                    // The receiver may have been dropped.
                     let _ = self.changes.send(Err(error)).await;
                     return;
                 }
@@ -104,7 +106,7 @@ impl WatchTask {
         }
     }
 
-    /// Whether the snapshot was complete when the stream ended.
+    /// Forwards events until the stream ends. Returns whether the snapshot was received completely.
     async fn read_stream(
         &mut self,
         mut events: tonic::Streaming<wire::WatchEvent>,
@@ -151,7 +153,7 @@ impl WatchTask {
         }
     }
 
-    /// Shows how the snapshot differs from what was shown before.
+    /// Reports the difference between a snapshot and the variables reported so far.
     async fn handle_snapshot(
         &mut self,
         revision: u64,

@@ -1,4 +1,4 @@
-//! gRPC: calls and events share one bidirectional stream.
+//! The gRPC transport: calls and events share one bidirectional stream.
 
 use super::{
     ConnectionSecurity, DEAD_LEADER_HEADER, LEADER_HEADER, MASTERS_HEADER, Subscription,
@@ -17,15 +17,16 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// How long a master's machine may take to accept a connection; another master may lead.
+/// Timeout of a connection attempt. It is short because another master may be the leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Names the subscription that a call beside its stream belongs to.
+/// Metadata that associates a unary call with its subscription.
 const STREAM_ID_HEADER: &str = "mesos-stream-id";
-/// The largest event taken, as over HTTP.
+/// Maximum size of an event, the same as over HTTP.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
-/// A master that is frozen takes bytes and answers nothing: pings find out, long before
-/// heartbeats are missed, so that the framework is there when the next one leads.
+/// Interval of HTTP/2 keepalive pings. A frozen master accepts data but never responds. Pings
+/// detect that long before heartbeats are missed, so the framework is ready when the next leader is
+/// elected.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -46,7 +47,7 @@ pub(crate) async fn open(
     let mut client = SchedulerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
 
     let (wire_sender, wire_calls) = mpsc::channel(MAX_PENDING_CALLS);
-    // The channel is new and has room.
+    // Cannot fail: the channel is new and empty.
     let _ = wire_sender.try_send(subscribe);
     let mut request = Request::new(ReceiverStream::new(wire_calls));
     let metadata = request.metadata_mut();
@@ -75,7 +76,7 @@ pub(crate) async fn open(
     Ok(subscription)
 }
 
-/// Settings of every connection to a master.
+/// Applies the settings common to all connections to a master.
 pub(crate) fn configure_endpoint(endpoint: Endpoint) -> Endpoint {
     endpoint
         .connect_timeout(CONNECT_TIMEOUT)
@@ -99,13 +100,13 @@ fn to_subscribe_error(status: Status) -> SubscribeError {
             status: 501,
             message: "this master has no gRPC scheduler API: use Transport::Http".into(),
         }),
-        // It answers, and may know of a leader soon.
+        // The master is running and may know a leader soon.
         Code::Unavailable => SubscribeError::NotLeader(None),
         _ => SubscribeError::Unavailable(status.message().to_owned()),
     }
 }
 
-/// The HTTP status that the same refusal has on the v1 API.
+/// Converts a gRPC status to an error with the HTTP status that the v1 API would return.
 fn to_rejected_error(status: &Status) -> Error {
     let code = match status.code() {
         Code::InvalidArgument => 400,
@@ -148,7 +149,7 @@ async fn read_events(
     }
 }
 
-/// Sends calls beside the stream: each has an answer of its own.
+/// Sends calls as unary RPCs outside the stream, so that each gets its own response.
 struct UnaryCallClient {
     client: SchedulerClient<Channel>,
     metadata: MetadataMap,
@@ -164,8 +165,9 @@ impl UnaryCallClient {
     }
 }
 
-/// A call on the stream has no answer of its own: it is taken when it is written, and a
-/// refusal ends the stream. Changes of the framework go beside it, since masters may well refuse one.
+/// Sends calls to the master. A streamed call has no response: it counts as accepted once written,
+/// and a rejection ends the stream. UPDATE_FRAMEWORK is sent as a unary RPC instead, because it may
+/// well be rejected.
 async fn write_calls(
     mut calls: mpsc::Receiver<OutgoingCall>,
     wire: mpsc::Sender<scheduler::Call>,

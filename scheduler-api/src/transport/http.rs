@@ -1,4 +1,4 @@
-//! The v1 HTTP API: a streaming POST for the subscription, one POST for each call.
+//! The v1 HTTP transport: a streaming POST for the subscription, and one POST for each call.
 
 use super::{
     ConnectionSecurity, DEAD_LEADER_HEADER, MASTERS_HEADER, Subscription, TransportChannels,
@@ -16,12 +16,12 @@ use tokio::sync::mpsc;
 
 const PROTOBUF: &str = "application/x-protobuf";
 const STREAM_ID_HEADER: &str = "mesos-stream-id";
-/// How long a master's machine may take to accept a connection; another master may lead.
+/// Timeout of a connection attempt. It is short because another master may be the leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The largest event taken. Offers of 40,000 agents are about 40 MB.
+/// Maximum size of an event. The offers of 40,000 agents take about 40 MB.
 const MAX_RECORD_BYTES: usize = 256 << 20;
 
-/// A client for one master, and the scheme of its address.
+/// Builds the HTTP client for one master. Returns it with the URL scheme to use.
 fn build_client(
     security: ConnectionSecurity,
 ) -> Result<(Client, &'static str), Box<dyn std::error::Error>> {
@@ -38,13 +38,14 @@ fn build_client(
         .default_headers(headers)
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        // Passwords are for masters, and those are near.
+        // Ignore proxy settings: masters are on the local network, and a proxy must not see the
+        // credentials.
         .no_proxy()
-        // A redirect names the leader: the session follows it, because it must
-        // remember where it is subscribed.
+        // The session follows redirects itself, because it must know which master it is subscribed
+        // to.
         .redirect(reqwest::redirect::Policy::none());
     Ok(match &security.tls {
-        // A bare machine has no certificates that could be read.
+        // Skip the system's root certificates: a minimal host may have none.
         None => (builder.tls_certs_only([]).build()?, "http"),
         Some(tls) => {
             let settings = tls.settings(&["http/1.1"])?;
@@ -68,7 +69,7 @@ fn build_post(
         .body(call.encode_to_vec())
 }
 
-/// The `host:port` of a Location such as `//10.0.0.1:5050/api/v1/scheduler`.
+/// Returns the `host:port` of a `Location` header such as `//10.0.0.1:5050/api/v1/scheduler`.
 fn redirect_target(response: &Response) -> Option<String> {
     let value = response.headers().get(header::LOCATION)?.to_str().ok()?;
     let (_, rest) = value.split_once("//")?;
@@ -99,7 +100,7 @@ pub(crate) async fn open(
         status if status.is_redirection() => {
             return Err(SubscribeError::NotLeader(redirect_target(&response)));
         }
-        // It answers, and may know of a leader soon.
+        // The master is running and may know a leader soon.
         StatusCode::SERVICE_UNAVAILABLE => return Err(SubscribeError::NotLeader(None)),
         status if status.is_server_error() => {
             return Err(SubscribeError::Unavailable(format!(
@@ -132,7 +133,7 @@ pub(crate) async fn open(
     Ok(subscription)
 }
 
-/// Turns the body of the subscription into events until it ends or nobody listens.
+/// Decodes the subscription's response body into events, until it ends or the receiver is dropped.
 async fn read_events(
     response: Response,
     events: mpsc::Sender<Result<scheduler::Event, Result<()>>>,
@@ -167,7 +168,7 @@ async fn forward_events(
     Ok(())
 }
 
-/// Where the calls of one subscription go.
+/// Sends the calls of one subscription to its master.
 struct CallSender {
     client: (Client, &'static str),
     master: String,
@@ -175,7 +176,7 @@ struct CallSender {
 }
 
 impl CallSender {
-    /// Posts the calls until nobody waits for answers any more.
+    /// Posts calls one at a time until the subscription is dropped.
     async fn write_calls(
         self,
         mut calls: mpsc::Receiver<OutgoingCall>,

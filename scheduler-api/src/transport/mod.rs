@@ -1,7 +1,7 @@
-//! The two ways to speak to a master: the v1 HTTP API and gRPC.
+//! Transports to a master: the v1 HTTP API and gRPC.
 //!
-//! A transport opens one subscription and yields its messages; the session's machine does the
-//! rest (retry, time-outs, order of calls, acknowledgement), so that both behave alike.
+//! A transport opens one subscription and yields its messages. Retries, timeouts, call ordering and
+//! acknowledgements belong to the session state machine, so both transports behave alike.
 
 pub(crate) mod grpc;
 pub(crate) mod http;
@@ -14,13 +14,14 @@ use tepui_scheduler_machine::{
 use tepui_tls::Client as Tls;
 use tokio::sync::mpsc;
 
-/// Which protocol a session speaks.
+/// The protocol that a session uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Transport {
-    /// gRPC: one stream in both directions, the cheapest. Tepui masters only.
+    /// gRPC, with one bidirectional stream. It is the most efficient, but only Tepui masters
+    /// support it.
     #[default]
     Grpc,
-    /// The v1 HTTP API in protobuf: any Mesos v1 master.
+    /// The v1 HTTP API with protobuf encoding. It works with any Mesos v1 master.
     Http,
 }
 
@@ -35,17 +36,17 @@ impl Transport {
 
 /// An open subscription.
 pub(crate) struct Subscription {
-    /// Messages of the master; the last item says how the stream ended.
+    /// Events from the master. The last item is an `Err` that holds the result of the stream.
     pub(crate) events: mpsc::Receiver<Result<scheduler::Event, Result<()>>>,
-    /// Calls are sent in this order.
+    /// Calls to send, in order.
     pub(crate) calls: mpsc::Sender<OutgoingCall>,
-    /// What became of them, by number.
+    /// The result of each call, with its call id.
     pub(crate) responses: mpsc::Receiver<(u64, Result<()>)>,
-    /// `host:port` of every master that the leader knows of; may be empty.
+    /// `host:port` of every master that the leader knows; may be empty.
     pub(crate) masters: Vec<String>,
 }
 
-/// The subscription's ends that the transport keeps.
+/// The transport's ends of the channels of a [`Subscription`].
 struct TransportChannels {
     events: mpsc::Sender<Result<scheduler::Event, Result<()>>>,
     calls: mpsc::Receiver<OutgoingCall>,
@@ -55,7 +56,7 @@ struct TransportChannels {
 impl Subscription {
     fn new(masters: Option<&str>) -> (Subscription, TransportChannels) {
         let (event_sender, events) = mpsc::channel(MAX_BUFFERED_EVENTS);
-        // As many as the machine lets be on their way.
+        // Sized for the state machine's limit of in-flight calls.
         let (calls, call_receiver) = mpsc::channel(MAX_PENDING_CALLS);
         let (response_sender, responses) = mpsc::channel(MAX_PENDING_CALLS);
         let subscription = Subscription {
@@ -73,31 +74,31 @@ impl Subscription {
     }
 }
 
-/// Events that may wait between the network and the session. One offers event of a
-/// large cluster is hundreds of kilobytes, so this is small on purpose: the socket's
-/// flow control is the real queue.
+/// Maximum number of events buffered between the network and the session. It is deliberately small,
+/// because one OFFERS event of a large cluster has hundreds of kilobytes. The socket's flow control
+/// provides the backpressure.
 const MAX_BUFFERED_EVENTS: usize = 16;
 
-/// Seconds for which a master that does not lead is asked to wait for a leader.
+/// Request header: the number of seconds for which a follower should wait for a leader.
 pub(crate) const WAIT_HEADER: &str = "tepui-wait";
-/// A leader that cannot be reached, to which it need not send us.
+/// Request header: an unreachable leader that the master should not redirect to.
 pub(crate) const DEAD_LEADER_HEADER: &str = "tepui-not";
-/// Every master, in the answer to a subscription.
+/// Response header: the addresses of all masters, separated by commas.
 pub(crate) const MASTERS_HEADER: &str = "tepui-masters";
-/// Metadata in which a follower names the leader.
+/// gRPC response metadata in which a follower gives the leader's address.
 pub(crate) const LEADER_HEADER: &str = "tepui-leader";
 
-/// Who a framework is to the masters, and what proves it.
+/// The credentials with which a framework authenticates to the masters.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The principal, known to the masters' `--credentials`.
+    /// The principal, as listed in the masters' `--credentials`.
     pub principal: String,
-    /// Its secret.
+    /// The principal's secret.
     pub secret: String,
 }
 
 impl std::fmt::Debug for Credentials {
-    /// Without the secret, which must not get into logs.
+    /// Omits the secret, which must not appear in logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let principal = &self.principal;
         f.debug_struct("Credentials")
@@ -107,7 +108,7 @@ impl std::fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The value of an `authorization` header.
+    /// Returns the `authorization` header value for HTTP Basic authentication.
     pub(crate) fn authorization_header(&self) -> String {
         let pair = format!("{}:{}", self.principal, self.secret);
         format!("Basic {}", BASE64_STANDARD.encode(pair))
@@ -119,17 +120,17 @@ pub(crate) fn parse_master_list(masters: &str) -> Vec<String> {
     parts.map(str::to_owned).collect()
 }
 
-/// How masters let us in.
+/// The authentication and TLS settings for connections to masters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConnectionSecurity {
-    /// The header of that name.
+    /// The value of the `authorization` header.
     pub(crate) authorization: Option<String>,
-    /// In clear text without.
+    /// `None` for clear text.
     pub(crate) tls: Option<Tls>,
 }
 
-/// Opens a subscription. A master that does not lead waits a moment for a leader other than the
-/// dead one, and names it.
+/// Opens a subscription. A follower waits briefly for a leader other than the dead one, and
+/// redirects to it.
 pub(crate) async fn open(
     transport: Transport,
     request: SubscribeRequest,

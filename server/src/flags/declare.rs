@@ -1,26 +1,27 @@
-//! How a binary declares its flags: a struct with a field each, which is their table as well.
+//! The `flags!` macro, which declares a binary's flags as a struct and derives the flag table from
+//! it.
 
 use super::{FlagError, FlagValue, FlagValueError, ValueKind};
 use std::collections::BTreeMap;
 
-/// Declares flags: a struct with a typed field each, and the table by which it is filled.
+/// Declares flags: a struct with one typed field per flag, and the table used to parse it.
 ///
-/// An entry has the flag's help, its name as on the command line, behind `|` its name in older
-/// versions of Mesos, its type, which reads the text ([`Value`]), and, as on the command line, the
-/// value when nothing is given, with bounds if there are any. Without that value a type has to have
-/// one of its own: an `Option` is `None`, a switch `false`, a list empty.
+/// An entry consists of the help text, the flag name, optionally `|` and its deprecated Mesos name,
+/// and a type that implements [`FlagValue`]. It may end with a default in command-line syntax and a
+/// valid range. Without a default, the type must implement `Default`: an `Option` is `None`, a
+/// boolean is `false` and a list is empty.
 ///
 /// ```
 /// tepui_server::flags! {
-///     /// The flags of a door.
+///     /// Flags of an example daemon.
 ///     pub struct Flags {
-///         /// How long the door stays open.
-///         pub open_time | slam_time: std::time::Duration = "15secs" from "1secs" to "1mins",
-///         /// Who may pass; everybody when not given.
-///         pub guests: Option<Vec<String>>,
+///         /// Timeout for a ping to an agent.
+///         pub agent_timeout | slave_timeout: std::time::Duration = "15secs" from "1secs" to "1mins",
+///         /// Allowed roles. All roles are allowed if unset.
+///         pub roles: Option<Vec<String>>,
 ///     }
 /// }
-/// assert_eq!(Flags::DECLARED.rows[0].alias, Some("slam_time"));
+/// assert_eq!(Flags::DECLARED.specs[0].alias, Some("slave_timeout"));
 /// ```
 #[macro_export]
 macro_rules! flags {
@@ -32,8 +33,8 @@ macro_rules! flags {
                 $(= $default:literal $(from $low:literal $(to $high:literal)?)?)?,
         )*}
     ) => {
-        // Only of a field whose first and last word are the caller's does the compiler say that
-        // nobody reads it.
+        // The compiler warns about an unread field only if the field's first and last tokens come
+        // from the macro's caller, hence the type alias.
         $(#[allow(non_camel_case_types)] type $name = $type;)*
 
         #[doc = $about]
@@ -44,7 +45,7 @@ macro_rules! flags {
         )*}
 
         impl $Flags {
-            /// The same as a table.
+            /// The table of these flags.
             $public const DECLARED: $crate::flags::DeclaredFlags<$Flags> = $crate::flags::DeclaredFlags {
                 specs: &[$($crate::flags::FlagSpec {
                     name: stringify!($name),
@@ -72,7 +73,7 @@ macro_rules! flags {
     (@otherwise $default:literal) => { || $crate::flags::parse_default($default) };
 }
 
-/// A flag with its name: `named!(flags.port)` is `("port", &flags.port)`.
+/// Pairs a flag with its name: `named!(flags.port)` is `("port", &flags.port)`.
 #[macro_export]
 macro_rules! named {
     ($flags:ident.$name:ident) => {
@@ -80,33 +81,33 @@ macro_rules! named {
     };
 }
 
-/// The flags of a struct that [`flags!`](crate::flags!) declares.
+/// The flag table of a struct declared with [`flags!`](crate::flags!).
 #[derive(Debug, Clone, Copy)]
 pub struct DeclaredFlags<F> {
-    /// In the order of the fields.
+    /// The flags, in field order.
     pub specs: &'static [FlagSpec],
-    /// Fills the struct.
+    /// Builds the struct from the raw values.
     pub build: fn(&mut RawValues) -> F,
 }
 
-/// What is known of a flag without its type.
+/// The type-erased definition of a flag.
 #[derive(Debug, Clone, Copy)]
 pub struct FlagSpec {
-    /// As on the command line, without dashes.
+    /// The flag's name, without leading dashes.
     pub name: &'static str,
-    /// Name in older versions of Mesos, still taken.
+    /// Deprecated name from older Mesos versions, still accepted.
     pub alias: Option<&'static str>,
-    /// What may be given for the value.
+    /// The kind of value that the flag accepts.
     pub kind: ValueKind,
-    /// Its text as others may see it.
+    /// Formats a value for display, with secrets redacted.
     pub display: fn(&str) -> String,
-    /// Value when nothing is given.
+    /// The default value.
     pub default: Option<&'static str>,
-    /// For `--help`.
+    /// The `--help` text.
     pub help: &'static str,
 }
 
-/// The one item, if there is one.
+/// Converts a slice of zero or one items to an `Option`.
 #[doc(hidden)]
 pub const fn optional(items: &[&'static str]) -> Option<&'static str> {
     match items {
@@ -115,19 +116,19 @@ pub const fn optional(items: &[&'static str]) -> Option<&'static str> {
     }
 }
 
-/// The value of a default.
+/// Parses a flag's default value.
 ///
 /// # Panics
-/// When it is none of its type: at every start, so that no test can miss it.
+/// If the default is invalid for its type. This happens on every start, so any test catches it.
 #[doc(hidden)]
 pub fn parse_default<T: FlagValue>(text: &str) -> T {
     T::parse(text).unwrap_or_else(|error| panic!("invalid flag default: {error}"))
 }
 
-/// Reads a value that has bounds.
+/// Parses a value and checks that it is in range.
 ///
 /// # Errors
-/// It is none, or out of them.
+/// The value is invalid or out of range.
 #[doc(hidden)]
 pub fn parse_in_range<T: FlagValue + PartialOrd>(
     text: &str,
@@ -143,17 +144,17 @@ pub fn parse_in_range<T: FlagValue + PartialOrd>(
     }
 }
 
-/// The texts that were given, by flag, on their way to their types.
+/// The unparsed value of each flag that was set.
 #[derive(Debug, Default)]
 pub struct RawValues {
-    /// Each with the place where it was given.
+    /// The origin and value of each flag.
     pub(super) values: BTreeMap<&'static str, (String, String)>,
-    /// What cannot be used.
+    /// Parse errors so far.
     pub(super) errors: Vec<FlagError>,
 }
 
 impl RawValues {
-    /// The value of a flag. One that is none is written down, and replaced.
+    /// Parses the value of a flag. If it is invalid, records the error and returns a fallback.
     pub fn parse_or_fallback<T: FlagValue>(
         &mut self,
         name: &str,

@@ -1,11 +1,20 @@
-//! Flags by table, with the names and ways of what a binary takes the place of: Mesos, Marathon.
+//! Table-driven flag parsing, compatible with the flag names and syntax of the upstream program
+//! (Mesos, Marathon or Chronos).
 //!
-//! A binary has one table of [`Flag`]s, and of the flags of its [`Original`] that it does without
-//! ([`Absent`]). Values come, in rising order of precedence, from the default, the files of a Mesos
-//! installation (`--mesos_config`), a folder with a file per flag, `MESOS_<NAME>`, `TEPUI_<NAME>`
-//! and the command line; `--name=value`, `--name value`, `--name` and `--no-name` are taken as
-//! Mesos takes them. A value `file://path` is replaced by the file's content, except of flags that
-//! are paths. Nothing outside this module reads the environment.
+//! Each binary has one [`FlagTable`]. It lists the supported [`FlagSpec`]s and the flags of the
+//! [`UpstreamProgram`] that are not supported ([`UnsupportedFlag`]). Values come from these
+//! sources, in increasing order of precedence:
+//!
+//! 1. the default;
+//! 2. the files of a Mesos installation (`--mesos_config`);
+//! 3. a directory with one file per flag;
+//! 4. `MESOS_<NAME>`;
+//! 5. `TEPUI_<NAME>`;
+//! 6. the command line.
+//!
+//! `--name=value`, `--name value`, `--name` and `--no-name` are parsed as in Mesos. A value
+//! `file://path` is replaced by the file's content, except for flags whose value is a path. Nothing
+//! outside this module reads the environment.
 
 mod declare;
 mod sources;
@@ -70,23 +79,23 @@ crate::flags! {
     }
 }
 
-/// What a binary takes the place of, and whose settings it understands.
+/// The program that a binary replaces, and whose flag conventions it follows.
 #[derive(Debug, Clone, Copy)]
 pub struct UpstreamProgram {
-    /// As people call it.
+    /// Display name.
     pub name: &'static str,
-    /// How names of its variables begin, in lower case.
+    /// Prefix of its environment variables, in lower case.
     pub env_prefix: &'static str,
-    /// What turns a switch off, in front of its name; `no-` always does.
+    /// Prefix that turns a boolean flag off. `no-` is always accepted too.
     pub negation_prefix: &'static str,
-    /// Whether a variable without a value turns a switch on.
+    /// Whether an empty environment variable turns a boolean flag on.
     pub empty_env_enables: bool,
-    /// Variables of other names, in lower case, and the flags that they stand for.
+    /// Additional environment variables, in lower case, and the flags that they set.
     pub env_aliases: &'static [(&'static str, &'static str)],
 }
 
 impl UpstreamProgram {
-    /// Mesos' masters and agents.
+    /// The conventions of the Mesos master and agent.
     pub const MESOS: UpstreamProgram = UpstreamProgram {
         name: "Mesos",
         env_prefix: "mesos_",
@@ -95,14 +104,14 @@ impl UpstreamProgram {
         env_aliases: &[],
     };
 
-    /// The name of a switch that is turned off.
+    /// Returns the flag name without its negation prefix, or `None` if it has no such prefix.
     fn strip_negation<'a>(&self, name: &'a str) -> Option<&'a str> {
         let stripped = name.strip_prefix("no-");
         stripped.or_else(|| name.strip_prefix(self.negation_prefix))
     }
 }
 
-/// Settings of Mesos that are in the environment alone (`LIBPROCESS_SSL_...`).
+/// Unsupported Mesos settings that exist only as environment variables (`LIBPROCESS_SSL_...`).
 const UNSUPPORTED_SSL_SETTINGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::rejected(
         "libprocess_ssl_ca_dir",
@@ -129,60 +138,60 @@ const TLS_VERSIONS_REASON: &str =
 const VERIFICATION_REASON: &str =
     "server certificates are always verified, including host names and IP addresses";
 
-/// Everything that a binary knows about its flags.
+/// The complete flag definition of a binary.
 #[derive(Debug, Clone, Copy)]
 pub struct FlagTable<F> {
     /// Name of the binary.
     pub binary: &'static str,
     /// One sentence for `--help`.
     pub about: &'static str,
-    /// The flags, beside those that all binaries have.
+    /// The binary's flags, in addition to [`CommonFlags`].
     pub flags: DeclaredFlags<F>,
-    /// What it takes the place of.
+    /// The program that this binary replaces.
     pub upstream: UpstreamProgram,
-    /// Flags of that which do not exist here.
+    /// Upstream flags that this binary does not support.
     pub unsupported: &'static [UnsupportedFlag],
-    /// The files that Mesos' packages leave for it.
+    /// The configuration files that the Mesos packages install for this binary.
     pub installation: MesosInstallation,
 }
 
-/// Why flags cannot be used. `origin` is what the setting is called where it was given: `--port`,
-/// `MESOS_PORT`, or a file's path.
+/// A flag parsing error. `origin` names the setting as the user gave it: `--port`, `MESOS_PORT`, or
+/// a file path.
 #[derive(Debug, thiserror::Error)]
 pub enum FlagError {
-    /// Not an error: the text that `--help` or `--version` prints.
+    /// Not an error: the output of `--help` or `--version`.
     #[error("{0}")]
     Print(StyledStr),
-    /// A flag that does not exist; names the nearest one.
+    /// An unknown flag. The message suggests the most similar known one.
     #[error("unknown flag {origin}{}", suggestion.as_ref().map(|it| format!("; did you mean --{it}?")).unwrap_or_default())]
     Unknown {
-        /// As given.
+        /// The setting as the user gave it.
         origin: String,
-        /// The most similar one that exists.
+        /// The most similar known flag.
         suggestion: Option<&'static str>,
     },
-    /// A flag of Mesos that does not exist here, and without which things would change.
+    /// An unsupported upstream flag that cannot be ignored without changing behavior.
     #[error("{origin} is not supported: {advice}; pass --leave_out={name} to ignore it")]
     Unsupported {
-        /// As given.
+        /// The setting as the user gave it.
         origin: String,
-        /// The flag.
+        /// The flag's name.
         name: &'static str,
         /// What to do instead.
         advice: String,
     },
-    /// The same flag twice.
+    /// A flag is repeated on the command line.
     #[error("--{0} is specified more than once")]
     Duplicate(&'static str),
-    /// A value that is missing or does not fit.
+    /// A missing or invalid value.
     #[error("{origin}: {reason}")]
     InvalidValue {
-        /// As given.
+        /// The setting as the user gave it.
         origin: String,
-        /// What is wrong and what would be right.
+        /// What is wrong and what was expected.
         reason: String,
     },
-    /// A word that is no flag.
+    /// A positional argument.
     #[error("unexpected argument {0:?}: expected --name=value")]
     NotAFlag(String),
 }
@@ -196,31 +205,31 @@ impl FlagError {
     }
 }
 
-/// How a binary was started, beside its own flags.
+/// Startup settings other than the binary's own flags.
 #[derive(Debug, Clone)]
 pub struct StartupInfo {
-    /// The flags that every binary has.
+    /// The flags shared by all daemons.
     pub common: CommonFlags,
-    /// Every flag that has a value, as `/flags` shows it: without secrets.
+    /// Every flag that has a value, formatted for `/flags` with secrets redacted.
     pub display_values: BTreeMap<String, String>,
-    /// Flags of the original that were given and that nothing here reads, each with the reason.
+    /// Upstream flags that were set but are ignored, each with the reason.
     pub ignored: Vec<String>,
-    /// What that is called.
+    /// Name of the upstream program.
     pub upstream_name: &'static str,
 }
 
-/// What was read, and what was wrong with it.
+/// The parsed flags and all errors found.
 #[derive(Debug)]
 pub struct ParsedFlags<F> {
-    /// The binary's own flags; what cannot be used is replaced.
+    /// The binary's own flags. Invalid values are replaced by fallbacks.
     pub flags: F,
-    /// The rest of what was given.
+    /// The remaining settings.
     pub startup: StartupInfo,
-    /// Everything that cannot be used.
+    /// All errors found.
     pub errors: Vec<FlagError>,
 }
 
-/// A name that means something.
+/// A recognized flag name, supported or not.
 #[derive(Debug, Clone, Copy)]
 enum KnownFlag {
     Supported(&'static FlagSpec),
@@ -235,7 +244,7 @@ impl KnownFlag {
         }
     }
 
-    /// Whether it may stand without a value.
+    /// Returns whether the flag may be given without a value.
     fn is_switch(self) -> bool {
         match self {
             KnownFlag::Supported(flag) => flag.kind == ValueKind::Boolean,
@@ -244,18 +253,21 @@ impl KnownFlag {
     }
 }
 
-/// Variables of the units: they count where nothing else says the same.
+/// Prefix of the environment variables set by the systemd units. They apply only if no other source
+/// sets the flag.
 const FALLBACK_ENV_PREFIX: &str = "TEPUI_ELSE_";
 
-/// The value that counts of all that were given for one name.
+/// The highest-precedence setting of each flag: its definition, origin and value.
 type ResolvedFlags = BTreeMap<&'static str, (KnownFlag, String, String)>;
 
 impl<F> FlagTable<F> {
-    /// Reads the flags, and goes on with what is right. `arguments` without the program's name;
-    /// `environment` as pairs; `folder` holds a file per flag and may be missing.
+    /// Parses the flags from all sources, collecting errors instead of stopping at the first.
+    ///
+    /// `arguments` excludes the program name. `environment` holds name-value pairs. `dir` contains
+    /// one file per flag and need not exist.
     ///
     /// # Errors
-    /// [`Error::Print`] alone.
+    /// Only [`FlagError::Print`].
     pub fn parse<A: Into<String>>(
         &self,
         arguments: impl IntoIterator<Item = A>,
@@ -351,7 +363,8 @@ impl<F> FlagTable<F> {
             .or(unsupported.map(KnownFlag::Unsupported))
     }
 
-    /// Names of `--leave_out`; one that is no flag of Mesos is a mistake.
+    /// Resolves the names in `--leave_out`. A name that is not an unsupported upstream flag is an
+    /// error.
     fn parse_leave_out(&self, names: &[String], errors: &mut Vec<FlagError>) -> Vec<&'static str> {
         let mut leave_out = Vec::new();
         for name in names {
@@ -369,7 +382,7 @@ impl<F> FlagTable<F> {
         leave_out
     }
 
-    /// What a name and a value stand for.
+    /// Resolves a setting to its flag and value. Returns `None` for an unknown name.
     fn resolve(&self, setting: RawSetting) -> Result<Option<(KnownFlag, String)>, FlagError> {
         let RawSetting {
             origin,
@@ -402,7 +415,8 @@ impl<F> FlagTable<F> {
         }
     }
 
-    /// Later ones win. Without `all` those that mean nothing are somebody else's.
+    /// Merges settings into `resolved`; later ones win. Unless `reject_unknown` is set, unknown
+    /// names are assumed to belong to another program and are skipped.
     fn merge(
         &self,
         raw: Vec<RawSetting>,
@@ -455,7 +469,8 @@ impl<F> FlagTable<F> {
             let takes_next = value.is_none()
                 && match self.find(name) {
                     Some(KnownFlag::Supported(flag)) => flag.kind != ValueKind::Boolean,
-                    // Of its kind nothing is known: a word behind it can only be its value.
+                    // The flag's type is unknown, but a following non-flag argument can only be its
+                    // value.
                     Some(KnownFlag::Unsupported(_)) => true,
                     None => false,
                 };
@@ -532,11 +547,14 @@ impl<F> FlagTable<F> {
         FlagError::Print(self.clap_command().render_version().into())
     }
 
-    /// What becomes of each flag of the original, as rows of Markdown. `theirs` has them a line each:
-    /// process, name and older name, separated by tabs.
+    /// Renders a Markdown table that shows how each upstream flag is handled.
+    ///
+    /// `upstream_flags` has one flag per line: process, name and deprecated name, separated by
+    /// tabs.
     ///
     /// # Errors
-    /// A flag of which nothing is said, or one that the original does not have.
+    /// An upstream flag is missing from this table, or this table lists an unsupported flag that
+    /// does not exist upstream.
     pub fn compatibility_table(
         &self,
         upstream_flags: &str,
@@ -551,7 +569,7 @@ impl<F> FlagTable<F> {
             }
             let name = columns.next().unwrap_or_default();
             let alias = columns.next().unwrap_or_default();
-            // The command line alone has these two.
+            // These two exist only on the command line.
             if matches!(name, "help" | "version") {
                 continue;
             }
@@ -580,7 +598,7 @@ impl<F> FlagTable<F> {
                 },
             };
             let description = description.replace('|', "\\|");
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(table, "| `{name}` | {support} | {description} |");
         }
         match self.unsupported.iter().find(|it| !seen.contains(&it.name)) {
@@ -594,12 +612,12 @@ impl<F> FlagTable<F> {
 }
 
 impl FlagSpec {
-    /// The text that was meant: what a file holds that is named in its place.
+    /// Returns the flag's value, reading it from a file if `raw` refers to one.
     fn resolve_value(&self, raw: &str) -> Result<String, String> {
         let path = match (raw.strip_prefix("file://"), self.kind) {
             (Some(path), ValueKind::Path) => return Ok(path.to_owned()),
             (Some(path), _) => path,
-            // As Mesos takes JSON.
+            // As in Mesos, an absolute path given for a JSON flag is read as a file.
             (None, ValueKind::Json) if raw.starts_with('/') => raw,
             (None, _) => return Ok(raw.to_owned()),
         };

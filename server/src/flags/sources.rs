@@ -1,5 +1,7 @@
-//! Settings as they were given, each with the place where it was: the command line, the
-//! environment, folders with a file per flag, and the files of a Mesos installation.
+//! Flag sources: environment variables, directories with one file per flag, and the configuration
+//! files of a Mesos installation.
+//!
+//! Each setting records its origin, for error messages.
 
 use super::{FlagError, UpstreamProgram};
 use std::{
@@ -7,39 +9,41 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// One setting.
+/// One unparsed setting from any source.
 #[derive(Debug, Clone)]
 pub(super) struct RawSetting {
-    /// What a message calls it: `--port`, `MESOS_PORT`, `/etc/mesos-master/port`.
+    /// The setting's name in messages: `--port`, `MESOS_PORT`, `/etc/mesos-master/port`.
     pub(super) origin: String,
-    /// Lower case; may begin with `no-`.
+    /// The flag name in lower case; may start with `no-`.
     pub(super) name: String,
-    /// Nothing for a bare switch.
+    /// `None` for a boolean flag without a value.
     pub(super) value: Option<String>,
 }
 
-/// Which files of a Mesos installation are a binary's.
+/// The configuration files of a Mesos installation that apply to a binary.
 #[derive(Debug, Clone, Copy)]
 pub struct MesosInstallation {
-    /// Names of its folder below `/etc`, and of its file below `/etc/default`; later ones win.
+    /// Names of the binary's directory in `/etc` and its file in `/etc/default`; later names take
+    /// precedence.
     pub names: &'static [&'static str],
-    /// Variables of the packages' start script, and the flags that they stand for.
+    /// Variables of the packages' init script, and the flags that they set.
     pub variables: &'static [(&'static str, &'static str)],
-    /// The flag that `/etc/mesos/zk` is for.
+    /// The flag that `/etc/mesos/zk` sets.
     pub zookeeper_flag: &'static str,
-    /// Folders with a file per part of a flag's value.
+    /// Flags that may be given as a subdirectory with one file per list item.
     pub list_flags: &'static [&'static str],
 }
 
-/// Variables of Mesos' network library, and the settings that they stand for where no flag says
-/// the same.
+/// libprocess environment variables, and the flags that they set unless another variable or an
+/// argument does.
 const LIBPROCESS_VARIABLES: [(&str, &str); 3] = [
     ("ip", "ip"),
     ("advertise_ip", "advertise_ip"),
     ("advertise_port", "advertise_port"),
 ];
 
-/// The same for what it has of TLS, behind `LIBPROCESS_SSL_` or `SSL_`.
+/// libprocess TLS variables, without the prefix `LIBPROCESS_SSL_` or `SSL_`, and the flags that
+/// they set.
 const SSL_VARIABLES: [(&str, &str); 7] = [
     ("enabled", "tls"),
     ("ca_file", "tls_ca_file"),
@@ -50,8 +54,8 @@ const SSL_VARIABLES: [(&str, &str); 7] = [
     ("support_downgrade", "tls_support_downgrade"),
 ];
 
-/// The setting that a variable of that library stands for. Those of TLS mean nothing when `has_tls`
-/// does not say that it is spoken of: other programs have an `SSL_CERT_FILE` as well.
+/// Returns the flag that a libprocess variable sets. TLS variables are ignored unless
+/// `tls_enabled`, because other programs also use `SSL_CERT_FILE`.
 fn libprocess_flag_name(name: &str, tls_enabled: bool) -> Option<String> {
     let lookup = |table: &[(&str, &str)], name: &str| {
         let entry = table.iter().find(|(it, _)| *it == name);
@@ -60,14 +64,14 @@ fn libprocess_flag_name(name: &str, tls_enabled: bool) -> Option<String> {
     let unprefixed = name.strip_prefix("libprocess_");
     match unprefixed.unwrap_or(name).strip_prefix("ssl_") {
         Some(_) if !tls_enabled => None,
-        // Others are known by their whole name, if at all.
+        // Other TLS variables keep their full name, under which they may be listed as unsupported.
         Some(rest) => lookup(&SSL_VARIABLES, rest).or(Some(format!("libprocess_ssl_{rest}"))),
         None => lookup(&LIBPROCESS_VARIABLES, unprefixed?),
     }
 }
 
-/// Variables `TEPUI_NAME`, those of the original (`MESOS_NAME`) and those of Mesos' network library, the
-/// first of them last.
+/// Returns the settings in the environment, in increasing order of precedence: libprocess variables
+/// and aliases, upstream variables (`MESOS_NAME`), then `TEPUI_NAME`.
 pub(super) fn from_environment(
     variables: impl IntoIterator<Item = (String, String)>,
     upstream: &UpstreamProgram,
@@ -96,7 +100,7 @@ pub(super) fn from_environment(
                 None => continue,
             },
         };
-        // Images of Mesos say their version there.
+        // Mesos container images set `MESOS_VERSION`, which is not a flag.
         if matches!(name.as_str(), "help" | "version") {
             continue;
         }
@@ -114,8 +118,8 @@ pub(super) fn from_environment(
     ranked.into_iter().map(|(_, setting)| setting).collect()
 }
 
-/// A folder with a file per flag; `?name` and `?no-name` are switches. One that is not there says
-/// nothing.
+/// Reads a directory with one file per flag. Files named `?name` and `?no-name` set boolean flags.
+/// A missing directory yields no settings.
 pub(super) fn from_directory(dir: &Path, errors: &mut Vec<FlagError>) -> Vec<RawSetting> {
     let mut settings = Vec::new();
     for (name, path) in list_files(dir) {
@@ -136,7 +140,7 @@ pub(super) fn from_directory(dir: &Path, errors: &mut Vec<FlagError>) -> Vec<Raw
     settings
 }
 
-/// Files of a folder in order of their names, without hidden ones.
+/// Lists the non-hidden files of a directory, sorted by name.
 fn list_files(dir: &Path) -> Vec<(String, std::path::PathBuf)> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let files = entries.filter(|it| it.path().is_file());
@@ -160,7 +164,7 @@ fn read_value(path: &Path, errors: &mut Vec<FlagError>) -> Option<String> {
     }
 }
 
-/// What the start script of Mesos' packages makes flags of, below `etc`.
+/// Reads the settings under `etc` that the init script of the Mesos packages turns into flags.
 pub(super) fn from_installation(
     etc: &Path,
     installation: &MesosInstallation,
@@ -225,14 +229,14 @@ pub(super) fn from_installation(
     settings
 }
 
-/// The variables that a shell has after these files, as the packages' script reads them: they are
-/// programs (``ZK=`cat /etc/mesos/zk` ``).
+/// Sources the files in a shell, as the packages' init script does, and returns the resulting
+/// variables. The files are scripts and may run commands (``ZK=`cat /etc/mesos/zk` ``).
 fn source_shell_files(files: &[std::path::PathBuf]) -> Result<Vec<(String, String)>, String> {
     let files: Vec<_> = files.iter().filter(|it| it.is_file()).collect();
     if files.is_empty() {
         return Ok(Vec::new());
     }
-    // Written for bash, and most read by any shell.
+    // The files are written for bash, but most work in any shell.
     let shells = ["/bin/bash", "/bin/sh"];
     let shell = shells.iter().find(|it| Path::new(it).exists());
     let output = Command::new(

@@ -1,4 +1,4 @@
-//! Flags from every place where they may be given.
+//! Tests for flag parsing from all sources.
 
 use super::*;
 use std::time::Duration;
@@ -27,7 +27,7 @@ crate::flags! {
     }
 }
 
-/// Whatever there is.
+/// A JSON flag value that accepts any string.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Json(String);
 
@@ -162,7 +162,7 @@ fn errors_name_the_expected_input() {
     }
 }
 
-/// A setting of Mesos means the same wherever it is given.
+/// A Mesos setting is handled the same way in every source.
 #[test]
 fn unsupported_mesos_flags_are_ignored_or_rejected() {
     for name in ["ACLS", "acls", "Acls"] {
@@ -192,7 +192,7 @@ fn unsupported_mesos_flags_are_ignored_or_rejected() {
     }
     let tls = ("LIBPROCESS_SSL_ENABLED", "1");
     assert!(parse_flags(&[], &[tls, ("LIBPROCESS_SSL_CA_DIR", "/etc/ssl")]).is_err());
-    // The value that counts is the one that is judged.
+    // Only the highest-precedence value is validated.
     let (_, effective) =
         parse_all(&["--isolation=cgroups/cpu"], &[("MESOS_ISOLATION", "x")]).unwrap();
     assert_eq!(effective.ignored, ["--isolation: no other isolators"]);
@@ -218,7 +218,7 @@ fn libprocess_ssl_variables_configure_tls() {
         ("LIBPROCESS_SSL_REQUIRE_CERT", "true"),
         ("SSL_SUPPORT_DOWNGRADE", "1"),
     ];
-    // They are other programs' as long as nobody speaks of TLS.
+    // Unless TLS is enabled, these variables are assumed to belong to other programs.
     assert_eq!(common(&files).tls_cert_file, None);
     let with_tls = common(&[&files[..], &[("SSL_ENABLED", "true")]].concat());
     assert_eq!(with_tls.tls, Some(true));
@@ -257,7 +257,7 @@ fn values_are_read_from_files() {
     assert!(!flags.root_submissions);
 }
 
-/// The files of an installation, as its packages leave them.
+/// Uses the file layout that the Mesos packages install.
 #[test]
 fn reads_mesos_installation_files() {
     let etc = tempfile::tempdir().unwrap();
@@ -293,14 +293,14 @@ fn reads_mesos_installation_files() {
     let flags = parse_flags(&[&config, "--port=1"], &[("MESOS_CLUSTER", "new")]).unwrap();
     assert_eq!((flags.port, flags.cluster.as_deref()), (1, Some("new")));
 
-    // Without the file that reads it, too.
+    // `mesos/zk` applies even without the defaults file that reads it.
     write("default/mesos-master", "");
     let flags = parse_flags(&[&config], &[]).unwrap();
     assert_eq!(flags.zk.as_deref(), Some("zk://a:1/mesos"));
     write("mesos/zk", "\n");
     assert_eq!(parse_flags(&[&config], &[]).unwrap().zk, None);
 
-    // Each problem with the file that it is in.
+    // Each error names the file that caused it.
     write("mesos-master/acls", "{}");
     write("mesos-master/prot", "1");
     write("default/mesos", "SSL_ENABLED=1\nSSL_CA_DIR=/etc/ssl\n");
@@ -337,7 +337,7 @@ fn effective_values_are_displayed_with_secrets_redacted() {
     );
 }
 
-/// Marathon has other ways to turn a switch on and off, and variables of other names.
+/// Marathon has its own syntax for boolean flags and its own environment variable names.
 #[test]
 fn marathon_flag_conventions_are_supported() {
     let table = FlagTable {

@@ -1,32 +1,31 @@
-//! Flags of Mesos that do not exist here: which may be left out, and which stop the start.
+//! Unsupported upstream flags, which are either ignored or rejected at startup.
 
-/// What a setting means that nobody here reads.
+/// How an unsupported flag is handled when it is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnsupportedPolicy {
-    /// Nothing that keeps tasks, data or people apart changes: it is taken, with a notice.
+    /// Ignored with a notice, because it does not affect the isolation of tasks, data or users.
     Ignore,
-    /// The same as long as each part of the value (between commas) is one of these; any other is
-    /// refused.
+    /// Ignored if every comma-separated part of the value is in this list; otherwise rejected.
     AllowOnly(&'static [&'static str]),
-    /// Who may do what, or what runs where, would change: the start is refused.
+    /// Startup fails, because ignoring the flag would change authorization or task placement.
     Reject,
 }
 
-/// A flag of Mesos that does not exist here.
+/// An upstream flag that Tepui does not support.
 #[derive(Debug, Clone, Copy)]
 pub struct UnsupportedFlag {
-    /// As on the command line, without dashes.
+    /// The flag's name, without leading dashes.
     pub name: &'static str,
-    /// Name in older versions of Mesos.
+    /// Deprecated name from older Mesos versions.
     pub alias: Option<&'static str>,
-    /// What is done about it.
+    /// How the flag is handled.
     pub policy: UnsupportedPolicy,
-    /// Why it can be left out, or what to do instead.
+    /// Why the flag can be ignored, or what to do instead.
     pub reason: &'static str,
 }
 
 impl UnsupportedFlag {
-    /// One that is taken with a notice.
+    /// Declares a flag that is ignored with a notice.
     pub const fn ignored(name: &'static str, reason: &'static str) -> UnsupportedFlag {
         UnsupportedFlag {
             name,
@@ -36,7 +35,8 @@ impl UnsupportedFlag {
         }
     }
 
-    /// One that stops the start unless it says what holds here in any case.
+    /// Declares a flag that is rejected unless it is set to `values`, which match Tepui's fixed
+    /// behavior.
     pub const fn allow_only(
         name: &'static str,
         values: &'static [&'static str],
@@ -48,7 +48,7 @@ impl UnsupportedFlag {
         }
     }
 
-    /// One that stops the start.
+    /// Declares a flag that is rejected at startup.
     pub const fn rejected(name: &'static str, reason: &'static str) -> UnsupportedFlag {
         UnsupportedFlag {
             policy: UnsupportedPolicy::Reject,
@@ -56,20 +56,20 @@ impl UnsupportedFlag {
         }
     }
 
-    /// The row with an older name.
+    /// Adds a deprecated name.
     #[must_use]
     pub const fn alias(mut self, alias: &'static str) -> UnsupportedFlag {
         self.alias = Some(alias);
         self
     }
 
-    /// What stands in the way of this value; nothing when it may be left out.
+    /// Returns why `value` is rejected, or `None` if it can be ignored.
     pub(super) fn rejection_reason(&self, value: &str) -> Option<String> {
         let parts = value.split(',').map(str::trim).filter(|it| !it.is_empty());
         let reason = self.reason;
         match self.policy {
             UnsupportedPolicy::Ignore => None,
-            // An empty value asks for nothing.
+            // An empty value enables nothing, so it is accepted.
             UnsupportedPolicy::Reject => parts.count().gt(&0).then(|| reason.to_owned()),
             UnsupportedPolicy::AllowOnly(values) => {
                 let disallowed: Vec<&str> = parts.filter(|it| !values.contains(it)).collect();

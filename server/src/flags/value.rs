@@ -1,4 +1,4 @@
-//! Types of flags, and their texts in Mesos' notation.
+//! Flag value types and their parsers, in Mesos syntax.
 
 use crate::{
     proto::{json, mesos::v1},
@@ -7,34 +7,34 @@ use crate::{
 use prost::{Message, Name};
 use std::{error::Error, net::IpAddr, path::PathBuf, time::Duration};
 
-/// Why a text is no value, and what would be right.
+/// Why a flag value is invalid, and what was expected.
 pub type FlagValueError = Box<dyn Error + Send + Sync>;
 
-/// What may be given for a value.
+/// The kind of value that a flag accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueKind {
-    /// Its text, or `file://` and the path of a file with it.
+    /// A literal string, or `file://` and the path of a file that contains it.
     String,
-    /// `true` or `false`; nothing means true.
+    /// `true` or `false`; a flag without a value means `true`.
     Boolean,
-    /// A file's path: never replaced by the file's content.
+    /// A file path, which is never replaced by the file's content.
     Path,
-    /// JSON, or the absolute path of a file with it.
+    /// JSON, or the absolute path of a file that contains it.
     Json,
 }
 
-/// A type that flags have.
+/// A type that can be parsed from a flag value.
 pub trait FlagValue: Sized {
-    /// What may be given.
+    /// The kind of value accepted.
     const KIND: ValueKind = ValueKind::String;
 
-    /// Reads the text.
+    /// Parses a flag value.
     ///
     /// # Errors
-    /// It is none of these.
+    /// The string is not a valid value of this type.
     fn parse(text: &str) -> Result<Self, FlagValueError>;
 
-    /// A text that was given, as `/flags` and `/state` show it to others: without secrets.
+    /// Formats a raw value for `/flags` and `/state`, with secrets redacted.
     fn display(text: &str) -> String {
         match text.starts_with("zk://") {
             true => ZkUrl::parse(text).map_or("zk://***".to_owned(), |it| it.to_string()),
@@ -42,7 +42,8 @@ pub trait FlagValue: Sized {
         }
     }
 
-    /// What the search for more mistakes goes on with when this was one; the flag's default without.
+    /// Returns the value to use after a parse error, so that validation can continue. `None` means
+    /// the flag's default.
     fn error_fallback() -> Option<Self> {
         None
     }
@@ -64,7 +65,7 @@ impl<T: FlagValue> FlagValue for Option<T> {
     }
 }
 
-/// Parts of a text between commas.
+/// Splits a comma-separated list, trimming items and skipping empty ones.
 pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
@@ -81,7 +82,7 @@ impl FlagValue for String {
     }
 }
 
-/// JSON with secrets in it, or the path of a file with that.
+/// JSON that contains secrets, or the path of a file with such JSON.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretJson(pub String);
 
@@ -138,7 +139,7 @@ impl FlagValue for f64 {
     }
 }
 
-/// A port.
+/// A port number.
 impl FlagValue for u16 {
     fn parse(text: &str) -> Result<Self, FlagValueError> {
         let port = u64::parse(text)?;
@@ -146,7 +147,7 @@ impl FlagValue for u16 {
             .map_err(|_| format!("{port} is not a valid port: expected 0 to 65535").into())
     }
 
-    /// Any: the default may be taken, and was not asked for.
+    /// Falls back to any free port: the default port was not requested, and may be in use.
     fn error_fallback() -> Option<Self> {
         Some(0)
     }
@@ -207,7 +208,7 @@ fn parse_json_message<M: Message + Name + Default>(
     })
 }
 
-/// Units of a duration, largest first; the names are those that Mesos prints.
+/// Duration units in nanoseconds, largest first, with the names that Mesos uses.
 const DURATION_UNITS: [(&str, u64); 8] = [
     ("weeks", 604_800_000_000_000),
     ("days", 86_400_000_000_000),
@@ -219,7 +220,7 @@ const DURATION_UNITS: [(&str, u64); 8] = [
     ("ns", 1),
 ];
 
-/// Units of a size, powers of 1024.
+/// Size units, in powers of 1024.
 const SIZE_UNITS: [(&str, u64); 5] = [
     ("TB", 1 << 40),
     ("GB", 1 << 30),
@@ -228,10 +229,10 @@ const SIZE_UNITS: [(&str, u64); 5] = [
     ("B", 1),
 ];
 
-/// Reads a duration such as `15secs`, `1.5mins`, `10ms`.
+/// Parses a duration such as `15secs`, `1.5mins` or `10ms`.
 ///
 /// # Errors
-/// A sentence that says what a duration looks like.
+/// Returns a message that describes the expected format.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let invalid = || {
         format!(
@@ -250,7 +251,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(number * *nanoseconds as f64 / 1e9).map_err(|_| invalid())
 }
 
-/// Prints a duration with the largest unit that divides it evenly: `60 s` is `1mins`.
+/// Formats a duration in the largest unit that divides it evenly: 60 s is `1mins`.
 pub fn format_duration(duration: Duration) -> String {
     let nanoseconds = duration.as_nanos();
     let (name, unit) = DURATION_UNITS

@@ -1,17 +1,20 @@
-//! An agent's link on a connection that carries nothing else.
+//! Agent link over a dedicated, upgraded HTTP/1.1 connection.
 //!
-//! A master has a connection with each agent, and HTTP/2 keeps some 35 KB for each, to tell apart streams of which there
-//! is one. So an agent makes the call `Attach` by HTTP/1.1 and asks for an upgrade (RFC 9110, section 7.8) to
-//! `tepui-link`. Behind the answer 101 both ends write the [messages](crate::frames) that the call's two bodies would
-//! have, and between two messages neither holds a buffer. TCP controls the flow.
+//! A master has one connection per agent, and HTTP/2 uses about 35 KB on each to multiplex what is
+//! only a single stream. The agent therefore sends the `Attach` call over HTTP/1.1 and requests an
+//! upgrade (RFC 9110, section 7.8) to `tepui-link`. After the 101 response, both ends write the
+//! [messages](crate::grpc_framing) that the call's request and response bodies would contain.
+//! Neither end holds a buffer between messages, and TCP provides flow control.
 //!
-//! - Who refuses the call answers as gRPC does, with a status in the head, and names the protocol there. Any other answer
-//!   is of somebody who does not know of this, an older master or a proxy: the agent calls by HTTP/2 then.
-//! - Who has had nothing to say for [`BEAT`] sends an empty message. Who hears nothing for twice as long hangs up.
-//! - The link ends with the connection; there are no trailers. A master that ends does not wait for links: what it has
-//!   not said, the next leader says.
+//! - A master rejects the call as gRPC does, with a status in the headers, and also names the
+//!   protocol in `Upgrade`. Any other response comes from an older master or a proxy that does not
+//!   support the upgrade; the agent then falls back to HTTP/2.
+//! - An end that has sent nothing for [`HEARTBEAT_INTERVAL`] sends an empty message. An end that
+//!   receives nothing for twice that long closes the connection.
+//! - The link ends with the connection; there are no trailers. A master that shuts down does not
+//!   wait for links, because the next leader sends any outstanding messages.
 //!
-//! To whoever answers the call it is like any other: it passes the same accounts and bounds.
+//! To the handler this is an ordinary gRPC call, subject to the same authentication and limits.
 
 use crate::{grpc_framing, protocol_detect::AsyncStream};
 use axum::{body::Body, response::Response};
@@ -44,44 +47,45 @@ use tokio::{
 };
 use tokio_rustls::rustls;
 
-/// The call that is a link.
+/// Path of the gRPC call that opens an agent link.
 pub const ATTACH_PATH: &str = "/tepui.agent.v1.AgentLink/Attach";
-/// What is asked for in `Upgrade`.
+/// The protocol name in the `Upgrade` header.
 const UPGRADE_PROTOCOL: &str = "tepui-link";
-/// After so long without a word an end says that it is there.
+/// Idle time after which an end sends a heartbeat.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(20);
-/// How it says so.
+/// A heartbeat is an empty gRPC message.
 const HEARTBEAT: [u8; crate::grpc_limits::PREFIX_LEN] = [0; _];
-/// For the last words of one end to reach the other.
+/// How long to keep the connection open so that the final messages reach the peer.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes that are read at a time.
+/// Maximum number of bytes per socket read.
 const READ_BUFFER_SIZE: usize = 32 << 10;
-/// Bytes of messages that leave together, about.
+/// Approximate size of a batch of outgoing messages.
 pub const BATCH_BYTES: usize = 32 << 10;
 
-/// Why there is no link of this kind.
+/// Why an upgraded link could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkOpenError {
-    /// There would be none of another kind either.
+    /// The master is unreachable, so HTTP/2 would fail too.
     #[error(transparent)]
     Unreachable(io::Error),
-    /// With the head of the answer, which has a status of gRPC.
+    /// The master rejected the call. Holds the response headers, which include the gRPC status.
     #[error("the master rejected the agent link")]
     Rejected(Box<HeaderMap>),
-    /// Whoever is there has to be called by HTTP/2.
+    /// The peer does not support the upgrade; the caller should fall back to HTTP/2.
     #[error("connection upgrade failed: {0}")]
     UpgradeUnsupported(String),
 }
 
-/// The agent's end of a link on which nothing was said yet.
+/// The agent's end of a newly opened link.
 #[derive(Debug)]
 pub struct UpgradedLink(LinkSocket);
 
 impl UpgradedLink {
-    /// Calls the master at `host:port`; `headers` are the call's metadata. May take for ever.
+    /// Opens a link to the master at `host:port`, with `headers` as the call's metadata. Has no
+    /// timeout.
     ///
     /// # Errors
-    /// See [`Declined`].
+    /// See [`LinkOpenError`].
     pub async fn open(
         master: &str,
         tls: Option<&tepui_tls::Client>,
@@ -124,7 +128,7 @@ impl UpgradedLink {
             }
         };
         let drive_connection = async {
-            // Whatever ends it is told to the request.
+            // Connection errors are reported through the request.
             let _ = connection.with_upgrades().await;
             future::pending().await
         };
@@ -134,8 +138,10 @@ impl UpgradedLink {
         }
     }
 
-    /// Sends what the agent says, and gives what the master says in messages of at most so many bytes, or why the link
-    /// broke. When that is dropped, what the agent has said by then still has a moment to leave.
+    /// Sends the `outgoing` messages and returns the stream of the master's messages, each at most
+    /// `max_len` bytes. If the link fails, the stream yields the reason.
+    ///
+    /// After the returned stream is dropped, messages already queued have a short time to be sent.
     pub fn exchange_messages(
         self,
         outgoing: impl Stream<Item = AgentMessage> + Send + 'static,
@@ -149,7 +155,7 @@ impl UpgradedLink {
         let (reader_guard, reader_dropped) = oneshot::channel::<()>();
         tokio::spawn(async move {
             let write_loop = async {
-                // Who listens hears of a connection that broke.
+                // The reader reports connection errors.
                 let _ = socket.write_chunks(encode_batches(outgoing)).await;
                 future::pending().await
             };
@@ -188,13 +194,13 @@ fn has_upgrade_header(headers: &HeaderMap) -> bool {
         .is_some_and(|it| it == UPGRADE_PROTOCOL)
 }
 
-/// Whether the handshake of TLS failed because the other end takes no HTTP/1.1.
+/// Returns whether the TLS handshake failed because the peer does not accept HTTP/1.1 (ALPN).
 fn is_alpn_mismatch(error: &io::Error) -> bool {
     let alert = rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol);
     error.get_ref().and_then(|it| it.downcast_ref()) == Some(&alert)
 }
 
-/// What is said, with as much in one piece as waits.
+/// Encodes messages, combining those that are ready into batches of about [`BATCH_BYTES`].
 fn encode_batches(outgoing: impl Stream<Item = AgentMessage>) -> impl Stream<Item = Bytes> {
     let mut outgoing = Box::pin(outgoing.fuse());
     stream::poll_fn(move |context| {
@@ -210,12 +216,12 @@ fn encode_batches(outgoing: impl Stream<Item = AgentMessage>) -> impl Stream<Ite
     })
 }
 
-/// Whether a call of gRPC is over with the head of its answer.
+/// Returns whether the response headers already end the gRPC call (a trailers-only response).
 fn is_rejection(headers: &HeaderMap) -> bool {
     headers.contains_key("grpc-status")
 }
 
-/// A master's end, while the call is looked at.
+/// The master's end of a link, while the handler processes the call.
 #[derive(Debug)]
 pub(crate) struct UpgradeRequest {
     upgrade: OnUpgrade,
@@ -223,7 +229,8 @@ pub(crate) struct UpgradeRequest {
 }
 
 impl UpgradeRequest {
-    /// If a call asks for the upgrade: with what is to be its body, in which something comes once it was granted.
+    /// If `request` asks for the link upgrade, returns the pending upgrade and a replacement
+    /// request body, which yields data once the upgrade is accepted.
     pub(crate) fn from_request(request: &mut Request<Incoming>) -> Option<(UpgradeRequest, Body)> {
         let is_link_upgrade =
             has_upgrade_header(request.headers()) && request.uri().path() == ATTACH_PATH;
@@ -243,7 +250,8 @@ impl UpgradeRequest {
         ))
     }
 
-    /// What the client is told of the call's answer, and the link, unless that is a refusal.
+    /// Converts the handler's response into the HTTP response for the client. Unless the call was
+    /// rejected, that is a 101 and the accepted upgrade is returned with it.
     pub(crate) fn respond(self, mut response: Response) -> (Response, Option<AcceptedUpgrade>) {
         if !response.status().is_success() || is_rejection(response.headers()) {
             set_upgrade_headers(response.headers_mut());
@@ -263,34 +271,34 @@ impl UpgradeRequest {
     }
 }
 
-/// A master's end, when the agent was told to go on.
+/// The master's end of a link whose upgrade was accepted.
 #[derive(Debug)]
 pub(crate) struct AcceptedUpgrade {
     request: UpgradeRequest,
-    /// Of the call's answer.
+    /// The handler's response body.
     body: Body,
 }
 
 impl AcceptedUpgrade {
-    /// Carries the link to its end, once HTTP has done with the connection.
+    /// Runs the link until it ends, after the HTTP server has released the connection.
     ///
     /// # Errors
-    /// The connection broke.
+    /// The connection failed.
     pub(crate) async fn run(self) -> io::Result<()> {
         let upgraded = self.request.upgrade.await.map_err(io::Error::other)?;
         let socket = LinkSocket::new(TokioIo::new(upgraded), HEARTBEAT_INTERVAL);
-        // Nobody may listen any more, and still have a last word.
+        // The handler may have stopped reading and still have a final message to send.
         let _ = self.request.socket_sender.send(socket.clone());
         let chunks = self.body.into_data_stream();
         let chunks = chunks.scan((), |(), it| future::ready(it.ok()));
         socket.write_chunks(chunks).await?;
-        // Apart: a link has this future for all its life.
+        // Boxed, because the link holds the enclosing future for its whole lifetime.
         Box::pin(socket.linger()).await;
         Ok(())
     }
 }
 
-/// A connection for one who reads and one who writes.
+/// A connection shared by one reader and one writer.
 #[derive(Clone)]
 struct LinkSocket {
     io: Arc<Mutex<dyn AsyncStream>>,
@@ -312,7 +320,7 @@ impl LinkSocket {
         }
     }
 
-    /// Waits for something to be done with it, which is locked for each try alone.
+    /// Polls `operation` until it is ready, locking the connection only during each poll.
     fn poll_io<T>(
         &self,
         mut operation: impl FnMut(Pin<&mut (dyn AsyncStream + 'static)>, &mut Context<'_>) -> Poll<T>,
@@ -323,7 +331,8 @@ impl LinkSocket {
         })
     }
 
-    /// What comes, until the end. Time in which nobody asks for more is no silence of the other's.
+    /// Returns the incoming data until EOF. The idle timeout runs only while the consumer is
+    /// waiting for data.
     fn read_chunks(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
         stream::try_unfold(self, async |socket| {
             let read = socket.poll_io(|io, context| {
@@ -344,8 +353,8 @@ impl LinkSocket {
         })
     }
 
-    /// Forgets what comes until the other end has finished, for a while. To close a connection on which something was not
-    /// read resets it, and last words are lost.
+    /// Discards input until the peer closes or [`LINGER_TIMEOUT`] expires. Closing a connection
+    /// with unread data resets it, which would lose the final messages.
     async fn linger(self) {
         let _ = timeout(
             LINGER_TIMEOUT,
@@ -354,7 +363,8 @@ impl LinkSocket {
         .await;
     }
 
-    /// Writes pieces until their end, which is told. Those of one message have to be there together.
+    /// Writes all chunks, with heartbeats while idle, then shuts down the write side. All chunks of
+    /// one message must be ready together, so that no heartbeat is written between them.
     async fn write_chunks(&self, chunks: impl Stream<Item = Bytes>) -> io::Result<()> {
         let mut chunks = pin!(chunks);
         loop {
@@ -369,7 +379,7 @@ impl LinkSocket {
                     written => bytes::Buf::advance(&mut chunk, written),
                 }
             }
-            // TLS keeps what the socket did not take.
+            // TLS buffers data that the socket did not accept.
             self.poll_io(AsyncWrite::poll_flush).await?;
         }
     }

@@ -1,4 +1,4 @@
-//! Both ends of a link, over a real port where HTTP has a part.
+//! Tests for both ends of an agent link, over a real socket where HTTP is involved.
 
 use super::*;
 use crate::listener::{Listener, ShutdownSignal};
@@ -12,10 +12,11 @@ use tokio::{
     sync::mpsc,
 };
 
-/// Longest message that the master of these tests takes.
+/// Maximum message size that the test master accepts.
 const MAX_MESSAGE_LEN: usize = 4 << 20;
 
-/// Sends back what executors say, to who has the right word; says why when it cannot read on.
+/// Echoes executor messages to clients that send the `word` header. On a framing error, sends the
+/// reason and ends the stream.
 async fn echo(request: Request<Body>) -> Response {
     if !request.headers().contains_key("word") {
         let headers = [("grpc-status", "16"), ("grpc-message", "who?")];
@@ -93,7 +94,8 @@ async fn messages_of_any_size_round_trip_in_order() {
         .map(|(index, it)| vec![index; it].into())
         .collect();
     let outgoing = payloads.clone();
-    // More than sockets hold, so that each end has to wait for the other. Its end ends the link.
+    // Send more than the socket buffers hold, so that both ends see backpressure. Dropping the
+    // sender ends the link.
     tokio::spawn(async move {
         for data in outgoing {
             sender.send(from_executor(data)).await.unwrap();
@@ -137,12 +139,12 @@ async fn unsupported_upgrade_is_distinguished_from_unreachable() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let master = listener.local_addr().unwrap().to_string();
     let responses: [&[u8]; 5] = [
-        // An older master, which begins a link of an agent that says nothing.
+        // An older master, which treats the call as a link with an empty request stream.
         b"HTTP/1.1 200 OK\r\nContent-Type: application/grpc\r\nTransfer-Encoding: chunked\r\n\r\n",
         // Proxies.
         b"HTTP/1.1 200 OK\r\ngrpc-status: 7\r\nContent-Length: 0\r\n\r\n",
         b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n",
-        // The settings with which HTTP/2 begins.
+        // The initial SETTINGS frame of an HTTP/2 server.
         &[0, 0, 0, 4, 0, 0, 0, 0, 0],
         b"",
     ];
@@ -160,7 +162,7 @@ async fn unsupported_upgrade_is_distinguished_from_unreachable() {
             "{opened:?}"
         );
     }
-    // No port has this number.
+    // Nothing can listen on port 0.
     let opened = UpgradedLink::open("127.0.0.1:0", None, HeaderMap::new()).await;
     assert!(
         matches!(opened, Err(LinkOpenError::Unreachable(_))),

@@ -1,7 +1,8 @@
-//! `/metrics`: what `/metrics/snapshot` has, as Prometheus reads it.
+//! Prometheus exposition: serves the metrics of `/metrics/snapshot` at `/metrics`.
 //!
-//! Mesos puts names of frameworks and roles into those of its metrics; here they are labels. Units are seconds and
-//! bytes. `docs/monitoring/metrics.md` has both names of each, as [`names`] does.
+//! Mesos embeds framework and role names in metric names; here they become labels. Units are
+//! seconds and bytes. The mapping is defined in [`names`] and documented in
+//! `docs/monitoring/metrics.md`.
 
 mod names;
 
@@ -14,18 +15,19 @@ use std::{
     fmt::{self, Write as _},
 };
 
-/// As version 0.0.4 of the format is called.
+/// Content type of the Prometheus text format, version 0.0.4.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// Lines of one answer, of some 150 bytes each: a thousand frameworks that do most of what there is to do.
+/// Maximum number of samples per response, at about 150 bytes each. This is enough for a thousand
+/// frameworks that use most features.
 const MAX_SAMPLES: usize = 50_000;
 
-/// All metrics of one name.
+/// All samples that share a metric name.
 struct MetricFamily {
     spec: &'static MetricSpec,
     lines: String,
 }
 
-/// Writes metrics as text.
+/// Renders metrics in the Prometheus text format.
 pub fn render(metrics: &Metrics) -> String {
     let mut families: BTreeMap<String, MetricFamily> = BTreeMap::new();
     let (mut samples, mut dropped, mut unnamed) = (0, 0, 0);
@@ -38,11 +40,11 @@ pub fn render(metrics: &Metrics) -> String {
             continue;
         };
         let is_per_framework = name.starts_with("master/frameworks/");
-        // Of each there are a hundred: those that nothing was counted of say nothing.
+        // Each framework has about a hundred counters; omit those that are still zero.
         if *value == 0.0 && is_per_framework && spec.kind == MetricType::Counter {
             continue;
         }
-        // All others are few.
+        // Only per-framework and per-role metrics are dropped, since there are few others.
         if samples >= MAX_SAMPLES && (is_per_framework || name.contains("/roles/")) {
             dropped += 1;
             continue;
@@ -57,7 +59,7 @@ pub fn render(metrics: &Metrics) -> String {
             });
         let labels = LabelSet(spec.labels, &captures);
         let value = value * spec.factor;
-        // Nothing fails that writes into a text.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(family.lines, "{name}{labels} {value}");
     }
     let mut output = String::new();
@@ -82,10 +84,10 @@ pub fn render(metrics: &Metrics) -> String {
     output
 }
 
-/// A word of a pattern, and what stands there.
+/// The variables of a pattern, each with the value that it matched.
 type Captures<'a> = Vec<(&'static str, &'a str)>;
 
-/// The first row that a metric of Mesos fits.
+/// Returns the first mapping whose pattern matches the Mesos metric `name`, with its captures.
 fn find_mapping(name: &str) -> Option<(&'static Option<MetricSpec>, Captures<'_>)> {
     MAPPINGS.iter().find_map(|(pattern, spec)| {
         let mut captures = Vec::new();
@@ -93,7 +95,7 @@ fn find_mapping(name: &str) -> Option<(&'static Option<MetricSpec>, Captures<'_>
     })
 }
 
-/// Whether a name fits a pattern; `found` is then what stands in it.
+/// Returns whether `name` matches `pattern`, and appends the matched variables to `captures`.
 fn match_pattern<'a>(pattern: &'static str, name: &'a str, captures: &mut Captures<'a>) -> bool {
     let Some((literal, rest)) = pattern.split_once('{') else {
         return pattern == name;
@@ -112,7 +114,8 @@ fn match_pattern<'a>(pattern: &'static str, name: &'a str, captures: &mut Captur
             tail.is_some_and(|tail| match_pattern(rest, tail, captures))
         });
     }
-    // Up to the text that follows: of a role, which may have slashes, up to its last place.
+    // A variable extends to the first occurrence of the next literal. A role may contain slashes,
+    // so it extends to the last one.
     let next = &rest[..rest.find('{').unwrap_or(rest.len())];
     let end = match (rest.is_empty(), variable) {
         (true, _) => Some(name.len()),
@@ -125,14 +128,16 @@ fn match_pattern<'a>(pattern: &'static str, name: &'a str, captures: &mut Captur
     })
 }
 
-/// The name with the words that stand in it; the others are labels.
+/// Substitutes captures into a Prometheus name template. Returns the name and the unused captures,
+/// which become labels.
 fn expand_name<'a>(pattern: &str, mut captures: Captures<'a>) -> (String, Captures<'a>) {
     let mut name = pattern.to_owned();
     captures.retain(|(variable, value)| {
         let placeholder = format!("{{{variable}}}");
         let is_label = !name.contains(&placeholder);
         if !is_label {
-            // Of resources, which anybody may have named.
+            // Resource names are user-defined and may contain characters that are invalid in a
+            // metric name.
             let is_invalid = |it: char| !it.is_ascii_alphanumeric() && it != '_';
             name = name.replace(&placeholder, &value.replace(is_invalid, "_"));
         }
@@ -141,7 +146,7 @@ fn expand_name<'a>(pattern: &str, mut captures: Captures<'a>) -> (String, Captur
     (name, captures)
 }
 
-/// Fixed ones, and those that were found, as they stand behind a name.
+/// Formats constant and captured labels as `{name="value",...}`.
 struct LabelSet<'a>(&'a str, &'a [(&'static str, &'a str)]);
 
 impl fmt::Display for LabelSet<'_> {
@@ -159,7 +164,7 @@ impl fmt::Display for LabelSet<'_> {
                 ""
             };
             write!(f, "{comma}{name}=\"")?;
-            // Mesos escapes what frameworks call themselves, and nothing else: a role may have a '%'.
+            // Mesos percent-encodes only framework names; a role may contain a literal '%'.
             let value = match *name {
                 "framework" => percent_decode_str(value).decode_utf8_lossy(),
                 _ => Cow::Borrowed(*value),
@@ -240,7 +245,7 @@ mod tests {
         assert!(text.contains("\ntepui_master_cpus_capacity{revocable=\"false\"} 1\n"));
     }
 
-    /// What Mesos shows, as it was recorded.
+    /// Checks the mappings against metrics recorded from Mesos.
     #[test]
     fn every_mesos_metric_has_a_mapping() {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
@@ -262,7 +267,8 @@ mod tests {
         }
     }
 
-    /// The page has every row: copy them from what this says.
+    /// The manual must list every mapping. On failure, copy the table rows from the assertion
+    /// message.
     #[test]
     fn every_mapping_is_documented() {
         let rows = MAPPINGS.iter().filter_map(|(pattern, spec)| {

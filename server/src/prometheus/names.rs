@@ -1,32 +1,33 @@
-//! What each metric is called for Prometheus: one row for each pattern of Mesos' names.
+//! Mapping from Mesos metric names to Prometheus names, with one entry per name pattern.
 //!
-//! In a pattern `{role}` stands for any text and becomes a label; `{state:running|lost}` for one of these, and
-//! `{side:slave=agent}` for a word that we call otherwise. The name on the other side may use them, too. The first row
-//! that fits holds.
+//! In a pattern, `{role}` matches any string and becomes a label, `{state:running|lost}` matches
+//! one of the alternatives, and `{side:slave=agent}` matches `slave` and renames it to `agent`. The
+//! Prometheus name may use the same variables. The first matching entry wins.
 
-/// What a number is.
+/// Prometheus metric type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MetricType {
-    /// It goes up and down.
+    /// A value that can go up and down.
     Gauge,
-    /// It only grows, and begins again with the process or the leadership.
+    /// A value that only increases. It resets when the process restarts or the leader changes.
     Counter,
 }
 use MetricType::{Counter, Gauge};
 
-/// How a family of metrics is shown.
+/// Describes how a metric family is exported.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MetricSpec {
     pub(super) name: &'static str,
-    /// Labels that the pattern does not give.
+    /// Constant labels, in addition to those captured by the pattern.
     pub(super) labels: &'static str,
     pub(super) kind: MetricType,
-    /// From Mesos' unit to that of the name.
+    /// Multiplier that converts from the Mesos unit to the Prometheus unit.
     pub(super) factor: f64,
     pub(super) help: &'static str,
 }
 
-/// A pattern, and how what fits is shown: nothing where others say the same, or where it is always zero.
+/// A pattern and how to export the metrics that match it. `None` omits metrics that are redundant
+/// or always zero.
 pub(super) type MetricMapping = (&'static str, Option<MetricSpec>);
 
 const MEGABYTES: f64 = 1_048_576.0;
@@ -65,7 +66,7 @@ const RESOURCE_HELP: &str = "Resource capacity, and the amount allocated to task
 const QUOTA_HELP: &str =
     "Quota of a role including its subroles: consumed, guarantee, limit, and offered or allocated.";
 
-/// Those with most names first: each name is compared with one row after the other.
+/// Searched linearly for every metric, so the patterns that match the most names come first.
 pub(super) const MAPPINGS: &[MetricMapping] = &[
     // Frameworks.
     (
@@ -132,7 +133,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "1 if the framework is subscribed.",
         ),
     ),
-    // Sums of the above.
+    // Redundant: sums of the metrics above.
     (
         "master/frameworks/{framework}/{framework_id}/{all:calls|events|operations}",
         None,
@@ -171,7 +172,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "Dominant resource share of a role, divided by its weight.",
         ),
     ),
-    // Allocations.
+    // Allocator.
     (
         "allocator/mesos/allocation_runs",
         metric(Counter, "tepui_allocator_runs_total", "Allocation runs."),
@@ -203,7 +204,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "Commit latency of the last 1000 entries of the replicated log.",
         ),
     ),
-    // The newest single ones, and how many of a thousand there are.
+    // Omitted: the latest sample and the sample count of each timer.
     (
         "allocator/mesos/{timer:allocation_run|allocation_run_latency}_ms",
         None,
@@ -214,9 +215,9 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
     ),
     ("registrar/state_store_ms", None),
     ("registrar/state_store_ms/count", None),
-    // As of agents, below.
+    // Redundant with the agent resource metrics below.
     ("allocator/mesos/resources/{resource}/{figure}", None),
-    // Resources of a master's agents, and of an agent.
+    // Resources of the cluster (on a master) or of one agent.
     (
         "{side:master|slave=agent}/{resource:cpus|gpus}_{figure:total=capacity|used}",
         labeled(
@@ -298,7 +299,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "Tasks that reached a terminal state, by source and reason.",
         ),
     ),
-    // Agents and frameworks of a master.
+    // Agents and frameworks known to the master.
     (
         "master/slaves_{state}",
         metric(
@@ -343,7 +344,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     ("master/recovery_slave_removals", None),
-    // What a master does.
+    // Master activity.
     (
         "master/offers_made",
         metric(
@@ -482,7 +483,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         "registrar/{zero:queued_operations|log/recovered|log/ensemble_size}",
         None,
     ),
-    // The masters' log.
+    // Replicated log.
     (
         "tepui/log/writes",
         metric(
@@ -547,7 +548,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
             "Diverged states that this master replaced with a snapshot.",
         ),
     ),
-    // What an agent does.
+    // Agent activity.
     (
         "slave/registered",
         metric(
@@ -642,7 +643,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         "{zero:containerizer|resource_provider_manager}/{what}",
         None,
     ),
-    // The machine.
+    // Host.
     (
         "system/cpus_total",
         metric(Gauge, "tepui_machine_cpus", "Number of CPUs on the host."),

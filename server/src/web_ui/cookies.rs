@@ -1,12 +1,13 @@
-//! Cookies that stand for accounts.
+//! Signed session cookies.
 //!
-//! A cookie says whose it is and until when, signed with a key that every service makes for itself, of the
-//! account's own secret and an id that belongs to all of them, such as the cluster's. So each takes what another gave,
-//! nobody keeps a list, and a changed password ends what was given for the old one. Who takes a cookie still has to guess
-//! its password at [`ROUNDS`] a try.
+//! A cookie holds a principal and an expiry time. Each service derives the signing key itself, from
+//! the account's secret and a shared ID such as the cluster ID. Services therefore accept each
+//! other's cookies without a session store, and changing a password invalidates its cookies. An
+//! attacker who steals a cookie and tries to brute-force the password pays [`PBKDF2_ROUNDS`]
+//! iterations per guess.
 //!
-//! What comes with a cookie is sent by a page. Pages of others cannot send headers of their own choice, so a
-//! write needs one, [`PAGE`].
+//! Browsers attach cookies to requests from any page, but a cross-site page cannot set custom
+//! headers. To prevent CSRF, write requests must therefore carry [`UI_HEADER`].
 
 use crate::common_endpoints::run_blocking;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
@@ -21,34 +22,35 @@ use std::{
 use tepui_auth::{Credentials, Principal};
 use tokio::sync::Semaphore;
 
-/// What pages of ours send with every request: `1`.
+/// Header that the web UI sends with every request, with the value `1`.
 const UI_HEADER: HeaderName = HeaderName::from_static("tepui-ui");
-/// How the names of our cookies begin.
+/// Prefix of session cookie names.
 const COOKIE_PREFIX: &str = "tepui-";
-/// How long a cookie is good for, in seconds: 12 hours.
+/// Lifetime of a session cookie: 12 hours.
 const SESSION_LIFETIME_SECS: u64 = 12 * 60 * 60;
-/// Of PBKDF2 with SHA-256: some 50 ms of a processor, once for each account.
+/// PBKDF2-SHA256 iterations: about 50 ms of CPU time, once per account.
 const PBKDF2_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 
-/// Whether a page of ours sent a request.
+/// Returns whether the web UI sent the request.
 pub fn is_ui_request(headers: &HeaderMap) -> bool {
     headers.get(UI_HEADER).is_some_and(|it| it == "1")
 }
 
-/// Whether a request comes from a browser that shows a page of ours, or has done so.
+/// Returns whether the request comes from the web UI, or from a browser that has a session cookie.
 pub(super) fn is_browser(headers: &HeaderMap) -> bool {
     is_ui_request(headers)
         || parse_cookies(headers).any(|(name, _)| name.starts_with(COOKIE_PREFIX))
 }
 
-/// Gives cookies and knows them again. `id` is what they are good for.
+/// Issues and verifies session cookies. The `id` parameter of its methods is the scope in which a
+/// cookie is valid.
 #[derive(Default)]
 pub struct SessionCookies {
-    /// The keys with which they are signed, by account.
+    /// Cached signing keys, by principal.
     keys: Mutex<BTreeMap<String, DerivedKey>>,
 }
 
-/// A key, and what it was made of.
+/// A signing key and the inputs from which it was derived.
 struct DerivedKey {
     id: String,
     secret: String,
@@ -61,12 +63,13 @@ impl fmt::Debug for SessionCookies {
     }
 }
 
-/// One key is made at a time: strangers may ask for that of any account.
+/// Allows one key derivation at a time, because unauthenticated clients can trigger one for any
+/// account.
 static KEY_DERIVATION_PERMIT: Semaphore = Semaphore::const_new(1);
 
 impl SessionCookies {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, DerivedKey>> {
-        // Whole entries only are in the map.
+        // Poisoning is harmless: the map only ever holds complete entries.
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -76,7 +79,8 @@ impl SessionCookies {
         (derived.id == id && derived.secret == secret).then(|| derived.key.clone())
     }
 
-    /// The key of an account; nothing for one that there is not.
+    /// Returns the signing key of an account, deriving it if necessary. Returns `None` for an
+    /// unknown account.
     async fn signing_key(
         &self,
         id: &str,
@@ -87,7 +91,7 @@ impl SessionCookies {
         if let Some(key) = self.cached_key(id, principal, secret) {
             return Some(key);
         }
-        // Never closed.
+        // The semaphore is never closed.
         let _permit = KEY_DERIVATION_PERMIT.acquire().await.ok()?;
         if let Some(key) = self.cached_key(id, principal, secret) {
             return Some(key);
@@ -115,7 +119,8 @@ impl SessionCookies {
         Some(key)
     }
 
-    /// The value of a cookie that is good from `now` on, in seconds since the epoch; nothing without such an account.
+    /// Returns a cookie value that is valid from `now` (seconds since the epoch), or `None` for an
+    /// unknown account.
     pub(super) async fn issue(
         &self,
         id: &str,
@@ -133,7 +138,8 @@ impl SessionCookies {
         Some(format!("{payload}.{signature}"))
     }
 
-    /// Whose cookie these headers have, if there is one that is still good.
+    /// Returns the principal of the request's session cookie, if it is authentic and has not
+    /// expired.
     pub(super) async fn verify(
         &self,
         id: &str,
@@ -150,19 +156,20 @@ impl SessionCookies {
         let principal = String::from_utf8(BASE64.decode(principal).ok()?).ok()?;
         let signature = BASE64.decode(signature).ok()?;
         let key = self.signing_key(id, accounts, &principal).await?;
-        // In constant time.
+        // Compares in constant time.
         hmac::verify(&key, payload.as_bytes(), &signature).ok()?;
         Some(principal.into())
     }
 }
 
-/// Browsers keep cookies by host, whatever the port: those of others there have other names.
+/// Returns the cookie name for `id`. Browsers share cookies across all ports of a host, so other
+/// services there need different names.
 fn cookie_name(id: &str) -> String {
     let id = id.chars().filter(char::is_ascii_alphanumeric).take(8);
     format!("{COOKIE_PREFIX}{}", id.collect::<String>())
 }
 
-/// The cookies that a request brings.
+/// Returns the name and value of each cookie in a request.
 fn parse_cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     let all = headers.get_all(header::COOKIE).iter();
     let all = all.filter_map(|it| it.to_str().ok());
@@ -175,7 +182,7 @@ fn find_cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     found.map(|(_, value)| value)
 }
 
-/// Has the browser that sent `asked` keep a cookie as long as it is good.
+/// Returns the `Set-Cookie` value that stores a session cookie for its lifetime.
 pub(super) fn login_cookie(
     id: &str,
     value: &str,
@@ -191,7 +198,7 @@ pub(super) fn login_cookie(
     )
 }
 
-/// Has it forget the cookie.
+/// Returns the `Set-Cookie` value that deletes the session cookie.
 pub(super) fn logout_cookie(
     id: &str,
     request_headers: &HeaderMap,
@@ -208,7 +215,7 @@ fn set_cookie_value(
     is_tls: bool,
 ) -> Option<HeaderValue> {
     let path = cookie_path(request_headers);
-    // What the browser sees, also when a proxy speaks TLS for this service.
+    // `AccountingKey` has the scheme that the browser sees, even if a proxy terminates TLS.
     let origin = request_headers
         .get(header::ORIGIN)
         .and_then(|it| it.to_str().ok());
@@ -220,8 +227,8 @@ fn set_cookie_value(
     HeaderValue::from_str(&cookie).ok()
 }
 
-/// Below which path a browser sees this service: that of the page that asks, up to `/ui/`. Others on the
-/// same host, behind the same proxy, do not get the cookie.
+/// Returns the path under which the browser sees this service: the `Referer` path up to `/ui/`.
+/// Other services behind the same proxy and host then do not receive the cookie.
 fn cookie_path(headers: &HeaderMap) -> String {
     let referer = headers.get(header::REFERER).and_then(|it| it.to_str().ok());
     let referer = referer.and_then(|it| it.parse::<http::Uri>().ok());
@@ -255,7 +262,7 @@ mod tests {
             verifier.verify(id, accounts, &headers, now).await
         };
         let expires_at = 100 + SESSION_LIFETIME_SECS;
-        // Another master of the same cluster.
+        // Another master of the same cluster accepts the cookie.
         let principal = verify("blue", &credentials, &value, expires_at - 1).await;
         assert_eq!(principal, Some("ops".into()));
         assert_eq!(verify("blue", &credentials, &value, expires_at).await, None);
@@ -272,7 +279,7 @@ mod tests {
             let principal = verify("blue", &credentials, forged, 99).await;
             assert_eq!(principal, None, "{forged}");
         }
-        // The password has changed, or the account is gone.
+        // Changing the password or removing the account invalidates the cookie.
         for changed in ["ops other", "web secret"] {
             let principal = verify("blue", &accounts(changed), &value, 101).await;
             assert_eq!(principal, None, "{changed}");

@@ -1,9 +1,9 @@
-//! Pages as a binary carries them: what `make web` has built, embedded.
+//! Serves the web UI assets that `make web` builds and the binary embeds.
 //!
-//! Files below `assets/` have names that change with their content, and stay with the browser. Every other path
-//! is a place in the interface, and gets its page; which place it is, the page sees for itself. Its links are
-//! relative to `<base>`, which is written here from the depth of the path alone: so the interface works
-//! behind any proxy, whatever that puts in front of its paths.
+//! Files under `assets/` have content-hashed names and are cached by the browser. Every other path
+//! is a client-side route and gets `index.html`. The page's links are relative to `<base>`, which
+//! is computed from the depth of the request path alone, so the UI works behind a proxy with any
+//! path prefix.
 
 use crate::{
     body::HttpRejection,
@@ -19,19 +19,19 @@ use include_dir::Dir;
 use ring::digest::{SHA256, digest};
 use std::{collections::BTreeMap, io::Write as _, sync::OnceLock};
 
-/// Written into the page when it is built.
+/// The `<base>` tag in the built `index.html`, replaced for each request.
 const BASE_TAG: &str = r#"<base href="./">"#;
-/// Files that never change under their names.
+/// Directory of content-hashed, immutable files.
 const ASSETS_DIR: &str = "assets/";
-/// What browsers may keep those for: a year.
+/// `Cache-Control` value for immutable files: one year.
 const CACHE_IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
-/// A file as it is sent.
+/// A static file, ready to be served.
 #[derive(Debug)]
 struct StaticFile {
     content_type: HeaderValue,
     content: Bytes,
-    /// The same compressed, once somebody has asked for it.
+    /// The gzipped content, computed on first use.
     gzip: OnceLock<Bytes>,
     etag: String,
 }
@@ -50,19 +50,19 @@ impl StaticFile {
                 .unwrap_or(HeaderValue::from_static("application/octet-stream")),
             content,
             gzip: OnceLock::new(),
-            // Weak: it stands for both forms.
+            // A weak ETag, because it covers both the plain and the gzipped content.
             etag: format!("W/\"{}\"", etag.collect::<String>()),
         }
     }
 
-    /// The compressed form, if it is the shorter one.
+    /// Returns the gzipped content, if it is smaller than the original.
     fn compressed(&self) -> Option<Bytes> {
         let compress = || {
             let mut compressed = GzEncoder::new(Vec::new(), Compression::best());
             let compressed = compressed
                 .write_all(&self.content)
                 .and_then(|()| compressed.finish());
-            // Nothing fails that writes into memory.
+            // Writing to memory cannot fail.
             compressed.map_or_else(|_| self.content.clone(), Bytes::from)
         };
         let compressed = self.gzip.get_or_init(compress);
@@ -98,19 +98,21 @@ impl StaticFile {
     }
 }
 
-/// The pages of one service.
+/// The embedded web UI of one service.
 #[derive(Debug)]
 pub struct EmbeddedAssets {
-    /// By their paths below `web/dist/APP`.
+    /// Files by path relative to `web/dist/APP`.
     files: BTreeMap<&'static str, StaticFile>,
-    /// What every place gets.
+    /// The page served for every client-side route.
     index_html: &'static str,
 }
 
 impl EmbeddedAssets {
-    /// `built` is `include_dir!` of `web/dist/APP`, and `page` is `include_str!` of its `index.html`. That one is named
-    /// beside the folder so that nothing is built without it, and that the folder is read again when it changes: then
-    /// all others have new names.
+    /// Creates the assets from `include_dir!` of `web/dist/APP` and `include_str!` of its
+    /// `index.html`.
+    ///
+    /// `index.html` is included separately so that the build fails without it, and so that Cargo
+    /// embeds the directory again when it changes, as it does whenever an asset gets a new name.
     pub fn new(dist: &'static Dir<'static>, index_html: &'static str) -> EmbeddedAssets {
         let mut files = BTreeMap::new();
         let mut dirs = vec![dist];
@@ -126,7 +128,7 @@ impl EmbeddedAssets {
         EmbeddedAssets { files, index_html }
     }
 
-    /// `/ui/...`.
+    /// Handles `/ui/...`.
     pub(super) async fn handle(
         &'static self,
         request: RoutedRequest,
@@ -136,7 +138,7 @@ impl EmbeddedAssets {
         let Some(base) = base_href(parts.uri.path()) else {
             return Ok(respond::redirect("ui/"));
         };
-        // Compressed once, and then at hand.
+        // The first request for a file compresses it, so run on a blocking thread.
         Ok(run_blocking(move || self.serve_path(&subpath, &base, &parts)).await)
     }
 
@@ -144,7 +146,8 @@ impl EmbeddedAssets {
         match self.files.get(path) {
             Some(file) if path.starts_with(ASSETS_DIR) => file.to_response(parts, CACHE_IMMUTABLE),
             Some(file) if path != "index.html" => file.to_response(parts, "no-cache"),
-            // Of a page that is older than this binary: it is no place.
+            // A missing asset was requested by a page from an older release; it is not a
+            // client-side route.
             None if path.starts_with(ASSETS_DIR) => respond::not_found(),
             _ => {
                 let base = format!(r#"<base href="{base}">"#);
@@ -155,7 +158,7 @@ impl EmbeddedAssets {
     }
 }
 
-/// The way from a path back to `/ui/`; nothing for `/ui` itself.
+/// Returns the relative URL from `path` back to `/ui/`, or `None` for `/ui` itself.
 fn base_href(path: &str) -> Option<String> {
     let (_, subpath) = path.split_once("/ui/")?;
     Some(match subpath.matches('/').count() {

@@ -1,7 +1,8 @@
-//! The web interface of a service: its pages at `/ui/`, who looks at them, and how browsers log in.
+//! Web UI support: serves the assets at `/ui/`, and handles browser login and sessions.
 //!
-//! A service says what is its own as an [`Interface`], adds [`routes`] to its table, and has [`answer`] look at every
-//! request before the table does. `web/README.md` says how pages are made, and what they ask for.
+//! A service implements [`WebUiService`], adds [`routes`] to its route table, and passes every
+//! request through [`handle_with_session`] before routing it. `web/README.md` describes how the UI
+//! is built and which endpoints it uses.
 
 mod cookies;
 mod embedded;
@@ -25,42 +26,44 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use tepui_auth::{BasicAuthenticator, Realm};
 
-/// What a service tells of itself to its pages.
+/// Information about a service for its web UI.
 #[derive(Debug, Clone, Copy)]
 pub struct WebUiInfo<'a> {
-    /// How people call the cluster, if they do (`--cluster`).
+    /// The cluster's display name (`--cluster`), if set.
     pub cluster: Option<&'a str>,
-    /// What cookies are good for; nothing while that is not known. Services with the same id and the same accounts take
-    /// each other's cookies, and any other service on the same host needs another id.
+    /// The ID to which session cookies are bound; `None` until it is known. Services with the same
+    /// ID and accounts accept each other's cookies. Any other service on the same host needs a
+    /// different ID.
     pub session_scope: Option<&'a str>,
-    /// Its pages change nothing.
+    /// Whether the UI is read-only.
     pub is_readonly: bool,
-    /// Whoever reaches it can run commands, without an account.
+    /// Whether unauthenticated clients can run commands through the service.
     pub is_unauthenticated: bool,
-    /// It speaks TLS itself.
+    /// Whether the service terminates TLS itself.
     pub is_tls: bool,
 }
 
-/// A service that has pages.
+/// A service that has a web UI.
 pub trait WebUiService: Authenticator + Send + Sync + 'static {
-    /// They themselves.
+    /// Returns the UI's static assets.
     fn assets(&self) -> &'static EmbeddedAssets;
 
-    /// What they show on every page.
+    /// Returns the service information shown on every page.
     fn ui_info(&self) -> WebUiInfo<'_>;
 
-    /// Who has an account, and where one is asked for.
+    /// Returns the accounts, and the realms that require authentication.
     fn authority(&self) -> Arc<BasicAuthenticator>;
 
-    /// What signs the cookies that stand for accounts.
+    /// Returns the signer of session cookies.
     fn cookies(&self) -> &SessionCookies;
 
-    /// Whether there may be something that who sends these headers may do it to, by the names that pages have for
-    /// actions. What is not there is left to be refused.
+    /// Returns whether the client may perform each action on at least one object, keyed by the UI's
+    /// action names. The UI offers actions that are not listed, and the server rejects them if
+    /// necessary.
     fn permitted_actions(&self, headers: &HeaderMap) -> Map<String, Value>;
 }
 
-/// Where pages are, and what they ask for who looks at them.
+/// Returns the routes for the UI's assets and session endpoints.
 pub fn routes<A: WebUiService>() -> Vec<Route<A>> {
     vec![
         Route::call("", Public, handle_root),
@@ -73,8 +76,10 @@ pub fn routes<A: WebUiService>() -> Vec<Route<A>> {
     ]
 }
 
-/// Has `then` answer a request, in which a cookie's account is written down as that of a certificate is. A page asks for
-/// a password itself, so browsers get no challenge.
+/// Middleware that authenticates a session cookie and then calls `next`.
+///
+/// The cookie's principal is recorded in the same way as that of a client certificate. The UI has
+/// its own login form, so `WWW-Authenticate` is removed from responses to browsers.
 pub async fn handle_with_session<A: WebUiService, F>(
     app: &A,
     mut request: extract::Request,
@@ -94,10 +99,12 @@ where
     response
 }
 
-/// Writes down whose cookie a request brings, for [`accounts::admit`](crate::accounts::admit). Passwords come first.
+/// Records the principal of the request's session cookie, for
+/// [`accounts::authenticate`](crate::accounts::authenticate). A password takes precedence over a
+/// cookie.
 ///
 /// # Errors
-/// 403 for a write that a page of others may have sent.
+/// 403 for a mutating request that may be cross-site (CSRF).
 async fn authenticate_cookie(
     app: &impl WebUiService,
     request: &mut extract::Request,
@@ -125,15 +132,15 @@ async fn authenticate_cookie(
     Ok(())
 }
 
-/// Whether a request with this method may change something.
+/// Returns whether a request with this method may change state.
 pub fn is_mutating(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
-/// Whether who sends these headers may change something: pages may be there to look at alone.
+/// Rejects write requests from the web UI if the UI is read-only.
 ///
 /// # Errors
-/// 403.
+/// 403 if the request comes from a read-only UI.
 pub fn check_writable(app: &impl WebUiService, headers: &HeaderMap) -> Result<(), ApiError> {
     if !app.ui_info().is_readonly || !is_ui_request(headers) {
         return Ok(());
@@ -143,7 +150,7 @@ pub fn check_writable(app: &impl WebUiService, headers: &HeaderMap) -> Result<()
     Err(ApiError::new(StatusCode::FORBIDDEN, reason))
 }
 
-/// Who sends requests with these headers, and what he may do.
+/// Returns the client's principal and permissions, and the service information, as JSON for the UI.
 fn session_info(app: &impl WebUiService, headers: &HeaderMap) -> Value {
     let (authority, info) = (app.authority(), app.ui_info());
     let principal = identify(&authority, headers);
@@ -158,10 +165,11 @@ fn session_info(app: &impl WebUiService, headers: &HeaderMap) -> Value {
     })
 }
 
-/// What programs find at `/`.
+/// The page served at `/` to clients other than browsers.
 const ROOT_PAGE: &str = "<!DOCTYPE html>\n<title>Tepui</title>\n<a href=\"ui/\">Tepui web UI</a>\n";
 
-/// `/`: for people, the pages; programs look whether somebody answers.
+/// Handles `/`: redirects browsers to the UI, and returns a short page to other clients, which use
+/// it as a liveness check.
 async fn handle_root<A: WebUiService>(
     _: Arc<A>,
     request: RoutedRequest,
@@ -175,7 +183,7 @@ async fn handle_root<A: WebUiService>(
     })
 }
 
-/// `/tepui/v1/whoami`.
+/// Handles `/tepui/v1/whoami`.
 async fn handle_whoami<A: WebUiService>(
     app: Arc<A>,
     request: RoutedRequest,
@@ -186,7 +194,8 @@ async fn handle_whoami<A: WebUiService>(
     Ok(no_store(ResponseOptions::from_request(&parts).json(body)))
 }
 
-/// `/tepui/v1/session`: POST changes a password for a cookie, DELETE has the browser forget it.
+/// Handles `/tepui/v1/session`: POST exchanges a password for a session cookie, and DELETE clears
+/// the cookie.
 async fn handle_session<A: WebUiService>(
     app: Arc<A>,
     request: RoutedRequest,
@@ -213,7 +222,7 @@ async fn handle_session<A: WebUiService>(
     let (accounts, now) = (authority.credentials(), system::now() as u64);
     let issued = app.cookies().issue(scope, accounts, &principal, now);
     let value = issued.await.ok_or_else(|| {
-        // Between the two looks.
+        // The account was removed after the password was checked.
         ApiError::new(StatusCode::UNAUTHORIZED, "the account no longer exists\n")
     })?;
     let client = ClientIdentity::new(Some(principal.clone()), &parts.extensions);
@@ -228,7 +237,7 @@ async fn handle_session<A: WebUiService>(
     )))
 }
 
-/// An answer that has the browser keep a cookie.
+/// Adds a `Set-Cookie` header to the response.
 fn with_cookie(mut response: Response, cookie: Option<HeaderValue>) -> Response {
     if let Some(cookie) = cookie {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
@@ -236,7 +245,7 @@ fn with_cookie(mut response: Response, cookie: Option<HeaderValue>) -> Response 
     response
 }
 
-/// An answer that is for this client alone.
+/// Marks the response as not cacheable, because it is specific to this client.
 fn no_store(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -1,4 +1,5 @@
-//! One cluster for one path: whoever founds a cluster asks first.
+//! Ensures that a ZooKeeper path belongs to one cluster: a master claims the path before it
+//! bootstraps a cluster.
 
 use super::{
     publish::{ElectionPath, ownership_message},
@@ -9,35 +10,35 @@ use super::{
 };
 use std::time::Duration;
 
-/// After a transaction that others disturbed, and after a refusal.
+/// Delay before retrying after a connection error or a rejected request.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A cluster that is to be founded.
+/// A claim on a path by a cluster that is about to be bootstrapped.
 #[derive(Debug, Clone)]
 pub struct PathClaim {
-    /// Its id. The same claim may be made again.
+    /// The cluster's ID. Claiming again with the same ID is idempotent.
     pub cluster_id: String,
-    /// `host:port` at which other masters reach its founder.
+    /// Raft address (`host:port`) of the bootstrapping master.
     pub raft_address: String,
-    /// Its masters were named: then it may take the place of a cluster of which no master is
-    /// published any more.
+    /// Whether the masters were listed explicitly. If so, the claim may replace a cluster that has
+    /// no published masters left.
     pub is_explicit: bool,
 }
 
-/// The path is another cluster's.
+/// The path belongs to another cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
 pub struct PathClaimedError {
-    /// Whose it is.
+    /// Error message that names the owning cluster.
     pub problem: String,
-    /// `host:port` at which its masters can be reached.
+    /// Raft address (`host:port`) of a master of that cluster.
     pub raft_address: String,
-    /// Whether masters of it are published now.
+    /// Whether any master of that cluster is currently published.
     pub is_live: bool,
 }
 
 impl PathClaim {
-    /// What stands in its way.
+    /// Returns an error if another cluster owns the path and this claim may not replace it.
     fn check_conflict(
         &self,
         path: &str,
@@ -59,11 +60,11 @@ impl PathClaim {
     }
 }
 
-/// Writes down whose the path is, however long that takes. One alone of several that ask at the
-/// same moment gets it.
+/// Records this cluster as the owner of the path, retrying indefinitely. Only one of several
+/// concurrent claims succeeds.
 ///
 /// # Errors
-/// It is another cluster's.
+/// The path belongs to another cluster.
 pub async fn claim_path(
     url: ZkUrl,
     session_timeout: Duration,
@@ -72,10 +73,10 @@ pub async fn claim_path(
     retry_until_decided(url, session_timeout, claim, true).await
 }
 
-/// Whether [`claim`] would be refused now; changes nothing.
+/// Checks whether [`claim_path`] would succeed now, without changing anything.
 ///
 /// # Errors
-/// It would.
+/// The path belongs to another cluster.
 pub async fn check_claim(
     url: ZkUrl,
     session_timeout: Duration,
@@ -84,7 +85,7 @@ pub async fn check_claim(
     retry_until_decided(url, session_timeout, claim, false).await
 }
 
-/// Asks until there is an answer.
+/// Retries until ZooKeeper gives a definite result. Records the claim only if `write` is set.
 async fn retry_until_decided(
     url: ZkUrl,
     session_timeout: Duration,
@@ -151,7 +152,7 @@ async fn try_claim(
             version: snapshot.fence_version,
         };
         match session.multi(&[op]).await {
-            // Looked at once more: it may have been another's.
+            // Read the fence again: another cluster may have won the race.
             Ok(_) | Err(Error::Rejected(ZkErrorCode::BadVersion)) => {}
             Err(error) => return Err(error),
         }

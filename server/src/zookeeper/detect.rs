@@ -1,4 +1,4 @@
-//! Who is published: the child with the lowest number, as in Mesos.
+//! Leader detection: as in Mesos, the leader is the child znode with the lowest sequence number.
 
 use super::{
     ZNODE_PREFIX,
@@ -9,12 +9,12 @@ use super::{
 use std::{net::IpAddr, time::Duration};
 use tokio::{sync::watch, task::AbortHandle};
 
-/// Between two looks when there is no news, and after a refusal.
+/// Interval between polls when no watch fires, and the delay after a rejected request.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// After a problem with a server.
+/// Delay before reconnecting after any other error.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
-/// Follows who is published; ends when it is dropped.
+/// Tracks the leader published in ZooKeeper. Stops when dropped.
 #[derive(Debug)]
 pub struct LeaderDetector {
     leader: watch::Receiver<Option<String>>,
@@ -28,7 +28,7 @@ impl Drop for LeaderDetector {
 }
 
 impl LeaderDetector {
-    /// Begins to look.
+    /// Starts watching the path in a background task.
     pub fn start(url: ZkUrl, session_timeout: Duration) -> LeaderDetector {
         let (sender, leader) = watch::channel(None);
         let task = tokio::spawn(watch_leader(url, session_timeout, sender));
@@ -38,15 +38,16 @@ impl LeaderDetector {
         }
     }
 
-    /// `host:port` of the leader, as last known: while ZooKeeper is away it stays what it was.
+    /// Returns the last known leader as `host:port`. The value is kept while ZooKeeper is
+    /// unreachable.
     pub fn leader(&self) -> Option<String> {
         self.leader.borrow().clone()
     }
 
-    /// Waits until it is another one, or none.
+    /// Waits until the leader changes or disappears, and returns the new value.
     pub async fn changed(&mut self) -> Option<String> {
         if self.leader.changed().await.is_err() {
-            // The task ends with this value alone.
+            // Not expected: the task runs until this detector is dropped.
             std::future::pending::<()>().await;
         }
         self.leader.borrow_and_update().clone()
@@ -96,7 +97,7 @@ async fn watch_leader(
 
 async fn read_leader(session: &ZkSession, path: &str) -> Result<Option<String>, Error> {
     let Some(children) = session.get_children(path).await? else {
-        // An event tells when it is made.
+        // Set a watch that fires when the path is created.
         session.exists(path, true).await?;
         return Ok(None);
     };
@@ -122,7 +123,7 @@ fn lowest_sequence_child(children: &[String]) -> Option<&String> {
     nodes.min_by_key(sequence)
 }
 
-/// `host:port` out of MasterInfo as JSON.
+/// Extracts `host:port` from MasterInfo JSON.
 fn parse_master_address(data: &[u8]) -> Option<String> {
     let info: serde_json::Value = serde_json::from_slice(data).ok()?;
     let (address, outer) = (&info["address"], &info);

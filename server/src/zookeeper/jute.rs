@@ -1,14 +1,14 @@
-//! Jute, the encoding of ZooKeeper: big-endian numbers; lengths of 32 bits before texts,
-//! bytes and lists, -1 for none.
+//! Jute, the ZooKeeper wire encoding. Numbers are big-endian. Strings, buffers and lists have a
+//! 32-bit length prefix, which is -1 for null.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Bytes that are not what they should be.
+/// A server response could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed response from ZooKeeper")]
 pub struct MalformedResponse;
 
-/// Writes a message.
+/// Encodes a Jute message.
 #[derive(Debug, Default)]
 pub(super) struct JuteWriter(BytesMut);
 
@@ -29,7 +29,7 @@ impl JuteWriter {
     }
 
     pub(super) fn bytes(mut self, value: &[u8]) -> JuteWriter {
-        // What is written here is small.
+        // The cast cannot overflow: only small values are written.
         self.0.put_i32(value.len() as i32);
         self.0.put_slice(value);
         self
@@ -49,7 +49,7 @@ impl JuteWriter {
     }
 }
 
-/// Reads a message.
+/// Decodes a Jute message.
 #[derive(Debug)]
 pub(super) struct JuteReader(pub(super) Bytes);
 
@@ -104,12 +104,12 @@ impl JuteReader {
     }
 }
 
-/// What is used of a node's description.
+/// The fields of ZooKeeper's `ZnodeStat` that Tepui uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ZnodeStat {
-    /// Of its data; rises with every change.
+    /// Data version, incremented on every change.
     pub(super) version: i32,
-    /// The session with which it ends; 0 for a node that stays.
+    /// The session that owns an ephemeral znode; 0 for a persistent one.
     pub(super) ephemeral_owner: i64,
 }
 

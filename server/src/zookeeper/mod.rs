@@ -1,14 +1,15 @@
-//! ZooKeeper, for those who still look for masters there: masters publish themselves in Mesos'
-//! form, the leader first ([`publish`]), agents can find it ([`Detector`]), and a path belongs to
-//! one cluster ([`claim`]). Nothing of ours needs it.
+//! ZooKeeper support for clients that discover masters there. Tepui itself does not need it.
 //!
-//! The protocol is small, and only a tenth of it is used: `jute` has the encoding, `session`
-//! one connection of a session, `keeper` the session over lost connections, `order` what has to be
-//! changed when.
+//! Masters publish themselves in the Mesos format with the leader first ([`publish`]), agents can
+//! detect the leader ([`LeaderDetector`]), and each path belongs to one cluster ([`claim_path`]).
+//!
+//! Only a small part of the protocol is implemented. `jute` is the wire encoding, `session` is one
+//! connection of a session, `reconnect` keeps a session across connections, and `znode_plan`
+//! decides which znodes to change.
 //!
 //! # Invariants
-//! - A server that is down, slow or wrong costs a retry and a line in the log, nothing else.
-//! - Whatever a server sends is checked for its length before memory is taken for it.
+//! - A server that is down, slow or misbehaving causes only a retry and a log line.
+//! - Every length received from a server is checked before memory is allocated for it.
 
 mod claim;
 mod detect;
@@ -26,8 +27,8 @@ pub use session::{Error, ZkErrorCode};
 pub use url::{InvalidZkUrl, ZkUrl};
 pub use znode_plan::MasterAnnouncement;
 
-/// Reads bytes as if a server had answered with them, for the fuzz target. The first one says in which
-/// order.
+/// Decodes `data` as a server response, for the fuzz target. The first byte selects the sequence of
+/// field types.
 #[doc(hidden)]
 pub fn fuzz_response(data: &[u8]) {
     let Some((selector, rest)) = data.split_first() else {
@@ -47,5 +48,6 @@ pub fn fuzz_response(data: &[u8]) {
     }
 }
 
-/// How Mesos names what a master publishes: JSON of MasterInfo, and a sequence number.
+/// Name prefix of a master's znode in Mesos. The name ends in a sequence number, and the data is
+/// MasterInfo as JSON.
 const ZNODE_PREFIX: &str = "json.info_";

@@ -1,4 +1,4 @@
-//! Keeps a master published, through lost connections and sessions.
+//! Keeps a master published in ZooKeeper across lost connections and expired sessions.
 
 use super::{
     reconnect::SessionConnector,
@@ -12,17 +12,18 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// Between two looks when there is no news.
+/// Interval between polls when no watch fires, and the delay after a rejected request.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// After a transaction that others disturbed, and after a refusal.
+/// Delay before retrying after a transaction conflict or a connection error.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// Sessions that have to pass without masters of Mesos until the path is taken over: when
-/// ZooKeeper was away they all end at once, and are back half a minute later.
+/// Number of session timeouts for which Mesos masters must be absent before the path is taken over.
+/// After a ZooKeeper outage they all exit at once and return about half a minute later.
 const TAKEOVER_SESSION_TIMEOUTS: u32 = 6;
 
-/// Publishes what `master` says, as long as it says something. Returns when `master` is closed,
-/// and takes the node away then. What is wrong with the path for as long as another cluster's
-/// masters are published there goes to `refused`.
+/// Publishes the current value of `master` whenever it is `Some`. Removes the znode and returns
+/// when the channel is closed.
+///
+/// While another cluster's masters are published at the path, `conflict` holds the error message.
 pub async fn publish(
     url: ZkUrl,
     session_timeout: Duration,
@@ -51,7 +52,7 @@ pub async fn publish(
             }
             Err(error) => {
                 tracing::warn!(%error, "ZooKeeper: cannot publish this master; retrying");
-                // Refusals that stay must not make a busy loop.
+                // Avoid a busy loop on persistent rejections.
                 sleep(match error {
                     Error::Rejected(_) | Error::AuthFailed => POLL_INTERVAL,
                     _ => RETRY_DELAY,
@@ -66,7 +67,7 @@ async fn wait_until_closed(master: &mut watch::Receiver<Option<MasterAnnouncemen
     while master.changed().await.is_ok() {}
 }
 
-/// Where masters are published, and for whom.
+/// The path under which masters are published, and the ACL for its znodes.
 pub(super) struct ElectionPath {
     pub(super) path: String,
     acl: ZnodeAcl,
@@ -83,7 +84,8 @@ impl ElectionPath {
         }
     }
 
-    /// Whether a cluster of ours has ever been here.
+    /// Returns whether the fence znode exists, that is, whether a Tepui cluster has ever used the
+    /// path.
     pub(super) async fn has_fence(&self, session: &ZkSession) -> Result<bool, Error> {
         let fence = session
             .exists(&znode_plan::fence_path(&self.path), false)
@@ -91,14 +93,15 @@ impl ElectionPath {
         Ok(fence.is_some())
     }
 
-    /// All that is there. Makes the path and the fence when they are not.
+    /// Reads the fence and all master znodes. Creates the path and the fence if they do not exist.
     pub(super) async fn read_snapshot(
         &self,
         session: &ZkSession,
     ) -> Result<PathSnapshot<'_>, Error> {
         let fence_path = znode_plan::fence_path(&self.path);
         loop {
-            // Before the fence, which then knows every node of ours that is seen here.
+            // List the children before reading the fence, so that the fence covers every listed
+            // znode of its cluster.
             let children = session.get_children(&self.path).await?;
             let fence = session.get_data(&fence_path).await?;
             let (Some(children), Some((data, stat))) = (children, fence) else {
@@ -142,11 +145,11 @@ impl ElectionPath {
             .await
     }
 
-    /// Makes a node that stays, unless it is there.
+    /// Creates a persistent znode unless it exists.
     async fn ensure_node(&self, session: &ZkSession, path: &str, data: &[u8]) -> Result<(), Error> {
         match session.create(path, data, self.acl).await {
             Ok(()) | Err(Error::Rejected(ZkErrorCode::NodeExists)) => Ok(()),
-            // Some folders above may be another's, who has made them already.
+            // An ancestor may already exist and belong to another user.
             Err(Error::Rejected(ZkErrorCode::NoAuth))
                 if session.exists(path, false).await?.is_some() =>
             {
@@ -160,17 +163,17 @@ impl ElectionPath {
 struct MasterPublisher {
     election_path: ElectionPath,
     takeover_delay: Duration,
-    /// Until when Mesos' masters are waited for, once they were seen.
+    /// Earliest time at which the path may be taken over, after Mesos masters were seen.
     takeover_at: Option<Instant>,
     conflict: watch::Sender<Option<String>>,
-    /// What was last complained about.
+    /// The last warning logged, to avoid repeating it.
     last_warning: Option<String>,
-    /// Whether this master is published and whether it leads, as last logged.
+    /// The last logged state: `Some(is_leader)` while this master is published.
     published_as_leader: Option<bool>,
 }
 
 impl MasterPublisher {
-    /// Until `master` is closed.
+    /// Keeps the znodes up to date on one connection until `master` is closed.
     async fn run(
         &mut self,
         session: &mut ZkSession,
@@ -185,7 +188,7 @@ impl MasterPublisher {
             tokio::select! {
                 changed = master.changed() => {
                     if changed.is_err() {
-                        // The node goes with the session.
+                        // The znode is removed when the session is closed.
                         return Ok(());
                     }
                 }
@@ -195,8 +198,8 @@ impl MasterPublisher {
         }
     }
 
-    /// Sees to it that the master has its node, and the leader the first; how long to wait until
-    /// the next look.
+    /// Ensures that the master has a znode, and the lowest-numbered one if it is the leader.
+    /// Returns the delay until the next poll.
     async fn reconcile(
         &mut self,
         session: &ZkSession,
@@ -256,7 +259,7 @@ impl MasterPublisher {
                 self.takeover_at = None;
                 Ok(Duration::ZERO)
             }
-            // Another one changed it meanwhile, or a node ended with its session.
+            // Another master changed the fence concurrently, or a znode expired with its session.
             Err(Error::Rejected(ZkErrorCode::BadVersion | ZkErrorCode::NoNode)) => Ok(RETRY_DELAY),
             Err(error) => Err(error),
         }
@@ -272,7 +275,7 @@ impl MasterPublisher {
     }
 }
 
-/// Whose a path is, for a text.
+/// Returns the error message that names the cluster that owns `path`.
 pub(super) fn ownership_message(path: &str, other: &ClusterFence) -> String {
     let ClusterFence {
         cluster_id,

@@ -1,4 +1,4 @@
-//! A session over lost connections.
+//! Keeps a ZooKeeper session alive across lost connections.
 
 use super::{
     session::{Error, SessionKey, ZkSession},
@@ -6,18 +6,17 @@ use super::{
 };
 use std::time::Duration;
 
-/// Between two rounds over all servers.
+/// Initial delay between two passes over the server list.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
-/// Well below a session's time-out, or a server that was away for a moment would cost the
-/// session.
+/// Must stay well below the session timeout, or a brief server outage would expire the session.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// Keeps a session: each connection goes on with it as long as the servers know it.
+/// Opens connections that resume the same session until it expires.
 pub(super) struct SessionConnector {
     url: ZkUrl,
     session_timeout: Duration,
     key: SessionKey,
-    /// The server that was tried last.
+    /// Index of the server that was tried last.
     server_index: usize,
     failure_logged: bool,
 }
@@ -33,7 +32,7 @@ impl SessionConnector {
         }
     }
 
-    /// A connection, however long it takes.
+    /// Connects to one of the servers, retrying indefinitely with exponential backoff.
     pub(super) async fn connect(&mut self) -> ZkSession {
         let mut backoff = INITIAL_BACKOFF;
         loop {
@@ -69,7 +68,7 @@ impl SessionConnector {
     }
 
     fn log_failure(&mut self, server: &str, error: &Error) {
-        // Once in a row is enough for the log.
+        // Log only the first of consecutive failures.
         if !std::mem::replace(&mut self.failure_logged, true) {
             let error = tepui_errors::chain(error);
             tracing::warn!(server, error, "cannot connect to ZooKeeper; retrying");

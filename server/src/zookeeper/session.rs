@@ -1,4 +1,4 @@
-//! One connection to one server: requests in order, pings, events of watches.
+//! One connection to a ZooKeeper server: ordered requests, pings and watch events.
 
 use super::jute::{JuteReader, JuteWriter, MalformedResponse, ZnodeStat};
 use bytes::{Bytes, BytesMut};
@@ -14,9 +14,9 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// Requests that wait for the socket; a caller with more waits itself.
+/// Capacity of the request queue. Further callers wait (backpressure).
 const REQUEST_QUEUE_LEN: usize = 64;
-/// The largest answer taken: ten times what a node may hold.
+/// Maximum response size, ten times the size limit of a znode.
 const MAX_FRAME_SIZE: usize = 10 << 20;
 
 const CREATE: i32 = 1;
@@ -34,18 +34,18 @@ const XID_EVENT: i32 = -1;
 const XID_PING: i32 = -2;
 const XID_AUTH: i32 = -4;
 
-/// What a server refuses with; those that are told apart here.
+/// The ZooKeeper error codes that Tepui distinguishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ZkErrorCode {
-    /// There is no such node.
+    /// The znode does not exist.
     NoNode,
-    /// There is one already.
+    /// The znode already exists.
     NodeExists,
-    /// Its data was changed since it was read.
+    /// The znode's data has changed since it was read.
     BadVersion,
-    /// The credentials are not those with which the node was made.
+    /// The znode's ACL does not permit the request with these credentials.
     NoAuth,
-    /// Any other.
+    /// Any other error code.
     Other(i32),
 }
 
@@ -61,42 +61,42 @@ impl ZkErrorCode {
     }
 }
 
-/// What can go wrong with a server.
+/// Error in communicating with a ZooKeeper server.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It cannot be reached, or the connection broke.
+    /// The server is unreachable, or the connection was lost.
     #[error("ZooKeeper connection failed")]
     Connection(#[source] io::Error),
-    /// It did not answer in time.
+    /// The server did not respond in time.
     #[error("timed out waiting for ZooKeeper")]
     Timeout,
-    /// It does not speak the protocol.
+    /// The server violated the protocol.
     #[error(transparent)]
     Malformed(#[from] MalformedResponse),
-    /// The session is over: what hung on it is gone.
+    /// The session has expired, and its ephemeral znodes are gone.
     #[error("the ZooKeeper session has expired")]
     Expired,
-    /// It refuses the credentials.
+    /// The server rejected the credentials.
     #[error("ZooKeeper rejected the credentials; check user:password in the zk:// URL")]
     AuthFailed,
-    /// It refuses a request.
+    /// The server rejected a request.
     #[error("ZooKeeper rejected the request: {0:?}")]
     Rejected(ZkErrorCode),
 }
 
-/// A session's name and key, to go on with it on another connection.
+/// Session ID and password, used to resume a session on another connection.
 #[derive(Clone, Default)]
 pub(super) struct SessionKey {
     pub(super) id: i64,
     password: Bytes,
 }
 
-/// Who may do what with a node.
+/// The ACL of a new znode.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ZnodeAcl {
-    /// Everybody everything.
+    /// All clients have all permissions.
     Open,
-    /// The one who made it everything, others read.
+    /// The creator has all permissions; other clients may only read.
     CreatorWrites,
 }
 
@@ -116,14 +116,14 @@ impl ZnodeAcl {
     }
 }
 
-/// How long a node lives, and whether it gets a number behind its name.
+/// Whether a znode is persistent or ephemeral, and whether its name gets a sequence number.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum CreateMode {
     Persistent = 0,
     EphemeralSequential = 3,
 }
 
-/// A step of a transaction.
+/// One operation of a `multi` transaction.
 #[derive(Debug)]
 pub(super) enum MultiOp {
     Create {
@@ -161,7 +161,7 @@ impl MultiOp {
             } => acl
                 .encode(writer.string(path).bytes(data))
                 .int(*mode as i32),
-            // Whatever its version.
+            // Version -1 matches any version.
             MultiOp::Delete { path } => writer.string(path).int(-1),
             MultiOp::SetData {
                 path,
@@ -180,11 +180,11 @@ struct ZkRequest {
     reply: oneshot::Sender<ZkResult>,
 }
 
-/// An open connection. Dropping it leaves the session to its time-out.
+/// An open connection. Dropping it closes the connection and lets the session time out.
 pub(super) struct ZkSession {
     pub(super) key: SessionKey,
     requests: mpsc::Sender<ZkRequest>,
-    /// Counts what watches said; closes when the connection ends.
+    /// Counts watch events. Closed when the connection ends.
     events: watch::Receiver<u64>,
     task: AbortHandle,
     request_timeout: Duration,
@@ -220,22 +220,22 @@ async fn write_frame(socket: &mut (impl AsyncWriteExt + Unpin), body: &[u8]) -> 
 }
 
 impl ZkSession {
-    /// Begins a session on one server, or goes on with the one of `key` when its id is not 0.
+    /// Connects to `server` and starts a session, or resumes that of `key` if its ID is not 0.
     ///
     /// # Errors
-    /// [`Error::Expired`] when there is nothing to go on with; others when the server is not
-    /// to be had.
+    /// [`Error::Expired`] if the session cannot be resumed; other errors if the server is
+    /// unavailable or rejects the credentials.
     pub(super) async fn open(
         server: &str,
         session_timeout: Duration,
         key: &SessionKey,
         credentials: Option<&str>,
     ) -> Result<ZkSession, Error> {
-        // Half of what a session has to find another server.
+        // Leave half of the session timeout for trying another server.
         let connect_timeout = session_timeout / 2;
         let opened = async {
             let mut socket = TcpStream::connect(server).await.map_err(connection_error)?;
-            // A latency of some ms is all that is lost without it.
+            // A failure only adds a few milliseconds of latency.
             let _ = socket.set_nodelay(true);
             let milliseconds = i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX);
             let connect_request = JuteWriter::default()
@@ -329,20 +329,20 @@ impl ZkSession {
         }
     }
 
-    /// Waits until a watch said something since the last call; an error when the connection
-    /// ended.
+    /// Waits until a watch has fired since the previous call. Returns an error if the connection
+    /// has ended.
     pub(super) async fn wait_for_event(&mut self) -> Result<(), Error> {
         let changed = self.events.changed().await;
         changed.map_err(|_| connection_error(io::ErrorKind::ConnectionReset.into()))
     }
 
-    /// Ends the session: what hangs on it goes at once.
+    /// Closes the session, which removes its ephemeral znodes immediately.
     pub(super) async fn close(self) {
-        // It ends by itself otherwise.
+        // If this fails, the session times out instead.
         let _ = self.request(CLOSE, Bytes::new()).await;
     }
 
-    /// Makes a node that stays.
+    /// Creates a persistent znode.
     pub(super) async fn create(&self, path: &str, data: &[u8], acl: ZnodeAcl) -> Result<(), Error> {
         let writer = JuteWriter::default().string(path).bytes(data);
         let body = acl
@@ -352,7 +352,7 @@ impl ZkSession {
         self.request(CREATE, body).await.map(drop)
     }
 
-    /// What a node is; nothing when there is none.
+    /// Returns a znode's metadata, or `None` if it does not exist.
     pub(super) async fn exists(&self, path: &str, watch: bool) -> Result<Option<ZnodeStat>, Error> {
         let body = JuteWriter::default().string(path).bool(watch).finish();
         match self.request(EXISTS, body).await {
@@ -362,7 +362,7 @@ impl ZkSession {
         }
     }
 
-    /// A node's data; nothing when there is none.
+    /// Returns a znode's data and metadata, or `None` if it does not exist.
     pub(super) async fn get_data(&self, path: &str) -> Result<Option<(Bytes, ZnodeStat)>, Error> {
         let body = JuteWriter::default().string(path).bool(false).finish();
         match self.request(GET_DATA, body).await {
@@ -375,8 +375,8 @@ impl ZkSession {
         }
     }
 
-    /// Names of a node's children, and an event when they change; nothing when there is no such
-    /// node.
+    /// Returns the names of a znode's children and sets a watch on them. Returns `None` if the
+    /// znode does not exist.
     pub(super) async fn get_children(&self, path: &str) -> Result<Option<Vec<String>>, Error> {
         let body = JuteWriter::default().string(path).bool(true).finish();
         match self.request(GET_CHILDREN, body).await {
@@ -386,7 +386,7 @@ impl ZkSession {
         }
     }
 
-    /// All steps or none; the paths of the nodes made.
+    /// Runs `ops` as an atomic transaction and returns the paths of the created znodes.
     pub(super) async fn multi(&self, ops: &[MultiOp]) -> Result<Vec<String>, Error> {
         let mut writer = JuteWriter::default();
         for op in ops {
@@ -406,7 +406,8 @@ impl ZkSession {
                 SET_DATA => drop(response.stat()?),
                 DELETE => {}
                 -1 => {
-                    // Of those that failed with another, too (-2).
+                    // The other operations of a failed transaction also report errors (0 or -2);
+                    // skip those.
                     let code = response.int()?;
                     if code != 0 && code != -2 {
                         failure.get_or_insert(ZkErrorCode::from_i32(code));
@@ -422,7 +423,7 @@ impl ZkSession {
     }
 }
 
-/// Reading a frame must not be cut off half-way: it has a task of its own.
+/// Reads frames in a dedicated task, because [`read_frame`] is not cancellation safe.
 async fn read_frames(mut reader: OwnedReadHalf, frames: mpsc::Sender<Result<Bytes, Error>>) {
     loop {
         let frame = read_frame(&mut reader).await;
@@ -438,7 +439,7 @@ struct ConnectionDriver {
     queue: mpsc::Receiver<ZkRequest>,
     incoming: mpsc::Receiver<Result<Bytes, Error>>,
     events: watch::Sender<u64>,
-    /// Asked and not answered, oldest first.
+    /// Requests that await a response, oldest first.
     in_flight: VecDeque<(i32, oneshot::Sender<ZkResult>)>,
     next_xid: i32,
     session_timeout: Duration,
@@ -446,7 +447,8 @@ struct ConnectionDriver {
 
 impl ConnectionDriver {
     async fn run(mut self) -> Error {
-        // As the Java client: a ping in each third, silence of two thirds is the end.
+        // Like the Java client, ping every third of the session timeout and give up after two
+        // thirds without a response.
         let ping_interval = self.session_timeout / 3;
         let mut last_received = Instant::now();
         let mut ping_at = last_received + ping_interval;
@@ -514,7 +516,7 @@ impl ConnectionDriver {
         if expected != xid {
             return Err(MalformedResponse.into());
         }
-        // The caller may have gone.
+        // The caller may have stopped waiting.
         let _ = reply.send(match code {
             0 => Ok(reader.0),
             -112 => Err(Error::Expired),

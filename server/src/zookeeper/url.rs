@@ -1,18 +1,18 @@
-//! `zk://[user:password@]host:port[,host:port...]/path`.
+//! Parses ZooKeeper URLs: `zk://[user:password@]host:port[,host:port...]/path`.
 
 use std::fmt;
 
-/// The port of servers that are named without one.
+/// Port used for servers that are listed without one.
 const DEFAULT_PORT: u16 = 2181;
 
-/// Where masters are published.
+/// A ZooKeeper ensemble and the path under which masters are published.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ZkUrl {
-    /// `host:port` each.
+    /// Servers as `host:port`.
     pub(super) servers: Vec<String>,
-    /// `user:password`.
+    /// Digest credentials as `user:password`.
     pub(super) credentials: Option<String>,
-    /// Begins with a slash and does not end with one.
+    /// Starts with a slash and has no trailing slash.
     pub(super) path: String,
 }
 
@@ -23,7 +23,7 @@ impl fmt::Debug for ZkUrl {
 }
 
 impl fmt::Display for ZkUrl {
-    /// Without the password.
+    /// Formats the URL with the password redacted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let user = self.credentials.as_ref().and_then(|it| it.split_once(':'));
         let user = user.map_or(String::new(), |(user, _)| format!("{user}:***@"));
@@ -31,7 +31,7 @@ impl fmt::Display for ZkUrl {
     }
 }
 
-/// What is wrong with a text that should be one.
+/// Error in parsing a ZooKeeper URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}; expected zk://[user:password@]host:port[,host:port...]/path")]
 pub struct InvalidZkUrl {
@@ -39,17 +39,17 @@ pub struct InvalidZkUrl {
 }
 
 impl ZkUrl {
-    /// Reads it.
+    /// Parses a `zk://` URL.
     ///
     /// # Errors
-    /// What is wrong, without the password.
+    /// The URL is malformed. The message does not include the password.
     pub fn parse(text: &str) -> Result<ZkUrl, InvalidZkUrl> {
         let invalid = |problem: String| InvalidZkUrl { problem };
         let rest = text
             .trim()
             .strip_prefix("zk://")
             .ok_or_else(|| invalid("missing zk:// prefix".to_owned()))?;
-        // A password may have slashes and at signs; hosts have neither.
+        // A password may contain `/` and `@`, but host names cannot.
         let (credentials, rest) = match rest.rsplit_once('@') {
             Some((credentials, rest)) => (Some(credentials), rest),
             None => (None, rest),
@@ -89,7 +89,7 @@ impl ZkUrl {
         })
     }
 
-    /// `host:port` of every server.
+    /// Returns the servers as `host:port`.
     pub fn servers(&self) -> &[String] {
         &self.servers
     }

@@ -1,9 +1,10 @@
-//! What is to be changed under a path, so that every master is listed and the leader first.
+//! Plans the znode changes that publish every master, with the leader first.
 //!
-//! Clients of Mesos take the child with the lowest number for the leader. Numbers are given in
-//! order by ZooKeeper and stay what they are; so a leader takes away the nodes of its own cluster
-//! that are lower than its own, and whoever finds its node gone makes another, which is higher
-//! than the leader's. Nothing here does I/O: [`plan`] turns what was read into one transaction.
+//! Mesos clients treat the child with the lowest sequence number as the leader. ZooKeeper assigns
+//! sequence numbers in increasing order and never changes them. A leader therefore deletes the
+//! lower-numbered znodes of its own cluster, and a master that finds its znode gone creates a new
+//! one, which sorts after the leader's. This module does no I/O: [`plan_changes`] turns a snapshot
+//! of the path into one transaction.
 
 use super::{
     ZNODE_PREFIX,
@@ -12,43 +13,45 @@ use super::{
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-/// Mesos' masters keep this beside their nodes, so every old client skips it; some would take
-/// anything else for a master.
+/// Mesos masters keep this znode next to their own, so all existing clients skip it. Some would
+/// mistake any other child for a master.
 const LOG_REPLICAS_NODE: &str = "log_replicas";
-/// Name of the fence in there: without a number at its end it is no replica of Mesos.
+/// Name of the fence znode under `log_replicas`. Without a numeric suffix, Mesos does not treat it
+/// as a replica.
 const FENCE_NODE: &str = "tepui_fence";
-/// How older clients of Mesos name masters.
+/// Znode name prefix used by older Mesos clients.
 const LEGACY_ZNODE_PREFIX: &str = "info_";
-/// Masters that the fence remembers: several times as many as a cluster has.
+/// Maximum number of masters recorded in the fence, several times the size of a cluster.
 const MAX_FENCE_MASTERS: usize = 32;
 
-/// What a master says of itself.
+/// The information that a master publishes about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MasterAnnouncement {
-    /// Its cluster.
+    /// ID of the master's cluster.
     pub cluster_id: String,
-    /// Rises when the cluster is restored from a backup.
+    /// Increases when the cluster is restored from a backup.
     pub incarnation: u64,
-    /// Names its disk: the same over restarts.
+    /// ID of the master's data store, stable across restarts.
     pub store_id: String,
-    /// `host:port` at which other masters reach it.
+    /// The master's Raft address (`host:port`).
     pub raft_address: String,
-    /// The term in which it leads; none while another one does.
+    /// The term in which this master is the leader; `None` on a follower.
     pub leader_term: Option<u64>,
     /// MasterInfo as JSON.
     pub info: Bytes,
 }
 
-/// Whose the path is, and which nodes under it: what stays when all masters are away.
+/// Persistent record of the cluster that owns the path and of its masters' sessions. It outlives
+/// the masters' ephemeral znodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ClusterFence {
     pub(super) cluster_id: String,
     pub(super) incarnation: u64,
-    /// Of the leader that wrote it last.
+    /// Term of the last leader that wrote the fence.
     pub(super) term: u64,
-    /// Where other masters reached that leader.
+    /// Raft address of that leader.
     pub(super) raft_address: String,
-    /// Store and session of each master, the one that came last at the end.
+    /// Store ID and session ID of each master, most recently added last.
     pub(super) masters: Vec<(String, i64)>,
 }
 
@@ -66,7 +69,7 @@ impl ClusterFence {
         value.to_string().into()
     }
 
-    /// Nothing for a node that nobody has written yet.
+    /// Returns `None` if the data is not a valid fence, as in a newly created znode.
     pub(super) fn decode(bytes: &[u8]) -> Option<ClusterFence> {
         let value: Value = serde_json::from_slice(bytes).ok()?;
         let masters = value["masters"].as_array().into_iter().flatten();
@@ -85,7 +88,7 @@ impl ClusterFence {
         self.masters.iter().any(|(_, it)| *it == session)
     }
 
-    /// Whether a master of its cluster is published now.
+    /// Returns whether any master of the owning cluster is currently published.
     pub(super) fn is_live(&self, nodes: &[MasterZnode]) -> bool {
         nodes.iter().any(|it| self.has_session(it.ephemeral_owner))
     }
@@ -106,28 +109,28 @@ impl ClusterFence {
     }
 }
 
-/// Path of the folder that clients skip.
+/// Returns the path of the `log_replicas` znode, which clients skip.
 pub(super) fn log_replicas_path(path: &str) -> String {
     format!("{path}/{LOG_REPLICAS_NODE}")
 }
 
-/// Path of the fence.
+/// Returns the path of the fence znode.
 pub(super) fn fence_path(path: &str) -> String {
     format!("{path}/{LOG_REPLICAS_NODE}/{FENCE_NODE}")
 }
 
-/// A master as it is published.
+/// The ephemeral znode of a published master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MasterZnode {
-    /// Whole path.
+    /// Absolute path.
     pub(super) path: String,
     pub(super) sequence: i64,
-    /// The session with which it ends.
+    /// ID of the session that owns the znode.
     pub(super) ephemeral_owner: i64,
     pub(super) data: Bytes,
 }
 
-/// The number of a child that stands for a master.
+/// Returns the sequence number in a child's name, or `None` if the child is not a master's znode.
 pub(super) fn parse_sequence(child: &str) -> Option<i64> {
     let rest = child
         .strip_prefix(ZNODE_PREFIX)
@@ -135,35 +138,38 @@ pub(super) fn parse_sequence(child: &str) -> Option<i64> {
     rest?.parse().ok()
 }
 
-/// What was read.
+/// The state of the path as read from ZooKeeper.
 #[derive(Debug)]
 pub(super) struct PathSnapshot<'a> {
     pub(super) path: &'a str,
-    /// The own session.
+    /// ID of this master's session.
     pub(super) session: i64,
-    /// Nothing when nobody has written it yet.
+    /// `None` if no cluster has written the fence yet.
     pub(super) fence: Option<ClusterFence>,
-    /// Of the fence's node.
+    /// Data version of the fence znode.
     pub(super) fence_version: i32,
     pub(super) nodes: Vec<MasterZnode>,
     pub(super) acl: ZnodeAcl,
 }
 
-/// What follows from it.
+/// The result of [`plan_changes`].
 #[derive(Debug, Default)]
 pub(super) struct ZnodePlan {
-    /// One transaction; nothing when all is as it should be.
+    /// Operations to run as one transaction; empty if nothing needs to change.
     pub(super) ops: Vec<MultiOp>,
-    /// The path belongs to another cluster, whose masters are published.
+    /// Set if the path belongs to another cluster that has published masters.
     pub(super) other_cluster: Option<ClusterFence>,
-    /// Nodes of masters that are not ours.
+    /// Paths of master znodes that do not belong to this cluster, such as those of Mesos.
     pub(super) foreign_nodes: Vec<String>,
-    /// Whether this master is published, or will be by the steps.
+    /// Whether this master is published, or will be once `ops` are applied.
     pub(super) published: bool,
 }
 
-/// What `master` has to do, so that it is published and, when it leads, has the lowest number.
-/// `may_join` is false while others have the path: a master that is not published yet stays away.
+/// Returns the changes that publish `master` and, if it is the leader, give it the lowest sequence
+/// number.
+///
+/// `may_join` is false while foreign masters hold the path; a master that is not yet published then
+/// stays unpublished.
 pub(super) fn plan_changes(
     snapshot: &PathSnapshot<'_>,
     master: &MasterAnnouncement,
@@ -176,7 +182,8 @@ pub(super) fn plan_changes(
             plan.other_cluster = Some(fence);
             return plan;
         }
-        // Its masters are gone: the leader takes the path over, the others come after it.
+        // The other cluster's masters are gone. The leader takes over the path, and the followers
+        // join after it.
         fence = ClusterFence::default();
     }
     let is_own = |it: &&MasterZnode| it.ephemeral_owner == snapshot.session;
@@ -198,15 +205,16 @@ pub(super) fn plan_changes(
         .filter(is_own)
         .min_by_key(|it| it.sequence);
     if master.incarnation < fence.incarnation || (fence.cluster_id.is_empty() && !is_leader) {
-        // Restored without this one, or the leader has not been here yet.
+        // The cluster was restored without this master, or the leader has not written the fence
+        // yet.
         return plan;
     }
     if own_node.is_none() && (!may_join || !foreign_nodes.is_empty()) {
         return plan;
     }
     plan.published = true;
-    // The answer to a transaction may be lost: what it made is found here, and once is enough. And
-    // the session of an earlier life may not have ended yet.
+    // Delete duplicate znodes of this master. They remain when the response to a transaction is
+    // lost, or when its session from before a restart has not expired yet.
     let previous_session = fence.session_of(&master.store_id);
     let is_this_master = |it: &&MasterZnode| {
         it.ephemeral_owner == snapshot.session || Some(it.ephemeral_owner) == previous_session
@@ -228,8 +236,8 @@ pub(super) fn plan_changes(
         }),
         Some(_) => {}
     }
-    // Clients that took a stranger for the leader would be worse off than with one of ours, which
-    // sends them on.
+    // Keep lower-numbered znodes if a foreign master would otherwise come first. Clients are better
+    // off with a follower of this cluster, which redirects them.
     let own_sequence = own_node.map_or(i64::MAX, |it| it.sequence);
     if is_leader && foreign_nodes.iter().all(|it| it.sequence > own_sequence) {
         let lower = snapshot.nodes.iter().filter(is_same_cluster);
@@ -243,8 +251,8 @@ pub(super) fn plan_changes(
         fence.raft_address.clone_from(&master.raft_address);
     }
     if !ops.is_empty() || Some(&fence) != snapshot.fence.as_ref() {
-        // First, on the condition that it is as it was read: whoever was replaced meanwhile, or
-        // knows less than another one, changes nothing.
+        // Start with a version-checked write of the fence, so that the transaction fails if this
+        // master has been deposed or has read stale state.
         let guard = MultiOp::SetData {
             path: self::fence_path(snapshot.path),
             data: fence.encode(),
@@ -266,7 +274,7 @@ fn delete_op(node: &MasterZnode) -> MultiOp {
 mod tests {
     use super::*;
 
-    /// ZooKeeper in memory: nodes with rising numbers, and the fence.
+    /// In-memory ZooKeeper with sequential znodes and the fence.
     #[derive(Default)]
     struct FakeZooKeeper {
         fence: Option<ClusterFence>,
@@ -330,7 +338,7 @@ mod tests {
             }
         }
 
-        /// One look of a master; whether it changed anything.
+        /// Plans and applies the changes for one master, and returns whether there were any.
         fn reconcile(&mut self, session: i64, master: &MasterAnnouncement) -> bool {
             let ops = self.plan(session, master).ops;
             let changed = !ops.is_empty();
@@ -368,19 +376,20 @@ mod tests {
         assert!(!zk.reconcile(1, &master("a", Some(3))));
         assert!(!zk.reconcile(3, &master("c", None)));
 
-        // The last of them leads: it is first at once, the others come back behind it.
+        // The last master becomes the leader. It is first immediately, and the others republish
+        // after it.
         assert!(zk.reconcile(3, &master("c", Some(4))));
         assert_eq!(zk.published_masters(), ["c Some(4)"]);
-        // One that has not heard of it, and thinks that it still leads, comes behind, too.
+        // A deposed leader that still believes that it leads also republishes after it.
         assert!(zk.reconcile(1, &master("a", Some(3))));
         assert!(zk.reconcile(2, &master("b", None)));
         assert_eq!(zk.published_masters(), ["c Some(4)", "a Some(3)", "b None"]);
 
-        // The leader loses its session, and comes back with another one.
+        // The leader loses its session and reconnects with a new one.
         zk.nodes.retain(|it| it.ephemeral_owner != 3);
         assert!(zk.reconcile(9, &master("c", Some(4))));
         assert_eq!(zk.published_masters(), ["c Some(4)"]);
-        // A follower comes back before the session of its earlier life has ended.
+        // A follower restarts before its previous session has expired.
         assert!(zk.reconcile(1, &master("a", None)));
         assert!(zk.reconcile(11, &master("a", None)));
         assert_eq!(zk.published_masters(), ["c Some(4)", "a None"]);
@@ -395,7 +404,7 @@ mod tests {
         let plan = zk.plan(1, &master("a", Some(1)));
         assert!(plan.ops.is_empty() && !plan.published);
         assert_eq!(plan.foreign_nodes, ["/mesos/json.info_0000000001"]);
-        // One that comes later has a higher number, and drives nobody away.
+        // A Mesos master that joins later has a higher sequence number and displaces no master.
         zk.nodes.clear();
         zk.reconcile(1, &master("a", Some(1)));
         zk.reconcile(2, &master("b", None));
@@ -403,7 +412,7 @@ mod tests {
         assert!(!zk.reconcile(1, &master("a", Some(1))));
         zk.reconcile(2, &master("b", Some(2)));
         assert_eq!(zk.published_masters(), ["b Some(2)", "mesos"]);
-        // Behind a stranger one of ours stays first: it sends clients on.
+        // If a foreign master precedes the leader, a follower stays first and redirects clients.
         let mut zk = FakeZooKeeper::default();
         zk.reconcile(1, &master("a", Some(1)));
         zk.add_foreign_master();
@@ -432,7 +441,8 @@ mod tests {
         let plan = zk.plan(8, &other);
         assert!(plan.ops.is_empty());
         assert_eq!(plan.other_cluster.unwrap().raft_address, "a:5052");
-        // Gone: a leader takes over, whatever its term.
+        // Once the owner's masters are gone, another cluster's leader takes over regardless of its
+        // term.
         zk.nodes.clear();
         let newcomer = MasterAnnouncement {
             leader_term: Some(1),

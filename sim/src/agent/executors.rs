@@ -1,4 +1,4 @@
-//! Executors of frameworks on a simulated agent.
+//! Emulation of custom executors on a simulated agent.
 
 use crate::core::SimContext;
 use bytes::Bytes;
@@ -6,14 +6,14 @@ use prost::Message as _;
 use std::collections::BTreeMap;
 use tepui_agent_machine::model::{link, link::master_message, wire};
 
-/// Executors of frameworks, which the agents of today do not run: for this machine a task under one
-/// is a command task, and what stands for the containerizer keeps the executor beside it, of one
-/// task each. So the masters' half is under test before agents have theirs.
+/// Emulates custom executors outside the agent's state machine, to test how masters handle them.
+/// The state machine sees each such task as a command task, and the simulated containerizer tracks
+/// one executor per task.
 #[derive(Debug, Default)]
 pub(super) struct ExecutorShim {
-    // By framework and executor: the number of the launch, the container, and what it is.
+    // Keyed by framework id and executor id.
     executors: BTreeMap<(String, String), TrackedExecutor>,
-    /// Highest number of a command that the agent has confirmed.
+    /// The highest command sequence number that the agent has confirmed.
     last_confirmed: u64,
     agent_id: String,
 }
@@ -24,12 +24,13 @@ struct TrackedExecutor {
     container: String,
     info: Bytes,
     resources: Vec<wire::Resource>,
-    // Leaders were told of its end since they last took the agent in.
+    // Whether the exit has been reported since the agent last registered.
     exit_reported: bool,
 }
 
 impl ExecutorShim {
-    /// A frame of a master: the machine is to see command tasks.
+    /// Strips the executor from a launch command and tracks it, so that the state machine sees a
+    /// command task.
     pub(super) fn rewrite_incoming(&mut self, message: &mut link::MasterMessage) {
         use tepui_agent_machine::model::log::command::Kind;
         match &mut message.kind {
@@ -65,7 +66,7 @@ impl ExecutorShim {
         }
     }
 
-    /// A frame of the agent: executors that live belong into a registration.
+    /// Adds the running executors to a registration, and tracks confirmed commands.
     pub(super) fn rewrite_outgoing(
         &mut self,
         core: &SimContext,
@@ -95,7 +96,8 @@ impl ExecutorShim {
         }
     }
 
-    /// Those that will never live again, as framework and executor, each once.
+    /// Returns the framework and executor ids of executors that will never run again, each once per
+    /// registration.
     pub(super) fn take_exited(
         &mut self,
         running: &BTreeMap<String, String>,

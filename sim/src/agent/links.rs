@@ -1,4 +1,4 @@
-//! An agent's links to the masters: opened, followed to the leader, given up.
+//! Agent links: connecting to the masters, following the leader, and closing dead connections.
 
 use super::{
     AgentEvent, CONNECT_TIMEOUT, INITIAL_BACKOFF, KEEP_ALIVE_INTERVAL, LEADER_ANNOUNCEMENT_TIMEOUT,
@@ -34,7 +34,7 @@ impl SimAgent {
         self.schedule(core, CONNECT_TIMEOUT, AgentEvent::ConnectTimeout(conn));
     }
 
-    /// The way to a master is closed, and tried again after a while.
+    /// Drops the connection to a master and schedules a reconnect with backoff.
     fn schedule_reconnect(&mut self, core: &mut SimContext, conn: ConnId, delay: Option<u64>) {
         let Some(process) = &mut self.process else {
             return;
@@ -76,7 +76,7 @@ impl SimAgent {
         }
     }
 
-    /// The machine hears of a link once its master leads.
+    /// Reports a link to the state machine, which happens only once its master is the leader.
     fn begin_session(&mut self, core: &mut SimContext, master: usize, conn: ConnId, term: u64) {
         let Some(process) = &mut self.process else {
             return;
@@ -91,7 +91,8 @@ impl SimAgent {
         self.enqueue_input(core, AgentInput::LinkUp { link, term });
     }
 
-    /// As a master of an older release, it leads, or it would have refused the link.
+    /// Treats a silent master as the leader: a master of an older release sends no announcement,
+    /// and rejects the link unless it leads.
     pub(super) fn handle_announcement_timeout(&mut self, core: &mut SimContext, conn: ConnId) {
         let Some(process) = &self.process else { return };
         if let Some(master) = process.master_by_conn.get(&conn).copied()
@@ -102,7 +103,7 @@ impl SimAgent {
         }
     }
 
-    /// Another master may lead now.
+    /// Reconnects early to the other masters, since one of them may be the new leader.
     fn reconnect_others_soon(&mut self, core: &mut SimContext, except: usize) {
         for master in (0..core.shape.masters).filter(|it| *it != except) {
             self.reconnect_soon(core, master);
@@ -129,7 +130,7 @@ impl SimAgent {
         self.schedule_reconnect(core, conn, Some(after));
     }
 
-    /// A quiet link is asked whether it still is one, and closed when nothing comes back.
+    /// Pings the master, or closes the link if nothing has arrived for two intervals.
     pub(super) fn handle_keep_alive(&mut self, core: &mut SimContext, conn: ConnId) {
         let Some(process) = &self.process else { return };
         let Some(master) = process.master_by_conn.get(&conn).copied() else {
@@ -162,7 +163,7 @@ impl SimAgent {
         }
     }
 
-    /// A frame of a master.
+    /// Handles a frame from a master.
     pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
         core.net.mark_read(conn, ConnEnd::Client);
         let Some(process) = &mut self.process else {
@@ -207,7 +208,7 @@ impl SimAgent {
         }
     }
 
-    /// Tells leaders of executors that have ended.
+    /// Reports exited executors on every link to a leader.
     pub(super) fn report_exited_executors(&mut self, core: &mut SimContext) {
         let Some(process) = &self.process else { return };
         let running = core.checkers.launches.executors_on(self.number);
@@ -243,7 +244,7 @@ impl SimAgent {
         if let Some(master_message::Kind::Leader(leader)) = &message.kind {
             let term = message.fence.as_ref().map_or(0, |it| it.term);
             match master_link.session {
-                // What it had of this link is void.
+                // The master is not the leader, so any session on this link ends.
                 session if !leader.here => {
                     let ended = session.map(|it| it.0);
                     master_link.session = None;

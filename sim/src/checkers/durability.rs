@@ -1,39 +1,39 @@
-//! What any master applies is durable on a quorum: looked up on the disks themselves.
+//! Checks on the simulated disks that every applied entry is durable on a quorum.
 
 use crate::disk::SharedLog;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_replication_node::{NodeId, RaftMembership};
 
-/// Changes of the members that are remembered.
+/// Number of recent Raft configurations that are remembered.
 const MAX_MEMBERSHIPS: usize = 4;
 
-/// See the module's documentation.
+/// Checks that applied entries and granted votes are durable.
 #[derive(Debug, Default)]
 pub struct DurabilityChecker {
     logs: BTreeMap<NodeId, SharedLog>,
-    // As of which entry each node's durable rows are.
+    // The log index up to which each node's records are durable.
     flushed_index: BTreeMap<NodeId, u64>,
-    // Of the newest few changes: an entry may be older than a change that is known already.
+    // The most recent configurations, since an entry may predate a change that is already known.
     memberships: Vec<RaftMembership>,
-    // Newest decision of each term that is durable on a quorum.
+    // Per term, the sequence number of the latest decision that is durable on a quorum.
     durable: BTreeMap<u64, u64>,
 }
 
 impl DurabilityChecker {
-    /// A node has this disk. That of a node whose disk is lost stays: an entry was durable there
-    /// when it was acknowledged, and losing one disk of a quorum loses nothing.
+    /// Registers a node's disk. A lost disk stays registered: its entries were durable when they
+    /// were acknowledged, and losing one disk of a quorum loses no data.
     pub fn register_disk(&mut self, node: NodeId, log: &SharedLog, members: &RaftMembership) {
         self.logs.insert(node, log.clone());
         self.on_membership_changed(members);
     }
 
-    /// A node's rows are durable as of an entry.
+    /// Notes that a node's records are durable up to the entry `applied`.
     pub fn on_records_flushed(&mut self, node: NodeId, applied: u64) {
         self.flushed_index.insert(node, applied);
     }
 
-    /// The members changed, as some node sees it.
+    /// Records a Raft configuration that some node has seen.
     pub fn on_membership_changed(&mut self, members: &RaftMembership) {
         if !self.memberships.contains(members) {
             self.memberships.push(members.clone());
@@ -43,7 +43,7 @@ impl DurabilityChecker {
         }
     }
 
-    /// A node applies an entry that nobody applied before.
+    /// Checks that an entry is durable on a quorum when the first node applies it.
     pub fn check_committed(
         &mut self,
         node: NodeId,
@@ -61,12 +61,12 @@ impl DurabilityChecker {
         Ok(())
     }
 
-    /// Whether everything that was decided up to this is durable.
+    /// Returns whether all decisions of `term` up to `sequence` are durable.
     pub fn is_durable(&self, term: u64, sequence: u64) -> bool {
         sequence == 0 || self.durable.get(&term).is_some_and(|it| *it >= sequence)
     }
 
-    /// A message leaves a node: a vote that it grants is on its disk.
+    /// Checks that a vote granted by an outgoing Raft message is on the node's disk.
     pub fn check_vote_persisted(&self, node: NodeId, message: &[u8]) -> Result<(), String> {
         /// `MsgRequestVoteResponse`.
         const VOTE_RESPONSE: u32 = 6;
@@ -93,7 +93,7 @@ impl DurabilityChecker {
 
     fn has_quorum(&self, members: &RaftMembership, index: u64) -> bool {
         let majority = |voters: &BTreeSet<NodeId>| {
-            // Who has rows of it needs no entry any more.
+            // A node that has flushed the entry to its records counts even without the log entry.
             let has_flushed = |it: &&NodeId| {
                 self.flushed_index
                     .get(*it)
@@ -123,7 +123,7 @@ impl DurabilityChecker {
     }
 }
 
-/// What matters here of a message between nodes, and of the record beside the log.
+/// The fields of a Raft message that the vote check needs.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RaftMessageHeader {
     #[prost(uint32, tag = "1")]

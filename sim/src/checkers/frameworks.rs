@@ -1,5 +1,4 @@
-//! A framework is forgotten when it was away for as long as it said, or when somebody removed it,
-//! and never before.
+//! Checks that a framework is removed only after its failover timeout or on teardown.
 
 use crate::clock::SECOND;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,23 +11,23 @@ struct FrameworkActivity {
     offered_at: u64,
 }
 
-/// See the module's documentation.
+/// Checks framework removals and decline filters.
 #[derive(Debug, Default)]
 pub struct FrameworkChecker {
     activity: BTreeMap<usize, FrameworkActivity>,
-    // Seconds that each may be away.
+    // The failover timeout of each framework, in seconds.
     failover_timeouts: BTreeMap<usize, u64>,
-    // Ids that somebody asked to be removed.
+    // Ids of frameworks whose teardown was requested.
     teardown_requested: BTreeSet<String>,
     ids: BTreeMap<String, usize>,
     drift: u64,
-    // Nothing goes wrong in this run, so that refusals last as long as they say.
+    // The run has no faults, so decline filters last their full duration.
     fault_free: bool,
-    // What a framework refused of an agent, and from when that holds.
+    // Per framework and agent, the time from which the filter applies and the declined resources.
     decline_filters: BTreeMap<(usize, String), (u64, OfferAmounts)>,
 }
 
-/// Thousandths of cpus, memory and disk, and ports.
+/// CPUs, memory and disk in thousandths, and the set of ports.
 type OfferAmounts = ([i64; 3], BTreeSet<u64>);
 
 fn offer_amounts(offer: &wire::Offer) -> OfferAmounts {
@@ -42,7 +41,7 @@ fn offer_amounts(offer: &wire::Offer) -> OfferAmounts {
     (scalars, ports.flat_map(|it| it.begin..=it.end).collect())
 }
 
-/// An offer may have been on its way when the refusal was answered.
+/// Grace period for offers that were already in flight when a DECLINE was acknowledged.
 const IN_FLIGHT_GRACE: u64 = 2 * SECOND;
 
 impl FrameworkChecker {
@@ -59,23 +58,23 @@ impl FrameworkChecker {
         }
     }
 
-    /// A master says something to it.
+    /// Records that a framework received an event from a master.
     pub fn on_event(&mut self, now: u64, framework: usize) {
         self.activity.entry(framework).or_default().last_event_at = now;
     }
 
-    /// It is subscribed under this id.
+    /// Records that a framework subscribed under `id`.
     pub fn on_subscribed(&mut self, now: u64, framework: usize, id: &str) {
         self.on_event(now, framework);
         self.ids.insert(id.to_owned(), framework);
     }
 
-    /// Somebody asks for its removal.
+    /// Records that the teardown of a framework was requested.
     pub fn on_teardown_requested(&mut self, id: &str) {
         self.teardown_requested.insert(id.to_owned());
     }
 
-    /// It is told that it was removed.
+    /// Checks that a framework's removal was requested or follows its failover timeout.
     pub fn check_removed(&mut self, now: u64, framework: usize, id: &str) -> Result<(), String> {
         let activity = self.activity.get(&framework).copied().unwrap_or_default();
         let disconnected_for = now.saturating_sub(activity.last_event_at);
@@ -93,19 +92,19 @@ impl FrameworkChecker {
         Ok(())
     }
 
-    /// Nothing goes wrong in this run.
+    /// Marks the run as free of faults, which enables the decline filter check.
     pub fn set_fault_free(&mut self) {
         self.fault_free = true;
     }
 
-    /// It was told that its refusal of an offer, for an hour, was taken.
+    /// Records that the master acknowledged a DECLINE with a one-hour filter.
     pub fn on_declined(&mut self, now: u64, framework: usize, offer: &wire::Offer) {
         let key = (framework, offer.agent_id.value.clone());
         self.decline_filters
             .insert(key, (now + IN_FLIGHT_GRACE, offer_amounts(offer)));
     }
 
-    /// Whether an offer is one that it refused.
+    /// Checks that an offer is not covered by a decline filter.
     pub fn check_not_filtered(
         &self,
         now: u64,
@@ -118,7 +117,7 @@ impl FrameworkChecker {
             return Ok(());
         };
         let offered = offer_amounts(offer);
-        // One unit more of anything is another offer.
+        // An offer with more of any resource than was declined passes the filter.
         let mut pairs = offered.0.iter().zip(declined.0);
         let is_covered = pairs.all(|(now, before)| *now <= before);
         match is_covered && offered.1.is_subset(&declined.1) && now >= *from {
@@ -131,14 +130,14 @@ impl FrameworkChecker {
         }
     }
 
-    /// It gets offers.
+    /// Records that a framework received `count` offers.
     pub fn on_offers(&mut self, now: u64, framework: usize, count: usize) {
         let activity = self.activity.entry(framework).or_default();
         activity.offers += count as u64;
         activity.offered_at = now;
     }
 
-    /// Offers that it got so far.
+    /// Returns the number of offers that a framework has received.
     pub fn offer_count(&self, framework: usize) -> u64 {
         self.activity.get(&framework).map_or(0, |it| it.offers)
     }

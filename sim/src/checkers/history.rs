@@ -1,9 +1,9 @@
-//! Committed state is one history on all masters: the same entries in the same order, the same
-//! state after each, one leader a term.
+//! Checks that all masters share one committed history: the same entries in the same order, the
+//! same state after each entry, and one leader per term.
 
 use std::collections::BTreeMap;
 
-/// What is known of one entry.
+/// The decision (term and sequence number) and hashes of an applied entry.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct AppliedEntry {
     decision: (u64, u64),
@@ -11,33 +11,33 @@ struct AppliedEntry {
     state_hash: u64,
 }
 
-/// See the module's documentation.
+/// Compares the entries that the masters apply.
 #[derive(Debug, Default)]
 pub struct HistoryChecker {
     entries: BTreeMap<u64, AppliedEntry>,
-    // Which entry a term's decision became.
+    // The log index of each decision, keyed by term and sequence number.
     index_by_decision: BTreeMap<(u64, u64), u64>,
-    // The last entry that each master applied in this life.
+    // The last entry that each master has applied since it started.
     last_applied: BTreeMap<usize, u64>,
     leaders: BTreeMap<u64, (usize, u64)>,
-    // Hash that a leader expects before the entry after its decision.
+    // The state hash that the leader had after each decision.
     expected_state_hashes: BTreeMap<(u64, u64), u64>,
-    // First applied anywhere, by term: since when the term counts.
+    // When the first entry of each term was applied on any master.
     term_started_at: BTreeMap<u64, u64>,
 }
 
 impl HistoryChecker {
-    /// A master starts from rows as of an entry.
+    /// Notes that a master starts from records that are current up to the entry `applied`.
     pub fn on_master_started(&mut self, master: usize, applied: u64) {
         self.last_applied.insert(master, applied);
     }
 
-    /// A master's disk is gone.
+    /// Forgets a master whose disk was lost.
     pub fn forget_master(&mut self, master: usize) {
         self.last_applied.remove(&master);
     }
 
-    /// A master was elected.
+    /// Checks that no other master was elected in the same term.
     pub fn check_elected(&mut self, now: u64, master: usize, term: u64) -> Result<(), String> {
         match self.leaders.insert(term, (master, now)) {
             Some((other, _)) if other != master => Err(format!(
@@ -47,12 +47,12 @@ impl HistoryChecker {
         }
     }
 
-    /// A leader says what the state is right after its decision.
+    /// Records the leader's state hash right after a decision.
     pub fn expect_state_hash(&mut self, decision: (u64, u64), state_hash: u64) {
         self.expected_state_hashes.insert(decision, state_hash);
     }
 
-    /// A master applied an entry.
+    /// Checks an entry that a master applied against the leader and the other masters.
     pub fn check_applied(
         &mut self,
         master: usize,
@@ -67,7 +67,7 @@ impl HistoryChecker {
                 "master {master} applied entry {index} after entry {last}"
             ));
         }
-        // Between the two lie entries of consensus alone, or it has skipped one.
+        // Only Raft-internal entries may lie in between; any other was skipped.
         if let Some((missed, _)) = self.entries.range(last + 1..index).next() {
             return Err(format!(
                 "master {master} applied entry {index} but skipped entry {missed}"
@@ -111,22 +111,22 @@ impl HistoryChecker {
         }
     }
 
-    /// The place of a decision in the log, once anybody has applied it.
+    /// Returns the log index of a decision, once any master has applied it.
     pub fn index_of(&self, decision: (u64, u64)) -> Option<u64> {
         self.index_by_decision.get(&decision).copied()
     }
 
-    /// Whether this entry was applied before, by anybody.
+    /// Returns whether any master has applied the entry.
     pub fn is_applied(&self, index: u64) -> bool {
         self.entries.contains_key(&index)
     }
 
-    /// A term's first entry was applied.
+    /// Records when the first entry of a term was applied.
     pub fn on_term_started(&mut self, now: u64, term: u64) {
         self.term_started_at.entry(term).or_insert(now);
     }
 
-    /// The newest term of which something was applied before this time.
+    /// Returns the latest term that had an entry applied before the time `before`.
     pub fn latest_term_before(&self, before: u64) -> u64 {
         let newest = self
             .term_started_at
@@ -136,17 +136,17 @@ impl HistoryChecker {
         newest.map_or(0, |(term, _)| *term)
     }
 
-    /// Entries applied so far.
+    /// Returns the number of applied entries.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether nothing was applied yet.
+    /// Returns whether no entry has been applied.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Terms that had a leader.
+    /// Returns the number of terms that had a leader.
     pub fn term_count(&self) -> usize {
         self.leaders.len()
     }

@@ -1,7 +1,7 @@
-//! What was seen of the runs of a job is never taken back, whoever leads; each due time has one run, or one entry that
-//! says why not; and children run once in each workflow run.
+//! Chronos invariants: a run that readers have seen survives failover; each due time has exactly
+//! one run, or one entry that explains the skip; and dependent jobs run once per workflow run.
 //!
-//! All of this is judged by jobs that nobody removes or gives another schedule.
+//! The checks cover only jobs that are never deleted or rescheduled.
 
 use super::Checkers;
 use std::collections::BTreeMap;
@@ -11,10 +11,10 @@ use tepui_chronos_machine::{
 };
 use tepui_driver_machine::Timestamp;
 
-/// Jobs with a schedule, and how often they are due, in milliseconds.
+/// Scheduled jobs and their periods, in milliseconds.
 pub const SCHEDULED_JOBS: [(&str, i64); 2] = [("tick", 6_000), ("each", 4_000)];
-/// Jobs that run after others, with their parents, and whether the first of these is enough. All of them run after `tick` in
-/// the end.
+/// Dependent jobs, with their parents and whether any one parent suffices. All of them depend on
+/// `tick`, directly or indirectly.
 pub const DEPENDENT_JOBS: [(&str, &[&str], bool); 4] = [
     ("b", &["tick"], false),
     ("c", &["tick"], false),
@@ -22,20 +22,20 @@ pub const DEPENDENT_JOBS: [(&str, &[&str], bool); 4] = [
     ("e", &["b", "c"], true),
 ];
 
-/// See the module's documentation.
+/// Checks that published job runs survive failover.
 #[derive(Debug, Default)]
 pub struct JobChecker {
-    // What readers saw last of each framework.
+    // The last view that each framework published to readers.
     published_views: BTreeMap<usize, ChronosView>,
 }
 
 impl JobChecker {
-    /// Readers see this.
+    /// Records the view that readers see.
     pub fn on_view_published(&mut self, framework: usize, view: &ChronosView) {
         self.published_views.insert(framework, view.clone());
     }
 
-    /// Another leader knows this.
+    /// Checks a new leader's recovered view against the last published one.
     pub fn check_recovered(&self, framework: usize, view: &ChronosView) -> Result<(), String> {
         check_due_times(view)?;
         let Some(before) = self.published_views.get(&framework) else {
@@ -66,10 +66,10 @@ fn is_permanent_job(run: &RunId) -> bool {
     names.any(|it| *it == *run.job)
 }
 
-/// Due times follow each other without a gap, and none is there twice.
+/// Checks that the due times of each scheduled job have no gaps or duplicates.
 ///
 /// # Errors
-/// It is not so.
+/// A due time is missing or repeated.
 pub fn check_due_times(view: &ChronosView) -> Result<(), String> {
     for (name, period) in SCHEDULED_JOBS {
         let job = name.into();
@@ -100,11 +100,12 @@ pub fn check_due_times(view: &ChronosView) -> Result<(), String> {
     Ok(())
 }
 
-/// In a workflow run that `tick` has begun every job runs once, when all its parents have succeeded. Where the run of one
-/// became one with that of another workflow run, their successes are counted, and it may run once.
+/// Checks that in each workflow run started by `tick`, every job runs once after its parents have
+/// succeeded. If a parent's run was merged with one from another workflow run, successes are
+/// counted instead, and the job runs at most once.
 ///
 /// # Errors
-/// It is not so.
+/// A job ran too often or too rarely.
 pub fn check_workflows(view: &ChronosView) -> Result<(), String> {
     let mut flows: BTreeMap<&RunId, BTreeMap<&str, Vec<&Run>>> = BTreeMap::new();
     for run in view.state.runs.values() {
@@ -144,10 +145,10 @@ pub fn check_workflows(view: &ChronosView) -> Result<(), String> {
     Ok(())
 }
 
-/// What runs have come to is what their tasks did.
+/// Checks that the outcome of each run matches what its task did.
 ///
 /// # Errors
-/// It is not so.
+/// A run's outcome contradicts its last task.
 pub fn check_outcomes(now: u64, view: &ChronosView, checkers: &Checkers) -> Result<(), String> {
     let task_succeeded = |it: &Attempt| {
         let execution = checkers.launches.get(&it.task_id);
@@ -169,7 +170,7 @@ pub fn check_outcomes(now: u64, view: &ChronosView, checkers: &Checkers) -> Resu
         if has_succeeded && !task_succeeded(attempt) {
             return Err(format!("run {} succeeded, but its task did not", run.id));
         }
-        // Who is told to end has been ended, whatever it had done.
+        // A run that was told to stop counts as stopped even if its task succeeded.
         if !has_succeeded && run.stop.is_none() && task_succeeded(attempt) && !was_lost(attempt) {
             return Err(format!(
                 "the task succeeded, but the run does not record it: {run:?}"

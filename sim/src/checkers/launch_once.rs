@@ -1,4 +1,4 @@
-//! Every task has one life at most, and lives on resources that nobody else has at that time.
+//! Checks that each task runs at most once, on resources that no other task uses at the same time.
 
 use super::tasks::TaskTracker;
 use crate::{
@@ -7,25 +7,25 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a task lived.
+/// The execution of a task in a container.
 #[derive(Clone, Debug)]
 pub struct TaskExecution {
-    /// On which agent.
+    /// Index of the agent.
     pub agent: usize,
-    /// In which container.
+    /// The container id.
     pub container: String,
-    /// Success and whether it was killed; `None` while it lives.
+    /// Whether the task succeeded and whether it was killed; `None` while it runs.
     pub ended: Option<(bool, bool)>,
 }
 
-/// See the module's documentation.
+/// Tracks the containers that actually ran.
 #[derive(Debug, Default)]
 pub struct LaunchOnceChecker {
-    // The container that each task was launched in.
+    // The agent and container in which each task was launched.
     launch_containers: BTreeMap<String, (usize, String)>,
     executions: BTreeMap<String, TaskExecution>,
     running: BTreeMap<usize, BTreeSet<String>>,
-    // Executors that live on each agent, with their frameworks.
+    // The running executors of each agent, with their framework ids.
     executors: BTreeMap<usize, BTreeMap<String, String>>,
     // The agent id under which each container was launched.
     agent_ids: BTreeMap<String, String>,
@@ -51,7 +51,7 @@ impl LaunchOnceChecker {
         self.killing.contains(old) && self.agent_ids.get(old) != self.agent_ids.get(new)
     }
 
-    /// An agent launches a container for a task.
+    /// Checks that a task is not launched in a second container.
     pub fn check_launched(
         &mut self,
         agent: usize,
@@ -74,7 +74,8 @@ impl LaunchOnceChecker {
         }
     }
 
-    /// Its container has come up.
+    /// Checks a container that has started: its task was requested for this agent, has not run
+    /// before, and fits.
     pub fn check_started(
         &mut self,
         _now: u64,
@@ -121,8 +122,8 @@ impl LaunchOnceChecker {
             if execution.is_some_and(|it| self.is_superseded(&it.container, container)) {
                 continue;
             }
-            // As in Mesos, what a removed framework held is free at once, and its tasks die as
-            // soon as their agent hears of it.
+            // As in Mesos, the resources of a removed framework are freed at once, and its tasks
+            // are killed when their agent learns of the removal.
             let Some(it) = tasks
                 .get(other)
                 .filter(|it| !tasks.is_framework_removed(&it.framework_id))
@@ -148,30 +149,30 @@ impl LaunchOnceChecker {
         Ok(())
     }
 
-    /// An executor is started for a task.
+    /// Records that an executor was started for a task.
     pub fn on_executor_started(&mut self, agent: usize, framework_id: &str, executor: &str) {
         let running = self.executors.entry(agent).or_default();
         running.insert(executor.to_owned(), framework_id.to_owned());
     }
 
-    /// ... and has ended.
+    /// Records that an executor exited.
     pub fn on_executor_exited(&mut self, agent: usize, executor: &str) {
         if let Some(running) = self.executors.get_mut(&agent) {
             running.remove(executor);
         }
     }
 
-    /// Executors that live on an agent, with their frameworks.
+    /// Returns the running executors of an agent, with their framework ids.
     pub fn executors_on(&self, agent: usize) -> BTreeMap<String, String> {
         self.executors.get(&agent).cloned().unwrap_or_default()
     }
 
-    /// Executors that live.
+    /// Returns the number of running executors.
     pub fn executor_count(&self) -> usize {
         self.executors.values().map(BTreeMap::len).sum()
     }
 
-    /// A container that ran has ended.
+    /// Records that the running container of a task has exited.
     pub fn on_task_ended(&mut self, agent: usize, task: &str, success: bool, killed: bool) {
         if let Some(execution) = self.executions.get_mut(task) {
             execution.ended = execution.ended.or(Some((success, killed)));
@@ -181,27 +182,27 @@ impl LaunchOnceChecker {
         }
     }
 
-    /// Nobody has noticed that a task ran: it is started again.
+    /// Forgets an execution that was never observed, so that the task may start again.
     pub fn forget(&mut self, task: &str) {
         self.executions.remove(task);
     }
 
-    /// How a task lived, if it ever did.
+    /// Returns the execution of a task, if it ever ran.
     pub fn get(&self, task: &str) -> Option<&TaskExecution> {
         self.executions.get(task)
     }
 
-    /// Tasks that live on an agent.
+    /// Returns the tasks running on an agent.
     pub fn running_on(&self, agent: usize) -> impl Iterator<Item = &String> {
         self.running.get(&agent).into_iter().flatten()
     }
 
-    /// Tasks that ever lived.
+    /// Returns the number of tasks that ever ran.
     pub fn len(&self) -> usize {
         self.executions.len()
     }
 
-    /// Whether no task ever lived.
+    /// Returns whether no task ever ran.
     pub fn is_empty(&self) -> bool {
         self.executions.is_empty()
     }

@@ -1,22 +1,23 @@
-//! Of those who stand for election with a lease, one leads at a time.
+//! Checks that a lease-based election has at most one leader at a time.
 
 use crate::clock::MILLI;
 use std::collections::BTreeMap;
 
-/// See the module's documentation.
+/// Checks mutual exclusion and fencing tokens of elected clients.
 #[derive(Debug)]
 pub struct LeaseElectionChecker {
-    // Until when each believes that it leads.
+    // The time until which each client believes that it is the leader.
     leads_until: BTreeMap<usize, u64>,
     highest_token: u64,
-    // Nanoseconds a second by which clocks of the service may be wrong, and how far they leap.
+    // Maximum drift of the service's clocks in nanoseconds per second, and their total forward
+    // jump.
     drift: u64,
     max_clock_jump: u64,
 }
 
 impl LeaseElectionChecker {
-    /// Clocks of the service run wrong by up to `drift` nanoseconds a second, and may leap by
-    /// `leaps` in all.
+    /// Creates a checker for clocks that drift by up to `drift` nanoseconds per second and jump by
+    /// up to `max_clock_jump` in total.
     pub fn new(drift: u64, max_clock_jump: u64) -> LeaseElectionChecker {
         LeaseElectionChecker {
             leads_until: BTreeMap::new(),
@@ -26,10 +27,10 @@ impl LeaseElectionChecker {
         }
     }
 
-    /// Somebody is told that it leads, or goes on to.
+    /// Checks a client that has acquired or renewed leadership.
     ///
     /// # Errors
-    /// Another one leads, or led with a higher token.
+    /// Another client is still the leader, or an earlier leader had a higher token.
     pub fn check_leader(
         &mut self,
         now: u64,
@@ -37,7 +38,7 @@ impl LeaseElectionChecker {
         token: u64,
         until: u64,
     ) -> Result<(), String> {
-        // No lease is longer than ten seconds.
+        // Leases last at most ten seconds.
         let clock_error = self.max_clock_jump + 10 * self.drift;
         if until > now + clock_error {
             let mut others = self.leads_until.iter().filter(|it| *it.0 != client);
@@ -61,7 +62,7 @@ impl LeaseElectionChecker {
         Ok(())
     }
 
-    /// It makes way.
+    /// Records that a client resigned.
     pub fn on_resigned(&mut self, client: usize) {
         self.leads_until.remove(&client);
     }

@@ -1,9 +1,9 @@
-//! What must always hold, judged by what was asked for and what really happened.
+//! Invariant checkers, based on the requests sent and on what actually happened.
 //!
-//! The checkers know what frameworks and the operator sent and were told, which containers really
-//! ran, what is durable on which disk, and every entry that any master applied. Of the machines
-//! they believe nothing: amounts are added up anew, lives of tasks are counted where containers
-//! start, and durability is looked up on the simulated disks.
+//! The checkers know what frameworks and the operator sent and received, which containers ran, what
+//! is durable on each disk, and every entry that any master applied. They do not trust the state
+//! machines: resource totals are recomputed, task launches are counted where containers start, and
+//! durability is looked up on the simulated disks.
 
 pub mod commands;
 pub mod durability;
@@ -30,47 +30,47 @@ use tepui_master_machine::{
 };
 use tepui_model::{link, wire};
 
-/// All of them.
+/// All checkers of one run.
 #[derive(Debug)]
 pub struct Checkers {
-    /// One history on all masters.
+    /// All masters apply the same log.
     pub history: history::HistoryChecker,
-    /// What is committed is durable on a quorum.
+    /// Committed entries are durable on a quorum.
     pub durability: durability::DurabilityChecker,
-    /// Nothing leaves before it may.
+    /// No message is sent before its send condition holds.
     pub outbox: outbox::OutboxChecker,
-    /// What was asked for.
+    /// The tasks that frameworks requested.
     pub tasks: tasks::TaskTracker,
-    /// One life for each task, on resources that are there.
+    /// Each task runs at most once, on available resources.
     pub launches: launch_once::LaunchOnceChecker,
-    /// Each update once, in order, none invented.
+    /// Status updates are genuine, ordered and acknowledged.
     pub updates: updates::StatusUpdateChecker,
-    /// Data is made and destroyed by order alone.
+    /// Persistent volumes are created and destroyed only on request.
     pub volumes: volumes::VolumeChecker,
-    /// Agents obey no leader of before.
+    /// Agents ignore stale leaders.
     pub fences: fences::FencingChecker,
     /// Agents skip no command.
     pub commands: commands::CommandSequences,
-    /// Nothing is offered twice, no quota is passed.
+    /// No resource is offered twice, and no quota is exceeded.
     pub offers: offers::OfferChecker,
-    /// No framework is forgotten too soon.
+    /// No framework is removed before its failover timeout.
     pub frameworks: frameworks::FrameworkChecker,
-    /// What the operator was promised.
+    /// Acknowledged operator requests persist.
     pub operator_requests: operator_requests::OperatorRequestChecker,
-    /// What clients of the state service saw.
+    /// The state service is linearizable.
     pub registers: registers::LinearizabilityChecker,
-    /// Who was elected by it.
+    /// Elections through the state service have one leader at a time.
     pub leaders: leaders::LeaseElectionChecker,
-    /// One task for each instance of a service and each run of a job.
+    /// Each service instance and each job run has one task at a time.
     pub single_task: single_task::SingleTaskChecker,
-    /// What clients of services were promised.
+    /// Acknowledged Marathon changes survive failover.
     pub services: services::ServiceChecker,
-    /// What was seen of runs stays.
+    /// Job runs that readers have seen survive failover.
     pub jobs: jobs::JobChecker,
 }
 
 impl Checkers {
-    /// Nothing has happened.
+    /// Creates the checkers for a new run.
     pub fn new(shape: &ClusterSpec) -> Checkers {
         let drift = 2 * shape.drift.unsigned_abs().max(1_000_000);
         let leaps = shape.clock_jumps * crate::clock::SECOND;
@@ -95,21 +95,21 @@ impl Checkers {
         }
     }
 
-    /// A machine was born.
+    /// Records that a master created its state machine for a leader term.
     pub fn on_term_started(&mut self, now: u64, master: usize, term: u64, machine: &Machine) {
         self.outbox.on_term_started(now, master, term);
         self.offers.reset_master(master);
         let _ = machine;
     }
 
-    /// A machine was thrown away.
+    /// Records that a master discarded its state machine.
     pub fn on_term_ended(&mut self, master: usize) {
         self.outbox.on_term_ended(master);
         self.offers.reset_master(master);
     }
 
-    /// All masters and their disks are gone, and a backup takes their place: what was decided
-    /// since is forgotten, and may be promised anew. What agents and frameworks know stays.
+    /// Records that all masters and their disks were replaced from a backup. Later decisions are
+    /// lost and may be made again. Agents and frameworks keep their state.
     pub fn on_backup_restored(&mut self) {
         self.history = history::HistoryChecker::default();
         self.durability = durability::DurabilityChecker::default();
@@ -119,7 +119,8 @@ impl Checkers {
         self.updates.on_backup_restored();
     }
 
-    /// A machine has made a step.
+    /// Checks the output of one step of a master's state machine. Returns violations with their
+    /// checker names.
     pub fn check_step(
         &mut self,
         now: u64,
@@ -135,7 +136,7 @@ impl Checkers {
         violations
     }
 
-    /// A message leaves a master.
+    /// Checks a message that a master sends.
     pub fn check_sent(
         &mut self,
         now: u64,
@@ -146,7 +147,7 @@ impl Checkers {
             .check_sent(now, master, outgoing, &self.durability, &self.history)
     }
 
-    /// A task's container has come up.
+    /// Checks that a task whose container has started is allowed to run.
     pub fn check_task_started(
         &mut self,
         now: u64,
@@ -160,19 +161,19 @@ impl Checkers {
             .check_started(now, task, &self.tasks, &self.launches)
     }
 
-    /// A task's container that ran has ended.
+    /// Records that the running container of a task has exited.
     pub fn on_task_ended(&mut self, agent: usize, task: &str, success: bool, killed: bool) {
         self.launches.on_task_ended(agent, task, success, killed);
         self.volumes.on_task_ended(task);
     }
 
-    /// A record of an agent is durable.
+    /// Records that an agent's checkpoint record is durable.
     pub fn on_agent_record(&mut self, agent: usize, record: &link::Record) {
         self.fences.on_agent_record(agent, record);
         self.updates.on_agent_record(agent, record);
     }
 
-    /// A framework is told about a task.
+    /// Checks a status update that a framework receives.
     pub fn check_status_update(
         &mut self,
         now: u64,

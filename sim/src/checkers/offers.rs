@@ -1,7 +1,8 @@
-//! What is offered and what is used on an agent never exceed what the agent has, and no role is
-//! offered more than its quota: added up anew from the messages, resource by resource. Offers are of
-//! agents that are there, to those who want some and have been told, and go away when their
-//! framework answers them or is told.
+//! Offer invariants, recomputed per resource from the messages.
+//!
+//! The offered and used resources of an agent never exceed its total, and no role is offered more
+//! than its quota. Offers come from available agents and go to frameworks that want them and know
+//! of them. An offer is removed only if its framework answered it or is notified.
 
 use prost::Message as _;
 use std::{
@@ -23,7 +24,7 @@ struct OutstandingOffer {
     offer: Arc<Offer>,
 }
 
-/// Thousandths by name, and ports.
+/// Scalar resources by name, in thousandths, and ports.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct ResourceTotals {
     scalars: BTreeMap<String, i64>,
@@ -68,55 +69,55 @@ impl ResourceTotals {
     }
 }
 
-/// See the module's documentation.
+/// Tracks and checks the outstanding offers of each master.
 #[derive(Debug, Default)]
 pub struct OfferChecker {
     outstanding: BTreeMap<usize, BTreeMap<OfferId, OutstandingOffer>>,
-    // Ever: those that outlive a panic are added again.
+    // All offer ids ever seen. Offers that survive a panic are added a second time.
     seen_ids: BTreeSet<OfferId>,
-    // Named by their own frameworks in an answer.
+    // Offers that their own framework has named in an ACCEPT or DECLINE.
     answered_ids: BTreeSet<String>,
-    // Of those, the ones in answers that a master took.
+    // The answered offers whose call a master acknowledged.
     acknowledged_ids: BTreeSet<String>,
     offer_count: u64,
-    /// Inverse offers made so far.
+    /// Number of inverse offers made.
     pub inverse_offer_count: u64,
 }
 
-/// A task in this state holds its resources.
+/// Returns whether the task still holds its resources.
 fn holds_resources(task: &tepui_state::TaskRecord) -> bool {
     let state = wire::TaskState::try_from(task.state);
     !task.completed && !task.unreachable && !state.is_ok_and(super::updates::is_terminal)
 }
 
 impl OfferChecker {
-    /// A machine is born, or thrown away: nothing is offered.
+    /// Clears a master's offers when its state machine is created or discarded.
     pub fn reset_master(&mut self, master: usize) {
         self.outstanding.remove(&master);
     }
 
-    /// Offers made so far.
+    /// Returns the number of offers made.
     pub fn len(&self) -> u64 {
         self.offer_count
     }
 
-    /// Whether none was made.
+    /// Returns whether no offer was made.
     pub fn is_empty(&self) -> bool {
         self.offer_count == 0
     }
 
-    /// A framework answers offers that it was made.
+    /// Records that a framework sent an ACCEPT or DECLINE for its offers.
     pub fn on_answer_sent(&mut self, ids: &[wire::OfferId]) {
         let ids = ids.iter().map(|it| it.value.clone());
         self.answered_ids.extend(ids);
     }
 
-    /// ... and is told that the answer was taken.
+    /// Records that a master acknowledged the ACCEPT or DECLINE of these offers.
     pub fn on_answer_acknowledged(&mut self, ids: Vec<String>) {
         self.acknowledged_ids.extend(ids);
     }
 
-    /// An offer that was made to somebody else, by whichever master leads.
+    /// Returns an offer that any leader has outstanding to a different framework.
     pub fn find_foreign_offer(&self, framework: &str) -> Option<wire::OfferId> {
         let mut all = self.outstanding.values().flatten();
         let (id, _) = all.find(|(_, it)| it.framework != framework)?;
@@ -132,21 +133,21 @@ impl OfferChecker {
         self.outstanding.get(&master).into_iter().flatten()
     }
 
-    /// Offers that are out, as frameworks and agents.
+    /// Returns the framework and agent of each outstanding offer.
     pub fn outstanding(&self, master: usize) -> impl Iterator<Item = (&str, &AgentId)> {
         self.outstanding_offers(master)
             .map(|(_, it)| it)
             .map(|it| (it.framework.as_str(), &it.agent))
     }
 
-    /// Whether something of an agent is offered to a role.
+    /// Returns whether a role has an outstanding offer on an agent.
     pub fn is_offered_to(&self, master: usize, agent: &AgentId, role: &str) -> bool {
         let mut all = self.outstanding_offers(master);
         all.any(|(_, it)| it.agent == *agent && it.role == role)
     }
 
-    /// Thousandths of a resource of an agent that nobody uses, has reserved or is offered; ports
-    /// one by one.
+    /// Returns how much of a resource on an agent is neither used, reserved nor offered:
+    /// thousandths for scalars, a count for ports.
     pub fn idle_amount(
         &self,
         master: usize,
@@ -184,7 +185,7 @@ impl OfferChecker {
         used
     }
 
-    /// A leader's machine has made a step.
+    /// Checks the output of one step of a leader's state machine.
     pub fn check_step(
         &mut self,
         master: usize,
@@ -278,7 +279,7 @@ impl OfferChecker {
         Ok(())
     }
 
-    /// A scheduler that has just subscribed knows of no offers that were made to another one.
+    /// Checks that no offer to a previous scheduler stays outstanding when a framework subscribes.
     fn check_resubscribed(
         &self,
         master: usize,
@@ -301,7 +302,8 @@ impl OfferChecker {
         }
     }
 
-    /// What was offered before a quota was set cannot be accepted beyond it.
+    /// Checks that setting a quota limit rescinds the role's offers, which could otherwise be
+    /// accepted beyond it.
     fn check_rescinded(
         &self,
         master: usize,
@@ -322,7 +324,7 @@ impl OfferChecker {
         }
     }
 
-    /// Nobody keeps offers of roles that it has left.
+    /// Checks that a framework keeps no offers for roles that it has left.
     fn check_roles(
         &self,
         master: usize,
@@ -341,8 +343,8 @@ impl OfferChecker {
         }
     }
 
-    /// Inverse offers are of agents that are to be maintained, deactivated or drained, to those who
-    /// have something there.
+    /// Checks that an inverse offer is for an agent that is scheduled for maintenance, deactivated
+    /// or draining, and goes to a framework with tasks, executors or offers there.
     fn check_inverse_offer(
         &self,
         master: usize,
@@ -411,7 +413,8 @@ impl OfferChecker {
         role: &str,
         added: &ResourceTotals,
     ) -> Result<(), String> {
-        // Quotas are of top-level roles. What is below them counts, but is not bound, as in Mesos.
+        // Quotas are set on top-level roles. As in Mesos, subroles count toward the quota but are
+        // not limited by it.
         let top = role;
         let Some(quota) = state.quota(top) else {
             return Ok(());
@@ -430,7 +433,7 @@ impl OfferChecker {
         for (name, limit) in &quota.limits {
             let limit = (limit.value * 1000.0).round() as i64;
             let used = used.get(name).copied().unwrap_or(0);
-            // Only a new offer can pass it: what is there may be older than the limit.
+            // Only a new offer can violate the limit; existing allocations may predate it.
             if used > limit && added.unreserved.get(name).copied().unwrap_or(0) > 0 {
                 let offers: Vec<_> = self
                     .outstanding_offers(master)
@@ -447,7 +450,7 @@ impl OfferChecker {
     }
 }
 
-/// Thousandths that are not reserved and that tasks of some roles hold.
+/// Returns the unreserved resources, in thousandths, that tasks of the selected roles hold.
 fn used_by_tasks(
     state: &ClusterState,
     includes_role: &impl Fn(&str) -> bool,
@@ -461,19 +464,19 @@ fn used_by_tasks(
     amounts.unreserved
 }
 
-/// Whether a role is another one or below it.
+/// Returns whether `role` is `other` or one of its descendants.
 fn is_role_within(role: &str, other: &str) -> bool {
     let below = role.strip_prefix(other);
     below.is_some_and(|it| it.is_empty() || it.starts_with('/'))
 }
 
-/// Whether a step made an offer.
+/// Returns whether the step added the offer.
 fn is_added(output: &MasterOutput, id: &OfferId) -> bool {
     let mut changes = output.view_changes.iter();
     changes.any(|it| matches!(it, ViewChange::OfferAdded(offer) if offer.id == *id))
 }
 
-/// Whether an operation may change what is to be offered of an agent.
+/// Returns whether an operation may change whether or how an agent is offered.
 fn affects_agents(operation: &tepui_model::log::Operation) -> bool {
     matches!(
         operation.kind,
@@ -489,13 +492,13 @@ fn affects_agents(operation: &tepui_model::log::Operation) -> bool {
     )
 }
 
-/// Whether somebody hears what a framework is told.
+/// Returns whether the framework has a connected scheduler.
 fn is_connected(state: &ClusterState, framework: &FrameworkId) -> bool {
     let record = state.framework(framework);
     record.is_some_and(|it| it.disconnected_at_ns.is_none() && !it.completed)
 }
 
-/// Nobody is offered what it said it does not want.
+/// Checks that an offer is not for a role that the framework has suppressed.
 fn check_not_suppressed(state: &ClusterState, offer: &Offer) -> Result<(), String> {
     let record = state.framework(&offer.framework_id);
     let suppressed = record.is_some_and(|it| {
@@ -512,7 +515,7 @@ fn check_not_suppressed(state: &ClusterState, offer: &Offer) -> Result<(), Strin
     }
 }
 
-/// Whether the machine of an agent is down, if it is to be maintained at all.
+/// Returns whether the agent's host is down for maintenance, or `None` if it is not scheduled.
 fn maintenance_status(state: &ClusterState, record: &tepui_state::AgentRecord) -> Option<bool> {
     let info = wire::AgentInfo::decode(record.info_payload.clone()).unwrap_or_default();
     let machines = &state.maintenance()?.machines;
@@ -520,7 +523,8 @@ fn maintenance_status(state: &ClusterState, record: &tepui_state::AgentRecord) -
     Some(machine.mode == wire::machine_info::Mode::Down as i32)
 }
 
-/// Only what is there and not to be left alone is offered, with what is planned for it.
+/// Checks that an offer is for an available agent, respects reservations, and carries any scheduled
+/// unavailability.
 fn check_offerable(state: &ClusterState, offer: &Offer) -> Result<(), String> {
     let Some(record) = state.agent(&offer.agent_id) else {
         return Err(format!(
@@ -533,7 +537,7 @@ fn check_offerable(state: &ClusterState, offer: &Offer) -> Result<(), String> {
     let owners = resources.iter().filter_map(|it| it.reservations.last());
     let mut owners = owners.filter_map(|it| it.role.as_deref());
     let role = offer.role.as_str();
-    // What is reserved is for a role and those below it.
+    // Reserved resources may go to the role and its descendants.
     if let Some(owner) = owners.find(|it| !is_role_within(role, it)) {
         return Err(format!(
             "role {role} was offered resources reserved for {owner} on agent {}",

@@ -1,4 +1,4 @@
-//! What the operator was promised is not forgotten.
+//! Checks that acknowledged operator requests persist.
 
 use std::collections::BTreeMap;
 use tepui_master_machine::input::OperatorRequest;
@@ -8,14 +8,14 @@ use tepui_model::{
 };
 use tepui_state::ClusterState;
 
-/// What became of a request.
+/// The outcome of an operator request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorRequestOutcome {
-    /// No answer, and none will come: it may have taken effect or not.
+    /// No response will arrive; the request may or may not have taken effect.
     Unknown,
-    /// It was taken.
+    /// The master accepted the request.
     Accepted,
-    /// It was not.
+    /// The master rejected the request.
     Rejected,
 }
 
@@ -23,27 +23,28 @@ pub enum OperatorRequestOutcome {
 struct TrackedRequest {
     request: OperatorRequest,
     outcome: Option<OperatorRequestOutcome>,
-    // Nobody may obey it.
+    // The request is invalid and must be rejected.
     is_invalid: bool,
 }
 
-/// Whole cpus: limit and guarantee.
+/// Quota limit and guarantee, in whole CPUs.
 type CpuQuota = [Option<u64>; 2];
 
 fn cpu_quota(config: &QuotaConfig) -> CpuQuota {
     [&config.limits, &config.guarantees].map(|it| it.get("cpus").map(|it| it.value as u64))
 }
 
-/// See the module's documentation.
+/// Tracks the cluster state that acknowledged operator requests imply.
 #[derive(Debug, Default)]
 pub struct OperatorRequestChecker {
     requests: Vec<TrackedRequest>,
-    // What was promised last, and whether something uncertain came after.
+    // The last acknowledged value per role, and whether it is certain (no request had an unknown
+    // outcome).
     quotas: BTreeMap<String, (CpuQuota, bool)>,
     weights: BTreeMap<String, (u64, bool)>,
-    // Agents, by id, and whether they are not to be offered.
+    // Per agent id, whether it is deactivated or draining, and whether that is certain.
     deactivated: BTreeMap<String, (bool, bool)>,
-    // Machines that are scheduled, and whether they are down; none once something is uncertain.
+    // The hosts scheduled for maintenance and whether each is down; `None` once that is uncertain.
     maintenance: ExpectedMaintenance,
 }
 
@@ -57,7 +58,7 @@ impl Default for ExpectedMaintenance {
 }
 
 impl OperatorRequestChecker {
-    /// The operator wants something; its number.
+    /// Records a request and returns its index.
     pub fn on_request_sent(&mut self, request: OperatorRequest) -> usize {
         self.requests.push(TrackedRequest {
             request,
@@ -67,22 +68,22 @@ impl OperatorRequestChecker {
         self.requests.len() - 1
     }
 
-    /// It is a mistake.
+    /// Marks a request as one that the master must reject.
     pub fn mark_invalid(&mut self, index: usize) {
         if let Some(tracked) = self.requests.get_mut(index) {
             tracked.is_invalid = true;
         }
     }
 
-    /// What was wanted under a number.
+    /// Returns the request with this index.
     pub fn request(&self, index: usize) -> Option<OperatorRequest> {
         self.requests.get(index).map(|it| it.request.clone())
     }
 
-    /// An order has come to its end.
+    /// Records the outcome of a request.
     ///
     /// # Errors
-    /// It was a mistake, and somebody took it.
+    /// An invalid request was accepted.
     pub fn check_outcome(
         &mut self,
         index: usize,
@@ -113,7 +114,7 @@ impl OperatorRequestChecker {
                 for it in configs {
                     let expected = self.quotas.entry(it.role.clone());
                     let expected = expected.or_insert((CpuQuota::default(), true));
-                    // One that got no answer may take effect at any later time.
+                    // A request without a response may take effect at any later time.
                     *expected = (
                         if is_certain {
                             cpu_quota(it)
@@ -190,7 +191,7 @@ impl OperatorRequestChecker {
         Ok(())
     }
 
-    /// What was promised may be forgotten.
+    /// Marks all expectations as uncertain, since a restore may lose acknowledged requests.
     pub fn on_backup_restored(&mut self) {
         for expected in self.quotas.values_mut() {
             expected.1 = false;
@@ -204,7 +205,7 @@ impl OperatorRequestChecker {
         self.maintenance.0 = None;
     }
 
-    /// Orders that have not come to their end.
+    /// Returns the number of requests without an outcome.
     pub fn pending_count(&self) -> usize {
         self.requests
             .iter()
@@ -212,7 +213,7 @@ impl OperatorRequestChecker {
             .count()
     }
 
-    /// Whether a committed state has what was promised, and nothing else.
+    /// Checks that a committed state matches the acknowledged requests exactly.
     pub fn check_persisted(&self, state: &ClusterState) -> Result<(), String> {
         for (role, (expected, _)) in self.quotas.iter().filter(|(_, it)| it.1) {
             let actual = state

@@ -1,5 +1,6 @@
-//! Nothing leaves a master before what it rests on is durable on a quorum, nothing that rests on
-//! absence once another leader has begun, and nothing overtakes what goes the same way.
+//! Outbox invariants: a master sends a message only after the decisions it depends on are durable
+//! on a quorum; sends no response that depends on the absence of state once a later term has begun;
+//! and keeps messages to one destination in order.
 
 use super::{durability::DurabilityChecker, history::HistoryChecker};
 use std::collections::{BTreeMap, VecDeque};
@@ -10,7 +11,7 @@ struct PendingMessage {
     sequence: u64,
     condition: SendCondition,
     queued_at: u64,
-    // The debug text would be exact and slow; kinds are enough to see one overtake another.
+    // Comparing debug output would be exact but slow; the kind is enough to detect reordering.
     kind: std::mem::Discriminant<tepui_master_machine::output::MessageBody>,
 }
 
@@ -20,25 +21,26 @@ struct TermQueues {
     pending: BTreeMap<Destination, VecDeque<PendingMessage>>,
 }
 
-/// See the module's documentation.
+/// Checks the send conditions and the order of outgoing messages.
 #[derive(Debug, Default)]
 pub struct OutboxChecker {
     terms: BTreeMap<usize, TermQueues>,
 }
 
 impl OutboxChecker {
-    /// A machine was born.
+    /// Records that a master's leader term started.
     pub fn on_term_started(&mut self, _now: u64, master: usize, term: u64) {
         let pending = BTreeMap::new();
         self.terms.insert(master, TermQueues { term, pending });
     }
 
-    /// Its term is over for this master.
+    /// Records that a master's leader term ended.
     pub fn on_term_ended(&mut self, master: usize) {
         self.terms.remove(&master);
     }
 
-    /// A drain wants to send; its operations, if any, are this decision of its term.
+    /// Records the messages of one batch of steps. Its operations, if any, are decision `sequence`
+    /// of `term`.
     pub fn on_messages_queued(
         &mut self,
         now: u64,
@@ -61,7 +63,7 @@ impl OutboxChecker {
         }
     }
 
-    /// A message leaves.
+    /// Checks a message that a master sends.
     pub fn check_sent(
         &mut self,
         now: u64,

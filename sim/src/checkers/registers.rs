@@ -1,74 +1,75 @@
-//! Variables of the state service are linearizable registers, and leases live as long as they say.
+//! Linearizability checker for the state service: variables are linearizable registers, and leases
+//! last for their TTL.
 //!
-//! The service numbers the writes of an account, and says with every answer where it stands. So
-//! nobody has to search for an order in which the calls may have happened: the numbers are one.
-//! What is checked is that this order is legal (every answer is what the writes before it make of
-//! the variable), and that it agrees with real time (who begins after another one has its answer
-//! comes behind it). A write without an answer may have taken effect at any later time or never;
-//! its value, which no other write has, says when somebody sees it.
+//! The service numbers the writes of an account and returns the current revision with every
+//! response. The revisions give a total order, so no search for a linearization is needed. The
+//! checker verifies that this order is legal (each response reflects the writes before it) and
+//! consistent with real time (a call that starts after another has completed is ordered after it).
+//! A write without a response may take effect at any later time, or never. Its value is unique, so
+//! a read of that value reveals its revision.
 
 use std::collections::BTreeMap;
 
-/// What a client asks for. Values are unique among the writes of a history.
+/// A client request. Each write in a history has a unique value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegisterRequest {
-    /// A variable.
+    /// Reads a variable.
     Get {
-        /// Its name.
+        /// The variable name.
         name: String,
     },
-    /// That variables be this, all of them or none.
+    /// Writes several variables atomically.
     Commit {
-        /// Versions that must be there, by name; 0 for none.
+        /// The required version of each variable; 0 means that it must not exist.
         conditions: Vec<(String, u64)>,
-        /// What becomes of each, by name.
+        /// The write to each variable.
         writes: Vec<(String, WriteEffect)>,
     },
-    /// A new lease.
+    /// Creates a lease.
     Grant {
-        /// How long it lives without renewal, in nanoseconds.
+        /// The time to live without renewal, in nanoseconds.
         ttl: u64,
     },
-    /// That it live for its whole time again.
+    /// Renews a lease for its full TTL.
     Renew {
-        /// Which.
+        /// The lease id.
         lease: u64,
     },
-    /// That it end, and what hangs on it.
+    /// Ends a lease and deletes the variables attached to it.
     Revoke {
-        /// Which.
+        /// The lease id.
         lease: u64,
     },
 }
 
-/// What a client is told. Revisions are those of the account.
+/// A response to a client. Revisions are per account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegisterResponse {
-    /// To a GET: version and value, when there is one.
+    /// The result of a GET.
     Found {
-        /// Of the variable.
+        /// The version and value, if the variable exists.
         variable: Option<(u64, u64)>,
-        /// Of the account.
+        /// The account's revision.
         revision: u64,
     },
-    /// The write took effect as this revision.
+    /// The write took effect.
     Written {
-        /// Version of the variable, id of the lease.
+        /// The revision of the write, which is also the variable's version or the lease id.
         revision: u64,
     },
-    /// Something else was there than was expected.
+    /// A condition did not hold.
     Conflict {
-        /// What, by name: version and value, when there is one.
+        /// The actual version and value of each conflicting variable, if it exists.
         found: Vec<(String, Option<(u64, u64)>)>,
-        /// Of the account.
+        /// The account's revision.
         revision: u64,
     },
-    /// The lease lives on, or there was none to end.
+    /// The lease was renewed, or there was no lease to revoke.
     Renewed {
-        /// Of the account.
+        /// The account's revision.
         revision: u64,
     },
-    /// It took no effect and never will.
+    /// The request had no effect and never will.
     Rejected,
 }
 
@@ -76,31 +77,32 @@ pub enum RegisterResponse {
 struct RegisterCall {
     request: RegisterRequest,
     started_at: u64,
-    // `u64::MAX` without an answer.
+    // `u64::MAX` if there is no response.
     completed_at: u64,
     response: Option<RegisterResponse>,
 }
 
-/// A history of calls on one account.
+/// Records and checks the history of calls on one account.
 #[derive(Clone, Debug, Default)]
 pub struct LinearizabilityChecker {
     calls: Vec<RegisterCall>,
-    // Nanoseconds a second by which clocks of the service may be wrong, and how far they leap.
+    // Maximum drift of the service's clocks in nanoseconds per second, and their total forward
+    // jump.
     drift: u64,
     max_clock_jump: u64,
 }
 
-/// What a write makes of a variable.
+/// The effect of a write on a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteEffect {
-    /// It is there.
+    /// The variable is set.
     Value {
-        /// No other write has it.
+        /// The value, unique to this write.
         value: u64,
-        /// It goes with this lease; 0 for none.
+        /// The lease that the variable is attached to; 0 for none.
         lease: u64,
     },
-    /// It is gone.
+    /// The variable is deleted.
     Deleted,
 }
 
@@ -122,11 +124,11 @@ impl RegisterRequest {
     }
 }
 
-/// A variable's name, with its version and value where there is one.
+/// A variable's name, with its version and value if it exists.
 type Observation<'a> = (&'a str, Option<(u64, u64)>);
 
 impl RegisterCall {
-    /// What it saw, and as of which revision: names with version and value.
+    /// Returns the variables that the call observed, and the revision at which it observed them.
     fn observations(&self) -> (Vec<Observation<'_>>, u64) {
         match (&self.request, &self.response) {
             (
@@ -143,8 +145,8 @@ impl RegisterCall {
 }
 
 impl LinearizabilityChecker {
-    /// Clocks of the service run wrong by up to `drift` nanoseconds a second, and may leap by
-    /// `leaps` in all.
+    /// Creates a checker for clocks that drift by up to `drift` nanoseconds per second and jump by
+    /// up to `max_clock_jump` in total.
     pub fn new(drift: u64, max_clock_jump: u64) -> LinearizabilityChecker {
         LinearizabilityChecker {
             calls: Vec::new(),
@@ -153,7 +155,7 @@ impl LinearizabilityChecker {
         }
     }
 
-    /// A client begins a call; its number.
+    /// Records the start of a call and returns its index.
     pub fn begin_call(&mut self, now: u64, request: RegisterRequest) -> usize {
         self.calls.push(RegisterCall {
             request,
@@ -164,12 +166,12 @@ impl LinearizabilityChecker {
         self.calls.len() - 1
     }
 
-    /// What was asked for under a number.
+    /// Returns the request of the call with this index.
     pub fn request(&self, index: usize) -> Option<&RegisterRequest> {
         self.calls.get(index).map(|it| &it.request)
     }
 
-    /// ... and has its answer.
+    /// Records the response to a call. Later responses are ignored.
     pub fn complete_call(&mut self, now: u64, index: usize, response: RegisterResponse) {
         if let Some(call) = self.calls.get_mut(index).filter(|it| it.response.is_none()) {
             call.completed_at = now;
@@ -177,15 +179,15 @@ impl LinearizabilityChecker {
         }
     }
 
-    /// Calls that were answered.
+    /// Returns the number of calls that have a response.
     pub fn completed_count(&self) -> usize {
         self.calls.iter().filter(|it| it.response.is_some()).count()
     }
 
-    /// Whether the answers are those of registers.
+    /// Checks that the history is linearizable.
     ///
     /// # Errors
-    /// What is not.
+    /// Describes the first call that is not.
     pub fn check(&self) -> Result<(), String> {
         let revisions = self.infer_revisions()?;
         let writes_by_name = self.index_writes(&revisions)?;
@@ -198,7 +200,7 @@ impl LinearizabilityChecker {
         self.check_real_time_order(&revisions)
     }
 
-    /// The revision of each write that is known to have taken effect.
+    /// Returns, per call, the revision of its write if that is known to have taken effect.
     fn infer_revisions(&self) -> Result<Vec<Option<u64>>, String> {
         let mut revisions = vec![None; self.calls.len()];
         let mut writers = BTreeMap::new();
@@ -260,7 +262,7 @@ impl LinearizabilityChecker {
         Ok(writes_by_name)
     }
 
-    /// What a call saw is what the writes before it had made.
+    /// Checks that what a call observed is the result of the writes before it.
     fn check_observations(
         &self,
         call: &RegisterCall,
@@ -283,7 +285,7 @@ impl LinearizabilityChecker {
         Ok(())
     }
 
-    /// A write that took effect on conditions found them fulfilled.
+    /// Checks that the conditions of a successful write held when it took effect.
     fn check_conditions(
         &self,
         call: &RegisterCall,
@@ -306,7 +308,7 @@ impl LinearizabilityChecker {
         Ok(())
     }
 
-    /// Whether this version of a variable (none) can be the one as of a revision.
+    /// Checks that a variable can have had `version` (`None`: absent) at `revision`.
     fn check_version_at(
         &self,
         call: &RegisterCall,
@@ -322,7 +324,7 @@ impl LinearizabilityChecker {
             (None, Some((newest, WriteEffect::Value { lease, .. }))) => {
                 self.may_be_deleted(call, name, *newest, *lease)
             }
-            // Who expects what nobody ever saw, and is told that it was there, saw it first.
+            // A condition that held is an observation too, even of a version that no read returned.
             (Some(version), Some((newest, WriteEffect::Value { .. }))) => *newest == version,
             (Some(_), None | Some((_, WriteEffect::Deleted))) => false,
         };
@@ -335,15 +337,15 @@ impl LinearizabilityChecker {
         }
     }
 
-    /// A value that nobody is known to have expunged is gone with its lease, or by a write
-    /// without an answer.
+    /// Returns whether a value with no known deletion may have been deleted by the end of its lease
+    /// or by a write without a response.
     fn may_be_deleted(&self, call: &RegisterCall, name: &str, version: u64, lease: u64) -> bool {
         let before = |it: &&RegisterCall| it.started_at < call.completed_at;
         let unanswered = self.calls.iter().filter(before).any(|it| {
             let possible = |(key, expected): &(String, u64)| key != name || *expected == version;
             it.response.is_none()
                 && it.request.writes().iter().any(|(key, effect)| {
-                    // A value may have taken the place, and gone with its lease.
+                    // The write may also have set a leased value that has since expired.
                     key == name && !matches!(effect, WriteEffect::Value { lease: 0, .. })
                 })
                 && it.request.conditions().iter().all(possible)
@@ -385,7 +387,7 @@ impl LinearizabilityChecker {
         call.completed_at >= renewed.saturating_add(min_ttl)
     }
 
-    /// Who begins after another one has its answer comes behind it.
+    /// Checks that a call that starts after another has completed is ordered after it.
     fn check_real_time_order(&self, revisions: &[Option<u64>]) -> Result<(), String> {
         let position = |index: usize| match (&self.calls[index].response, revisions[index]) {
             (_, Some(revision)) => Some((revision, true)),
@@ -408,7 +410,7 @@ impl LinearizabilityChecker {
                 }
             }
         }
-        // What begins at the moment of an answer may still be beside it.
+        // A call that starts at the instant another completes counts as concurrent.
         timeline.sort_unstable();
         let mut latest_completed: Option<(u64, usize)> = None;
         for (_, is_completion, index) in timeline {
@@ -452,7 +454,7 @@ mod tests {
         RegisterResponse::Found { variable, revision }
     }
 
-    /// A call with its beginning, and its end and answer if it has one.
+    /// A call's start time and request, and its completion time and response if it has one.
     type TestCall = (u64, RegisterRequest, Option<(u64, RegisterResponse)>);
 
     fn history(calls: Vec<TestCall>) -> LinearizabilityChecker {
@@ -573,7 +575,7 @@ mod tests {
         };
         let seen = |y: Option<(u64, u64)>| {
             history(vec![
-                // Without an answer: who sees the one knows that the other is there.
+                // The commit has no response, but observing one of its writes implies the other.
                 (1, both.clone(), None),
                 (2, get_variable("x"), Some((3, found(Some((1, 10)), 1)))),
                 (4, get_variable("y"), Some((5, found(y, 1)))),

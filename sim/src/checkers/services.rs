@@ -1,23 +1,23 @@
-//! No leader of the services forgets what a client was promised.
+//! Checks that no Marathon leader loses a change that was acknowledged to a client.
 
 use std::collections::BTreeMap;
 use tepui_marathon_machine::{Version, state::SchedulerView};
 
-/// See the module's documentation.
+/// Checks that acknowledged versions survive failover.
 #[derive(Debug, Default)]
 pub struct ServiceChecker {
-    // The newest version that a client of each framework was told of.
+    // The latest version acknowledged to a client of each framework.
     acknowledged_versions: BTreeMap<usize, Version>,
 }
 
 impl ServiceChecker {
-    /// A client is told that this version is on its way.
+    /// Records that the deployment of `version` was acknowledged to a client.
     pub fn on_version_acknowledged(&mut self, framework: usize, version: Version) {
         let newest = self.acknowledged_versions.entry(framework).or_default();
         *newest = version.max(*newest);
     }
 
-    /// Another leader knows this.
+    /// Checks that a new leader has recovered the latest acknowledged version.
     pub fn check_recovered(&self, framework: usize, view: &SchedulerView) -> Result<(), String> {
         let acknowledged = self
             .acknowledged_versions

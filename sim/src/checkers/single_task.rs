@@ -1,24 +1,25 @@
-//! What our schedulers have to do is done once at a time: an instance of a service and a run of a job have one task.
+//! Checks that the built-in schedulers run at most one task at a time per service instance or job
+//! run.
 
 use super::{launch_once::LaunchOnceChecker, tasks::TaskTracker};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module's documentation.
+/// Detects concurrent tasks for the same instance or run.
 #[derive(Debug, Default)]
 pub struct SingleTaskChecker {
-    // What each task is for.
+    // The instance or run that each task belongs to.
     work_by_task: BTreeMap<String, String>,
-    // Tasks of each that ran lately.
+    // The recently running tasks of each instance or run.
     recent_tasks: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl SingleTaskChecker {
-    /// A task is launched for this.
+    /// Records that a task was launched for the instance or run `work`.
     pub fn on_launch(&mut self, task: &str, work: String) {
         self.work_by_task.insert(task.to_owned(), work);
     }
 
-    /// A task runs.
+    /// Checks that a task that has started is the only one of its instance or run.
     pub fn check_started(
         &mut self,
         now: u64,
@@ -31,7 +32,7 @@ impl SingleTaskChecker {
         };
         let running = self.recent_tasks.entry(work.clone()).or_default();
         running.retain(|it| launches.get(it).is_some_and(|it| it.ended.is_none()));
-        // What a framework was told is lost may run on until its agent is back, or begin then.
+        // A task reported as lost may keep running until its agent returns, or may start only then.
         let is_live = |it: &str| {
             let request = tasks.get(it);
             request.is_some_and(|it| {

@@ -1,67 +1,68 @@
-//! What was asked for: every task that a framework launched, what it was answered, and what
-//! befell the agents in between.
+//! Ground truth for the other checkers: every task that a framework launched, the master's
+//! response, and the disruptions of each agent.
 
 use crate::{clock::SECOND, plan::ClusterSpec, workload::TaskPlan};
 use std::collections::BTreeMap;
 
-/// What a framework knows about its request.
+/// The response to a launch, as the framework saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LaunchResponse {
-    /// None came (yet).
+    /// No response has arrived.
     None,
-    /// 202.
+    /// `202 Accepted`.
     Accepted,
-    /// It was not taken.
+    /// The master rejected the call.
     Rejected,
 }
 
-/// A task as it was asked for.
+/// A task that a framework requested.
 #[derive(Clone, Debug)]
 pub struct TaskRequest {
-    /// What.
+    /// The task's resources and behavior.
     pub plan: TaskPlan,
-    /// The framework's id when it asked.
+    /// The framework's id at the time of the request.
     pub framework_id: String,
-    /// When.
+    /// The time of the request.
     pub requested_at: u64,
-    /// What the master said to the ACCEPT.
+    /// The master's response to the ACCEPT.
     pub response: LaunchResponse,
-    /// Somebody, at some time, asked to end it.
+    /// A kill was requested at some point.
     pub kill_requested: bool,
-    /// ... and was told that this was taken.
+    /// The master acknowledged the kill.
     pub kill_acknowledged: bool,
-    /// Its launch is in the log.
+    /// The launch is in the replicated log.
     pub launch_committed: bool,
-    /// Masters may have forgotten it since.
+    /// A restore from backup may have made the masters forget the task.
     pub may_be_forgotten: bool,
-    /// No master may launch it: the framework asked for what it was not offered.
+    /// No master may launch the task, because it uses resources that were not offered.
     pub is_invalid: bool,
-    /// The same ACCEPT names it once more, which is refused with TASK_ERROR.
+    /// The same ACCEPT contains the task twice; the duplicate is rejected with TASK_ERROR.
     pub is_duplicated: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct AgentHistory {
-    // When a frame of it last reached a leader.
+    // When a frame from the agent last reached a leader.
     last_contact_at: u64,
-    // Ends and lengths of silences.
+    // The end time and length of each long period without contact.
     silences: Vec<(u64, u64)>,
-    // Boots, wipes, exits, and what operators did to it.
+    // Reboots, wipes, exits and operator actions.
     disruptions: Vec<u64>,
-    // Somebody drained it or marked it gone.
+    // The agent was drained, marked gone or taken down for maintenance.
     decommissioned: bool,
-    // It became somebody else.
+    // The agent exited and came back under a new id.
     id_changed: bool,
 }
 
-/// See the module's documentation.
+/// Tracks requested tasks and the events that may legitimately end them.
 #[derive(Debug)]
 pub struct TaskTracker {
     requests: BTreeMap<String, TaskRequest>,
     agents: Vec<AgentHistory>,
-    // When a framework was removed, by its id.
+    // The removal time of each framework, by id.
     removed_frameworks: BTreeMap<String, u64>,
-    // An agent may be called unreachable after this much silence, with clocks as they are.
+    // The shortest time without contact after which an agent may be marked unreachable, allowing
+    // for clock error.
     min_unreachable_timeout: u64,
 }
 
@@ -70,7 +71,7 @@ impl TaskTracker {
         let timing = shape.timing;
         let timeout = (timing.ping_timeout * u64::from(timing.max_ping_timeouts))
             .min(timing.reregister_timeout);
-        // Clocks may run this much too fast and leap; the rest is the way there and back.
+        // Allow for fast clocks. The four seconds below cover clock jumps and the round trip.
         let drift = 2 * shape.drift.unsigned_abs().max(SECOND / 1000);
         let timeout = timeout - (timeout as u128 * drift as u128 / SECOND as u128) as u64;
         TaskTracker {
@@ -81,7 +82,7 @@ impl TaskTracker {
         }
     }
 
-    /// A framework asks for a task.
+    /// Records that a framework requested a task.
     pub fn on_launch_requested(&mut self, now: u64, framework_id: &str, plan: TaskPlan) {
         let request = TaskRequest {
             framework_id: framework_id.to_owned(),
@@ -98,37 +99,37 @@ impl TaskTracker {
         self.requests.insert(request.plan.id.clone(), request);
     }
 
-    /// ... for which it was not offered enough.
+    /// Marks a task as using resources that were not offered.
     pub fn mark_invalid(&mut self, task: &str) {
         if let Some(it) = self.requests.get_mut(task) {
             it.is_invalid = true;
         }
     }
 
-    /// ... and asks for the same one again at once.
+    /// Marks a task as launched twice in one ACCEPT.
     pub fn mark_duplicated(&mut self, task: &str) {
         if let Some(it) = self.requests.get_mut(task) {
             it.is_duplicated = true;
         }
     }
 
-    /// ... and was answered.
+    /// Records the response to a task's ACCEPT.
     pub fn on_launch_response(&mut self, task: &str, response: LaunchResponse) {
         if let Some(it) = self.requests.get_mut(task) {
             it.response = response;
         }
     }
 
-    /// Somebody asks for the end of a task.
+    /// Records that a kill of the task was requested.
     pub fn on_kill_requested(&mut self, task: &str) {
         if let Some(it) = self.requests.get_mut(task) {
             it.kill_requested = true;
         }
     }
 
-    /// ... and was told that this was taken.
+    /// Records that the master acknowledged a KILL.
     pub fn on_kill_acknowledged(&mut self, task: &str) {
-        // A KILL of what nobody knows any more, or not yet again, ends nothing.
+        // A KILL has no effect on a task that the masters have forgotten and not yet relearned.
         if let Some(it) = self
             .requests
             .get_mut(task)
@@ -138,15 +139,15 @@ impl TaskTracker {
         }
     }
 
-    /// A framework hears that a task may be lost: a KILL of one that is away ends nothing, as in
-    /// Mesos, and has to be sent again when the task is back.
+    /// Discards an acknowledged kill when the framework learns that the task may be lost. As in
+    /// Mesos, a KILL of an unreachable task has no effect and must be resent when the task returns.
     pub fn invalidate_kill(&mut self, task: &str) {
         if let Some(it) = self.requests.get_mut(task) {
             it.kill_acknowledged = false;
         }
     }
 
-    /// The launch of a task was committed.
+    /// Checks a committed launch: the task was requested, is valid, and is committed only once.
     pub fn check_launch_committed(&mut self, task: &str) -> Result<(), String> {
         match self.requests.get_mut(task) {
             Some(it) if it.is_invalid => Err(format!(
@@ -161,61 +162,61 @@ impl TaskTracker {
         }
     }
 
-    /// All tasks of a framework may be killed.
+    /// Records that all tasks of a framework may be killed.
     pub fn on_kill_all_requested(&mut self, framework: usize) {
         for it in self.requests.values_mut() {
             it.kill_requested |= it.plan.framework == framework;
         }
     }
 
-    /// Whether anybody may have asked for the end of a task.
+    /// Returns whether a kill request or an operator action may have killed the task.
     pub fn may_be_killed(&self, request: &TaskRequest) -> bool {
         let agent = self.agents.get(request.plan.agent);
         request.kill_requested || agent.is_none_or(|it| it.decommissioned)
     }
 
-    /// What a task is.
+    /// Returns the plan of a task.
     pub fn plan(&self, task: &str) -> Option<TaskPlan> {
         self.requests.get(task).map(|it| it.plan.clone())
     }
 
-    /// A task as it was asked for.
+    /// Returns the request for a task.
     pub fn get(&self, task: &str) -> Option<&TaskRequest> {
         self.requests.get(task)
     }
 
-    /// All of them.
+    /// Iterates over all requested tasks.
     pub fn iter(&self) -> impl Iterator<Item = &TaskRequest> {
         self.requests.values()
     }
 
-    /// How many were asked for.
+    /// Returns the number of requested tasks.
     pub fn len(&self) -> usize {
         self.requests.len()
     }
 
-    /// Whether none was asked for.
+    /// Returns whether no task was requested.
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
     // ------------------------------------------------------------ frameworks
 
-    /// A framework's id is refused from now on, or may be at any time.
+    /// Records that a framework id is rejected from now on, or may be at any time.
     pub fn on_framework_removed(&mut self, now: u64, framework_id: &str) {
         self.removed_frameworks
             .entry(framework_id.to_owned())
             .or_insert(now);
     }
 
-    /// Whether a framework of this id is no more.
+    /// Returns whether the framework was removed.
     pub fn is_framework_removed(&self, framework_id: &str) -> bool {
         self.removed_frameworks.contains_key(framework_id)
     }
 
     // ------------------------------------------------------------ agents
 
-    /// A frame of an agent reached a leader.
+    /// Records that a frame from an agent reached a leader.
     pub fn on_agent_contact(&mut self, now: u64, agent: usize) {
         let timeout = self.min_unreachable_timeout;
         if let Some(history) = self.agents.get_mut(agent) {
@@ -233,7 +234,7 @@ impl TaskTracker {
         }
     }
 
-    /// What masters knew of tasks may be forgotten.
+    /// Records that the masters may have forgotten any task.
     pub fn on_backup_restored(&mut self) {
         for it in self.requests.values_mut() {
             it.launch_committed = false;
@@ -242,17 +243,17 @@ impl TaskTracker {
         }
     }
 
-    /// An agent's machine was booted.
+    /// Records that an agent's host rebooted.
     pub fn on_agent_rebooted(&mut self, agent: usize) {
         self.record_disruption(agent, 0);
     }
 
-    /// An agent's work folder was deleted.
+    /// Records that an agent's work directory was deleted.
     pub fn on_agent_wiped(&mut self, agent: usize) {
         self.record_disruption(agent, 0);
     }
 
-    /// An agent has ended for good, and comes back as somebody else.
+    /// Records that an agent exited and will return under a new id.
     pub fn on_agent_exited(&mut self, agent: usize) {
         self.record_disruption(agent, 0);
         if let Some(it) = self.agents.get_mut(agent) {
@@ -260,12 +261,12 @@ impl TaskTracker {
         }
     }
 
-    /// Whether an agent was somebody else before, of whom data may be left on its disk.
+    /// Returns whether the agent had an earlier id, whose data may remain on its disk.
     pub fn has_agent_id_changed(&self, agent: usize) -> bool {
         self.agents.get(agent).is_some_and(|it| it.id_changed)
     }
 
-    /// An operator drains an agent or marks it gone.
+    /// Records that an operator drains an agent, marks it gone or takes its host down.
     pub fn on_agent_decommissioned(&mut self, agent: usize) {
         self.record_disruption(agent, 0);
         if let Some(it) = self.agents.get_mut(agent) {
@@ -273,7 +274,7 @@ impl TaskTracker {
         }
     }
 
-    /// Whether tasks on an agent may have been lost since `since`.
+    /// Returns whether tasks on an agent may have been lost after the time `since`.
     pub fn may_be_lost(&self, now: u64, agent: usize, since: u64) -> bool {
         let Some(history) = self.agents.get(agent) else {
             return true;

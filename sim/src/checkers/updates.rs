@@ -1,5 +1,5 @@
-//! Every status update is acknowledged once and in order, none is invented, none contradicts what
-//! happened or what was said before.
+//! Status update invariants: each update is acknowledged once and in order, comes from an agent's
+//! checkpoint, and agrees with what happened and with earlier updates.
 
 use super::{launch_once::LaunchOnceChecker, tasks::TaskTracker};
 use crate::trace::bytes_hash;
@@ -15,7 +15,7 @@ use tepui_model::{
 struct CheckpointedUpdate {
     task: String,
     state: TaskState,
-    // Its place in the stream of the task on this agent.
+    // The position in the task's update stream on this agent.
     position: usize,
     hash: u64,
 }
@@ -35,26 +35,26 @@ struct ReceivedStates {
     latest_state: Option<TaskState>,
 }
 
-/// See the module's documentation.
+/// Checks the status updates that frameworks receive.
 #[derive(Debug, Default)]
 pub struct StatusUpdateChecker {
     checkpointed: BTreeMap<Bytes, CheckpointedUpdate>,
     streams: BTreeMap<(usize, String), UpdateStream>,
-    // Frameworks have read them.
+    // UUIDs of the updates that frameworks have read.
     received_uuids: BTreeSet<Bytes>,
-    // Acknowledged by the framework.
+    // UUIDs of the updates that frameworks have acknowledged.
     acknowledged: BTreeSet<Bytes>,
     received_states: BTreeMap<String, ReceivedStates>,
-    // A pop that nobody acknowledged, told at the next look.
+    // An agent dropped an unacknowledged update; reported by the next periodic check.
     deferred_violation: Option<String>,
     received_count: u64,
     state_counts: BTreeMap<&'static str, u64>,
 }
 
-/// Frameworks that make no sense ask about tasks with names that begin like this.
+/// Prefix of the nonexistent task ids in invalid calls.
 pub const UNKNOWN_TASK_PREFIX: &str = "no task";
 
-/// Whether a task in this state will never run again.
+/// Returns whether a task in this state will never run again.
 pub fn is_terminal(state: TaskState) -> bool {
     matches!(
         state,
@@ -69,7 +69,7 @@ pub fn is_terminal(state: TaskState) -> bool {
     )
 }
 
-/// What a framework that does not know of partitions sees.
+/// Maps a state to the one that a framework without PARTITION_AWARE sees.
 fn without_partition_awareness(state: TaskState) -> TaskState {
     match state {
         TaskState::TaskDropped
@@ -82,7 +82,7 @@ fn without_partition_awareness(state: TaskState) -> TaskState {
 }
 
 impl StatusUpdateChecker {
-    /// A record is on an agent's disk.
+    /// Tracks the updates in an agent's durable checkpoint record.
     pub fn on_agent_record(&mut self, agent: usize, record: &link::Record) {
         match &record.kind {
             Some(Kind::Task(it)) => {
@@ -95,7 +95,7 @@ impl StatusUpdateChecker {
                 let stream = self.streams.entry((agent, it.task_id.clone())).or_default();
                 let uuid = status.uuid.clone().unwrap_or_default();
                 stream.order.push(uuid.clone());
-                // That it starts is said while nobody knows whether it will.
+                // TASK_STARTING is sent before it is known whether the container will start.
                 stream.is_past_starting |= status.state() != TaskState::TaskStarting;
                 let update = CheckpointedUpdate {
                     task: it.task_id.clone(),
@@ -123,7 +123,8 @@ impl StatusUpdateChecker {
         }
     }
 
-    /// What was noticed between two looks; `removed` says which frameworks never answer.
+    /// Reports a violation noticed since the last call. Removed frameworks are exempt, since they
+    /// never acknowledge.
     pub fn check_deferred(&mut self, tasks: &TaskTracker) -> Result<(), String> {
         match self.deferred_violation.take() {
             Some(text) => {
@@ -139,23 +140,23 @@ impl StatusUpdateChecker {
         }
     }
 
-    /// Masters may tell of tasks what they knew when a backup was made.
+    /// Forgets terminal states, since restored masters may report the task states in the backup.
     pub fn on_backup_restored(&mut self) {
         for it in self.received_states.values_mut() {
             it.terminal_state = None;
         }
     }
 
-    /// Whether an agent has on its disk that a task has come to run, or to its end.
+    /// Returns whether the agent has checkpointed a state other than TASK_STARTING for the task.
     pub fn is_past_starting(&self, agent: usize, task: &str) -> bool {
         let stream = self.streams.get(&(agent, task.to_owned()));
         stream.is_some_and(|it| it.is_past_starting)
     }
 
-    /// A framework sends an acknowledgement.
+    /// Checks an acknowledgement that a framework sends.
     ///
     /// # Errors
-    /// It never read what it acknowledges.
+    /// The framework never read the update.
     pub fn check_acknowledgement(&mut self, uuid: &Bytes) -> Result<(), String> {
         self.acknowledged.insert(uuid.clone());
         match self.received_uuids.contains(uuid) {
@@ -164,7 +165,7 @@ impl StatusUpdateChecker {
         }
     }
 
-    /// A framework is told about a task.
+    /// Checks a status update that a framework receives.
     pub fn check_received(
         &mut self,
         now: u64,
@@ -182,7 +183,7 @@ impl StatusUpdateChecker {
         if task.starts_with(UNKNOWN_TASK_PREFIX)
             && (is_terminal(state) || state == TaskState::TaskUnknown)
         {
-            // Somebody asked about what never was, and is told so.
+            // The expected reply to a call about a nonexistent task.
             return Ok(());
         }
         let Some(request) = tasks.get(task) else {
@@ -197,7 +198,7 @@ impl StatusUpdateChecker {
             ));
         }
         if request.is_duplicated && state == TaskState::TaskError {
-            // Of the second one.
+            // The error refers to the duplicate.
             return Ok(());
         }
         if let Some(uuid) = status.uuid.clone().filter(|it| !it.is_empty()) {
@@ -206,7 +207,7 @@ impl StatusUpdateChecker {
         if tasks.is_framework_removed(&request.framework_id)
             && (is_terminal(state) || state == TaskState::TaskUnknown)
         {
-            // It was another framework's for the masters, which is no more.
+            // To the masters, the task belonged to a framework that has been removed.
             return Ok(());
         }
         let execution = launches.get(task);
@@ -218,7 +219,7 @@ impl StatusUpdateChecker {
             ))
         };
         match state {
-            // That it starts is said while it does.
+            // Unlike TASK_RUNNING, TASK_STARTING may precede the start of the container.
             TaskState::TaskRunning if execution.is_none() => {
                 return violation("but it never ran");
             }
@@ -256,7 +257,8 @@ impl StatusUpdateChecker {
         ) && reason == Some(Reason::Reconciliation)
             && request.launch_committed
             && !self.checkpointed.iter().any(|(uuid, it)| {
-                // That is its end, or the framework knows another one and has said so.
+                // The reported state is the task's terminal state, or the framework has
+                // acknowledged a different one.
                 let is_same_state =
                     it.state == state || without_partition_awareness(it.state) == state;
                 let is_over = is_same_state || self.acknowledged.contains(uuid);
@@ -309,7 +311,7 @@ impl StatusUpdateChecker {
             ));
         }
         let _ = update.hash;
-        // The stream stops until an update is acknowledged.
+        // An agent sends the next update only after the previous one is acknowledged.
         let skipped = self
             .streams
             .iter()
@@ -327,12 +329,12 @@ impl StatusUpdateChecker {
         Ok(())
     }
 
-    /// What a framework last heard of a task.
+    /// Returns the last state that the framework received for a task.
     pub fn latest_state(&self, task: &str) -> Option<TaskState> {
         self.received_states.get(task)?.latest_state
     }
 
-    /// How often frameworks were told of a state.
+    /// Returns how many updates with this state frameworks have received.
     pub fn count(&self, state: TaskState) -> u64 {
         self.state_counts
             .get(state.as_str_name())
@@ -340,12 +342,12 @@ impl StatusUpdateChecker {
             .unwrap_or(0)
     }
 
-    /// Updates that frameworks were told.
+    /// Returns the number of updates that frameworks have received.
     pub fn len(&self) -> u64 {
         self.received_count
     }
 
-    /// Whether nobody was told anything.
+    /// Returns whether no update was received.
     pub fn is_empty(&self) -> bool {
         self.received_count == 0
     }

@@ -1,23 +1,23 @@
-//! Persistent data is made when somebody asked for it, and destroyed by DESTROY alone.
+//! Checks that a persistent volume is created only by CREATE and deleted only by DESTROY.
 
 use super::tasks::TaskTracker;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module's documentation.
+/// Tracks persistent volumes and the tasks that use them.
 #[derive(Debug, Default)]
 pub struct VolumeChecker {
     create_requested: BTreeSet<String>,
     destroy_requested: BTreeSet<String>,
     shared: BTreeSet<String>,
-    // Tasks that live on each. An agent that comes to a cluster without memory may bring one whose
-    // name is used again elsewhere.
+    // The running tasks per agent and volume. The key includes the agent because an agent that
+    // joins a cluster whose state was lost may bring a volume whose name is reused elsewhere.
     running_tasks: BTreeMap<(usize, String), BTreeSet<String>>,
-    // Folders by agent, with the tasks that wrote into them.
+    // The volume directories of each agent, with the tasks that wrote to them.
     directories: BTreeMap<usize, BTreeMap<String, Vec<String>>>,
 }
 
 impl VolumeChecker {
-    /// Somebody sends a CREATE.
+    /// Records that a CREATE was sent.
     pub fn on_create_requested(&mut self, volume: &str, shared: bool) {
         if shared {
             self.shared.insert(volume.to_owned());
@@ -25,12 +25,12 @@ impl VolumeChecker {
         self.create_requested.insert(volume.to_owned());
     }
 
-    /// Somebody sends a DESTROY.
+    /// Records that a DESTROY was sent.
     pub fn on_destroy_requested(&mut self, volume: &str) {
         self.destroy_requested.insert(volume.to_owned());
     }
 
-    /// The agent made the folder, or found it there.
+    /// Checks a volume whose directory the agent created or found already present.
     pub fn check_created(&mut self, agent: usize, volume: &str) -> Result<(), String> {
         if !self.create_requested.contains(volume) {
             return Err(format!("volume {volume} was created without CREATE"));
@@ -40,7 +40,7 @@ impl VolumeChecker {
         Ok(())
     }
 
-    /// The agent deleted the folder.
+    /// Checks a volume whose directory the agent deleted.
     pub fn check_destroyed(
         &mut self,
         agent: usize,
@@ -60,8 +60,9 @@ impl VolumeChecker {
         Ok(())
     }
 
-    /// Tasks that live on it. As in Mesos, what a removed framework held is free at once, and its
-    /// tasks die as soon as their agent hears of it.
+    /// Returns the running tasks on a volume, except those of removed frameworks. As in Mesos,
+    /// their resources are freed at once, and they are killed when their agent learns of the
+    /// removal.
     fn tasks_on_volume(&self, agent: usize, volume: &str, tasks: &TaskTracker) -> Vec<&str> {
         let is_removed = |task: &str| {
             let request = tasks.get(task);
@@ -73,14 +74,14 @@ impl VolumeChecker {
         running.filter(|it| !is_removed(it)).collect()
     }
 
-    /// A task that was on a volume has ended.
+    /// Records that a task has ended and released its volumes.
     pub fn on_task_ended(&mut self, task: &str) {
         for tasks in self.running_tasks.values_mut() {
             tasks.remove(task);
         }
     }
 
-    /// A task starts on the volume.
+    /// Checks that a starting task's volume exists, and is either shared or otherwise unused.
     pub fn check_used(
         &mut self,
         agent: usize,
@@ -111,18 +112,18 @@ impl VolumeChecker {
         }
     }
 
-    /// Everything on the agent is gone.
+    /// Forgets the volumes of an agent whose disk was wiped.
     pub fn on_agent_wiped(&mut self, agent: usize) {
         self.directories.remove(&agent);
     }
 
-    /// Volumes that are on the agent's disk.
+    /// Returns the volumes on an agent's disk.
     pub fn volumes_on(&self, agent: usize) -> Vec<String> {
         let directories = self.directories.get(&agent);
         directories.map_or_else(Vec::new, |it| it.keys().cloned().collect())
     }
 
-    /// Whether a DESTROY of it was ever sent.
+    /// Returns whether a DESTROY was ever sent for the volume.
     pub fn may_be_destroyed(&self, volume: &str) -> bool {
         self.destroy_requested.contains(volume)
     }

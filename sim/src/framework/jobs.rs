@@ -1,4 +1,4 @@
-//! Our scheduler of jobs: what people want of it, and what must become of that.
+//! The built-in Chronos scheduler in the simulator: its workload and its convergence conditions.
 
 mod users;
 
@@ -20,7 +20,7 @@ use tepui_chronos_machine::{
 };
 use tepui_driver_machine::Timestamp;
 
-/// A run begins within this time when nothing is in its way.
+/// Maximum delay between a run's due time and its launch when nothing blocks it.
 const MAX_START_DELAY: Duration = Duration::from_secs(2);
 
 impl SimulatedScheduler for ChronosScheduler {
@@ -33,7 +33,7 @@ impl SimulatedScheduler for ChronosScheduler {
             principal: Some(principal),
             failover_timeout: seconds(style.failover_timeout_secs),
             failure_retry_delay: seconds(1),
-            // Checkers look at all of them.
+            // Retain every run for the checkers.
             retained_runs: 100_000,
             decline_duration: seconds(10),
             revive_interval: seconds(2),
@@ -94,7 +94,7 @@ impl SimulatedScheduler for ChronosScheduler {
     }
 
     fn task_owner(view: &ChronosView, task_id: &str) -> Option<String> {
-        // ct:1797000000123:0:backup:--full
+        // Example task id: ct:1797000000123:0:backup:--full
         let job = task_id.split(':').nth(3)?.into();
         let mut runs = view.state.runs_of(&job).rev();
         let has_attempt = |it: &Run| it.attempts.iter().any(|it| it.task_id == task_id);
@@ -128,7 +128,8 @@ impl SimulatedScheduler for ChronosScheduler {
     }
 }
 
-/// The last run of each schedule began when it was due, but for one that a wrong clock began.
+/// Describes a scheduled job that never ran or whose last run started late. Launch times in the
+/// future, from a wrong clock, are ignored.
 fn find_late_run(view: &ChronosView, now: Timestamp) -> Option<String> {
     SCHEDULED_JOBS.iter().find_map(|(name, _)| {
         let job = (*name).into();

@@ -1,9 +1,9 @@
-//! A scheduler of ours, for services or for jobs: its machine and its journal are those of production.
+//! The leader process of a built-in scheduler (Marathon or Chronos), with the production state
+//! machine and journal.
 //!
-//! What stands here is what the shell of our schedulers does (`frameworks/driver/src`): `reign.rs`, which
-//! stores what the journal says under the condition that nobody else leads by now, and `way.rs`, which
-//! speaks to the masters. Who comes last leads: nobody waits for a lease, so that leaders change sooner
-//! than they would.
+//! Replaces the I/O shell in `frameworks/driver/src`, which persists the journal's writes with a
+//! fencing token and holds the session with the masters. The process that started last becomes
+//! leader without waiting for a lease, so failovers are faster than in production.
 
 mod masters;
 mod scheduler;
@@ -38,45 +38,45 @@ use tepui_model::{
 };
 use tepui_state::ClusterState;
 
-/// What the last one has written leads.
+/// The variable that holds the leadership. Its last writer is the leader.
 const LEADER_KEY: &str = "leader";
-/// What the machine keeps.
+/// Name prefix of the scheduler's stored records.
 const RECORD_PREFIX: &str = "rows/";
-/// Calls that a session takes before others wait.
+/// Maximum number of calls in flight on a session; further calls are queued.
 const MAX_OPEN_CALLS: usize = 256;
-/// Steps in which it dies, in a thousand of those that store something.
+/// Probability of a crash, per thousand steps that persist records.
 const CRASHES_PER_MILLE: u64 = 30;
-/// Rows of one answer.
+/// Maximum number of records in one list response.
 const PAGE_SIZE: usize = 200;
 
-/// What a scheduler of ours waits for.
+/// A timer event of a built-in scheduler.
 #[derive(Debug)]
 pub enum LeaderEvent {
-    /// Its call to the state service is to be sent again.
+    /// Retry the request to the state service.
     RetryStateRequest,
-    /// What it waits for on this connection has had its time.
+    /// The request on this connection timed out.
     StateRequestTimeout(ConnId),
-    /// Its machine is due, at the time for which this was set.
+    /// The state machine's deadline, with the time for which the timer was set.
     Wake(u64),
-    /// Its session is over, and another one begins.
+    /// Start a new session after the previous one ended.
     Resubscribe,
-    /// Somebody wants something.
+    /// A simulated user submits a command.
     UserCommand,
 }
 
-/// A process of it.
+/// A running process of a built-in scheduler.
 pub(super) struct LeaderProcess {
     state_client: StateServiceClient,
     phase: LeaderPhase,
     clock: SimClock,
-    /// What is to be said to the masters.
+    /// Calls waiting to be sent to the master.
     pending_calls: VecDeque<Call>,
-    /// Agents by their ids, as offers name them.
+    /// Agent numbers by agent ID, learned from offers.
     agents: BTreeMap<String, usize>,
     wakes_at: u64,
 }
 
-/// How far it has come.
+/// The progress of a process toward leadership.
 enum LeaderPhase {
     Acquiring,
     Loading {
@@ -111,7 +111,7 @@ impl LeaderProcess {
         }
     }
 
-    /// Whether so much waits that events had better wait, too.
+    /// Returns whether the backlog is large enough to pause reading events.
     pub fn is_full(&self) -> bool {
         self.pending_calls.len() >= MAX_OPEN_CALLS
             || self.scheduler().is_some_and(DynScheduler::is_full)
@@ -119,7 +119,8 @@ impl LeaderProcess {
 }
 
 impl SimFramework {
-    /// Who it is to the state service; all that is kept under this name is its own.
+    /// Returns the scheduler's principal at the state service, which is also the namespace of its
+    /// variables.
     fn state_principal(&self) -> &'static str {
         match self.style.kind {
             WorkloadKind::Jobs => "jobs",
@@ -127,7 +128,7 @@ impl SimFramework {
         }
     }
 
-    /// A process begins: it takes office, and reads what there is.
+    /// Starts a process, which acquires leadership and then loads the stored records.
     pub(super) fn start_leader(&mut self, core: &mut SimContext) {
         let first = self.random.index(core.shape.masters);
         let Some(state_client) =
@@ -155,7 +156,7 @@ impl SimFramework {
         self.schedule_user_command(core);
     }
 
-    /// Something happens inside of it.
+    /// Handles a timer event of the leader process.
     pub(super) fn handle_leader_event(&mut self, core: &mut SimContext, event: LeaderEvent) {
         let me = self.framework_handle();
         let Some(leader) = &mut self.leader else {
@@ -198,7 +199,8 @@ impl SimFramework {
         }
     }
 
-    /// Takes a frame that is for it and not for its session, or gives it back.
+    /// Consumes a frame for the state service client, or returns it if it belongs to the scheduler
+    /// session.
     pub(super) fn handle_state_frame(
         &mut self,
         core: &mut SimContext,
@@ -254,7 +256,8 @@ impl SimFramework {
                 let output = scheduler.handle_committed(core, now);
                 self.apply_step_output(core, output);
             }
-            // Somebody else leads, or may lead: nothing that was not stored was said.
+            // Leadership is lost or in doubt. Exiting is safe: nothing was sent before it was
+            // persisted.
             (_, response) => {
                 note!(core, self.host(), "loses leadership: {response:?}");
                 self.crash(core);
@@ -263,7 +266,7 @@ impl SimFramework {
         }
     }
 
-    /// A new leadership, from what is stored.
+    /// Recovers the scheduler from the stored records and starts leading.
     fn begin_leading(&mut self, core: &mut SimContext) {
         let seed = self.random.next();
         let Some(leader) = &mut self.leader else {
@@ -304,7 +307,8 @@ impl SimFramework {
         self.apply_step_output(core, output);
     }
 
-    /// Tasks of which the masters may never have heard: who decided them died before it said so.
+    /// Registers recovered tasks with the checkers. The previous leader may have crashed after
+    /// persisting a launch but before sending it.
     fn register_recovered_tasks(&mut self, core: &mut SimContext, tasks: Vec<TrackedTask>) {
         for tracked in tasks {
             if core.checkers.tasks.get(&tracked.task_id).is_none() {
@@ -326,9 +330,9 @@ impl SimFramework {
         }
     }
 
-    // ------------------------------------------------------------ the machine
+    // ------------------------------------------------------------ the state machine
 
-    /// Hands the machine what happened.
+    /// Steps the scheduler with an input.
     pub(super) fn step_scheduler(&mut self, core: &mut SimContext, input: ClusterInput) {
         let Some(leader) = &mut self.leader else {
             return;
@@ -361,7 +365,8 @@ impl SimFramework {
             _ => return,
         };
         if let Some(writes) = output.writes {
-            // It may die in any step: before it has stored anything, or before it says so.
+            // The process may crash in any step, before persisting or between persisting and
+            // sending.
             let crashes = !core.healed && self.random.chance(CRASHES_PER_MILLE);
             let persists = !crashes || self.random.chance(500);
             if persists {
@@ -392,12 +397,12 @@ impl SimFramework {
         }
     }
 
-    /// The clocks of its machine.
+    /// Returns the clock of the scheduler's host.
     pub(crate) fn clock(&mut self) -> Option<&mut SimClock> {
         self.leader.as_mut().map(|it| &mut it.clock)
     }
 
-    // ------------------------------------------------------------ people
+    // ------------------------------------------------------------ users
 
     fn schedule_user_command(&mut self, core: &mut SimContext) {
         let wait = self.random.between(SECOND / 20, 2 * SECOND);
@@ -419,9 +424,9 @@ impl SimFramework {
         }
     }
 
-    // ------------------------------------------------------------ the end
+    // ------------------------------------------------------------ convergence
 
-    /// What it still waits for, when nothing keeps it from what it has to do.
+    /// Returns why the scheduler has not converged after all faults ended, or `None` if it has.
     pub fn unconverged_scheduler(&self, core: &SimContext, state: &ClusterState) -> Option<String> {
         let leader = self.leader.as_ref()?;
         let Some(scheduler) = leader.scheduler() else {
@@ -449,7 +454,7 @@ impl SimFramework {
             .or_else(|| scheduler.unconverged(&context, &self.style, records.collect()))
     }
 
-    /// What runs of it is what has to.
+    /// Checks that the running tasks are exactly those that the scheduler tracks.
     fn unconverged_tasks(&self, core: &SimContext, tasks: &[TrackedTask]) -> Option<String> {
         let expected = tasks.iter().filter(|it| !it.is_unreachable);
         let expected: BTreeSet<&String> = expected.map(|it| &it.task_id).collect();
@@ -476,7 +481,7 @@ fn list_request(after: Option<Arc<str>>) -> StateRequest {
     }
 }
 
-/// Writes, if this leadership is still the last one.
+/// Builds a commit that succeeds only if `token` is still the latest leader's.
 fn fenced_commit(token: Option<u64>, writes: Vec<StateWrite>) -> StateRequest {
     let condition = |version| VersionCondition {
         name: LEADER_KEY.into(),

@@ -1,6 +1,6 @@
-//! Our own client: the session's machine, with a simulated network in the place of sockets.
+//! Tepui's native scheduler client: the production session state machine on the simulated network.
 //!
-//! What stands here is what `scheduler-api/src/session.rs` and its transports do.
+//! Replaces the I/O shell in `scheduler-api/src/session.rs` and its transports.
 
 use super::{CallContext, ClientEvent, FrameworkEvent, FrameworkHandle};
 use crate::{
@@ -21,11 +21,11 @@ use tepui_scheduler_machine::{
 struct SubscriptionStream {
     conn: ConnId,
     master: usize,
-    /// Since the master took it.
+    /// The stream ID, set once the master accepts the subscription.
     id: Option<String>,
 }
 
-/// See the module's documentation.
+/// A scheduler client driven by the production [`Session`].
 #[derive(Debug)]
 pub(super) struct NativeClient {
     session: Session<CallContext>,
@@ -33,7 +33,7 @@ pub(super) struct NativeClient {
     stream: Option<SubscriptionStream>,
     call_in_flight: Option<(ConnId, u64)>,
     open_calls: usize,
-    /// What the session has no room for stays in the socket.
+    /// Frames left in the socket while the session applies backpressure.
     unread_frames: VecDeque<SimFrame>,
     events: VecDeque<EventDelivery>,
     pending_notifications: VecDeque<ClientEvent>,
@@ -41,7 +41,7 @@ pub(super) struct NativeClient {
 }
 
 impl NativeClient {
-    /// A session.
+    /// Creates a client, or returns `None` if the configuration is invalid.
     pub(super) fn new(config: SessionConfig, seed: u64) -> Option<NativeClient> {
         let streams_calls = config.calls == CallMode::Streamed;
         Some(NativeClient {
@@ -65,7 +65,7 @@ impl NativeClient {
         self.open_calls
     }
 
-    /// What comes next for the framework; no events for one that does not read.
+    /// Returns the next notification for the framework. A slow reader receives no events.
     pub(super) fn next_notification(&mut self, is_slow_reader: bool) -> Option<ClientEvent> {
         self.pending_notifications.pop_front().or_else(|| {
             let event = (!is_slow_reader).then(|| self.events.pop_front())?;
@@ -93,9 +93,9 @@ impl NativeClient {
         self.step(core, me, SessionInput::Call(Box::new(call), context));
     }
 
-    /// The alarm that was set for `due` rings.
+    /// Handles the timer that was set for `due`.
     pub(super) fn handle_timer(&mut self, core: &mut SimContext, me: FrameworkHandle, due: u64) {
-        // The first one begins the session.
+        // The first tick starts the session.
         if self.timer_due == due {
             self.timer_due = u64::MAX;
             self.step(core, me, SessionInput::Tick);
@@ -124,7 +124,7 @@ impl NativeClient {
         }
     }
 
-    /// Does what the machine says. Calls on a stream are answered when they are written.
+    /// Executes the session's output. A streamed call completes as soon as it is written.
     fn apply_output(
         &mut self,
         core: &mut SimContext,
@@ -158,7 +158,7 @@ impl NativeClient {
                 Err(Error::Rejected { status, .. }) => Some(status),
                 Err(_) => None,
             };
-            // What was only written says nothing of what the master makes of it.
+            // Writing a streamed call does not reveal whether the master accepts it.
             if !self.streams_calls || matches!(context, CallContext::DemandChange(_)) {
                 self.pending_notifications
                     .push_back(ClientEvent::Response(context, status));
@@ -209,7 +209,7 @@ impl NativeClient {
         self.unread_frames.clear();
     }
 
-    /// A frame of a master.
+    /// Handles a frame from a master.
     pub(super) fn handle_frame(
         &mut self,
         core: &mut SimContext,
@@ -238,7 +238,7 @@ impl NativeClient {
         }
     }
 
-    /// What is left in the socket, once there is room for it.
+    /// Resumes reading buffered frames once the session accepts events again.
     fn resume_reading(
         &mut self,
         core: &mut SimContext,
@@ -254,7 +254,7 @@ impl NativeClient {
         None
     }
 
-    /// What a frame of the subscription says.
+    /// Converts a frame of the subscription stream to a session input.
     fn read_frame(
         &mut self,
         core: &mut SimContext,

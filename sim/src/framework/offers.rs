@@ -1,4 +1,4 @@
-//! What a scheduler does with offers, and with inverse ones.
+//! A scheduler's handling of offers and inverse offers.
 
 use super::{CallContext, FrameworkEvent, SimFramework};
 use crate::{
@@ -15,7 +15,7 @@ use tepui_model::wire::{
 };
 
 impl SimFramework {
-    /// Agrees to leave an agent, or does not.
+    /// Randomly accepts or declines each inverse offer.
     pub(super) fn respond_to_inverse_offers(
         &mut self,
         core: &mut SimContext,
@@ -105,7 +105,8 @@ impl SimFramework {
         }
     }
 
-    /// Several offers in one call, of several agents now and then.
+    /// Responds to the held offers with one call per agent and role, or occasionally with one call
+    /// for all.
     pub(super) fn respond_to_held_offers(&mut self, core: &mut SimContext) {
         let Some(process) = &mut self.process else {
             return;

@@ -1,4 +1,4 @@
-//! Our scheduler of services: what people want of it, and what must become of that.
+//! The Marathon scheduler in the simulator: settings, user commands and convergence checks.
 
 mod users;
 
@@ -75,7 +75,7 @@ impl SimulatedScheduler for MarathonScheduler {
         from: &SchedulerView,
         to: &SchedulerView,
     ) -> Result<(), String> {
-        // Who ends instances by their names may end as many as he likes.
+        // An explicit kill or a canceled deployment may stop any number of instances.
         let is_exempt = |it: &MarathonCommand| {
             matches!(
                 it.change,
@@ -139,7 +139,7 @@ fn instances(view: &SchedulerView) -> impl Iterator<Item = &Instance> {
     all.map(|it| &**it)
 }
 
-/// The next leader would know the same.
+/// Checks that the next leader would recover the same state.
 fn unconverged_records(view: &SchedulerView, next: &SchedulerView) -> Option<String> {
     let known = |view: &SchedulerView| -> BTreeMap<String, _> {
         let all = instances(view).map(|it| (it.task_id(), (it.goal, it.is_up())));
@@ -158,7 +158,7 @@ fn unconverged_records(view: &SchedulerView, next: &SchedulerView) -> Option<Str
     (!is_same).then(|| "the next leader would recover a different target state".to_owned())
 }
 
-/// As many work as are wanted.
+/// Checks that every app has its target number of instances up.
 fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
     view.state.apps.iter().find_map(|(id, app)| {
         let instances = view.state.instances.get(id);
@@ -178,7 +178,7 @@ fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
     })
 }
 
-/// Agents keep something for those instances alone that there are.
+/// Checks that agents hold reservations only for existing instances.
 fn leaked_reservations(view: &SchedulerView, state: &ClusterState) -> Option<String> {
     let known: BTreeSet<String> = instances(view).map(|it| it.id.to_string()).collect();
     let all: Vec<_> = state.agents().flat_map(|(_, it)| it.total()).collect();
@@ -187,7 +187,7 @@ fn leaked_reservations(view: &SchedulerView, state: &ClusterState) -> Option<Str
     Some(format!("resources are still reserved for {leaked}"))
 }
 
-/// For which instance something is reserved.
+/// Returns the ID of the instance for which a resource is reserved.
 fn reservation_owner(resource: &wire::Resource) -> Option<&str> {
     let labels = resource.reservations.last()?.labels.as_ref()?;
     let mut labels = labels.labels.iter();

@@ -1,5 +1,5 @@
-//! One call to the state service after the other: where it goes, and when it is sent again, says the machine
-//! that our library has, too.
+//! A state service client with one call in flight. Routing and retries are decided by
+//! [`RequestRouter`], the state machine that the client library also uses.
 
 use super::{FrameworkEvent, FrameworkHandle, leader};
 use crate::{
@@ -16,15 +16,15 @@ use tepui_scheduler_machine::{
     state::{AttemptFailure, RequestAction, RequestInput, RequestRouter, RoutedRequest},
 };
 
-/// The masters have this long to answer.
+/// Timeout of a call, including retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What came of a call.
+/// The result of a call.
 pub(super) type StateCallResult = Result<StateResponse, Error>;
 
 pub(super) struct StateServiceClient {
     router: RequestRouter,
-    /// Who it authenticates as.
+    /// The account that the client authenticates as.
     account: &'static str,
     in_flight: Option<InFlightStateCall>,
 }
@@ -32,12 +32,12 @@ pub(super) struct StateServiceClient {
 struct InFlightStateCall {
     request: RoutedRequest,
     body: StateRequest,
-    // The connection, and the way to the master that it is.
+    // The connection, and the router's id for the route to that master.
     conn: Option<(ConnId, u64)>,
 }
 
 impl StateServiceClient {
-    /// Asks `first` first.
+    /// Creates a client that contacts master `first` first.
     pub fn new(
         core: &SimContext,
         first: usize,
@@ -52,7 +52,7 @@ impl StateServiceClient {
         })
     }
 
-    /// Makes a call. The one before has its answer.
+    /// Starts a call. The previous call must have completed.
     pub fn call(
         &mut self,
         core: &mut SimContext,
@@ -72,7 +72,7 @@ impl StateServiceClient {
         self.step(core, handle, RequestInput::Due)
     }
 
-    /// Its pause is over.
+    /// Retries the call after its backoff.
     pub fn retry(
         &mut self,
         core: &mut SimContext,
@@ -112,7 +112,7 @@ impl StateServiceClient {
                 handle.schedule(core, due.0 - core.now, event);
                 None
             }
-            // It may have taken effect.
+            // The call failed, but may still have taken effect.
             RequestAction::Over(error) => {
                 self.in_flight = None;
                 Some(Err(error))
@@ -120,18 +120,18 @@ impl StateServiceClient {
         }
     }
 
-    /// The way to the master that the call waits for on this connection.
+    /// Returns the route id if the call in flight is waiting on `conn`.
     fn route_of(&self, conn: ConnId) -> Option<u64> {
         let (current, route) = self.in_flight.as_ref()?.conn?;
         (current == conn).then_some(route)
     }
 
-    /// Whether the call waits for something on this connection.
+    /// Returns whether the call in flight is waiting on `conn`.
     pub fn is_waiting_on(&self, conn: ConnId) -> bool {
         self.route_of(conn).is_some()
     }
 
-    /// A master had its time.
+    /// Handles the timeout of an attempt.
     pub fn handle_timeout(
         &mut self,
         core: &mut SimContext,
@@ -168,7 +168,7 @@ impl StateServiceClient {
         self.step(core, handle, input)
     }
 
-    /// A frame of a master on the connection that is waited for.
+    /// Handles a frame from a master on the connection of the call in flight.
     pub fn handle_frame(
         &mut self,
         core: &mut SimContext,
@@ -205,7 +205,7 @@ impl StateServiceClient {
     }
 }
 
-/// A request as it leaves.
+/// Returns a copy of the request, with the idempotency key set if it is a commit.
 fn with_idempotency_key(body: &StateRequest, key: Option<IdempotencyKey>) -> StateRequest {
     let mut body = body.clone();
     if let StateRequest::Commit {

@@ -1,6 +1,6 @@
-//! A client that is not ours: it finds its way to the leader in a plain manner, and speaks as
-//! clients of Mesos do over HTTP, one call after the other, each on a connection of its own; or on
-//! the stream of its subscription without an answer.
+//! An emulated third-party scheduler client with simple leader discovery. Like Mesos HTTP clients,
+//! it sends one call at a time, each on its own connection. Alternatively it sends calls on the
+//! subscription stream, without responses.
 
 use super::{CallContext, ClientEvent, FrameworkEvent, FrameworkHandle, REQUEST_TIMEOUT};
 use crate::{
@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use tepui_model::wire::scheduler;
 use tepui_scheduler_machine::{self as machine, IncomingEvent};
 
-/// First and longest wait between two tries to subscribe.
+/// Initial and maximum backoff between subscription attempts.
 const INITIAL_BACKOFF: u64 = 50 * MILLI;
 const MAX_BACKOFF: u64 = SECOND;
 
@@ -35,7 +35,7 @@ struct InFlightCall {
     context: CallContext,
 }
 
-/// See the module's documentation.
+/// A scheduler client that does not use Tepui's client library.
 #[derive(Debug)]
 pub(super) struct ThirdPartyClient {
     streamed: bool,
@@ -50,7 +50,8 @@ pub(super) struct ThirdPartyClient {
 }
 
 impl ThirdPartyClient {
-    /// One that begins with a master; its calls ride on the stream if `inside`.
+    /// Creates a client that contacts master `target` first. With `streamed`, calls use the
+    /// subscription stream.
     pub(super) fn new(target: usize, streamed: bool) -> ThirdPartyClient {
         ThirdPartyClient {
             streamed,
@@ -77,9 +78,9 @@ impl ThirdPartyClient {
         self.events.pop_front()
     }
 
-    // ------------------------------------------------------------ the subscription
+    // ------------------------------------------------------------ subscription
 
-    /// Whether the try of this number is still due.
+    /// Returns whether this subscription attempt is still the current one.
     pub(super) fn is_attempt_due(&self, attempt: u64) -> bool {
         self.stream.is_none() && self.attempt == attempt
     }
@@ -106,7 +107,8 @@ impl ThirdPartyClient {
         handle.schedule(core, REQUEST_TIMEOUT, FrameworkEvent::RequestTimeout(conn));
     }
 
-    /// The subscription is over; the next try is at `leader` or at whoever comes next.
+    /// Ends the subscription and schedules a new attempt, at `leader` if known or else at the next
+    /// master.
     fn handle_disconnect(
         &mut self,
         core: &mut SimContext,
@@ -118,8 +120,8 @@ impl ThirdPartyClient {
             return;
         };
         self.unread.clear();
-        // What was decided for this subscription says nothing of the next one, and would change
-        // what that one says.
+        // Queued calls belong to this subscription, and would override the settings of the next
+        // one.
         self.queued_calls.clear();
         let cause = String::new();
         let event = machine::Event::Disconnected { cause };
@@ -169,7 +171,7 @@ impl ThirdPartyClient {
         }
     }
 
-    /// Ends the subscription when the master has said nothing for so long.
+    /// Disconnects if the master has sent no event for `timeout`.
     pub(super) fn check_heartbeat(
         &mut self,
         core: &mut SimContext,
@@ -185,7 +187,7 @@ impl ThirdPartyClient {
 
     // ------------------------------------------------------------ calls
 
-    /// Sends a call, now or when those before it are answered.
+    /// Sends a call, or queues it until earlier calls have their responses.
     pub(super) fn send_call(
         &mut self,
         core: &mut SimContext,
@@ -239,7 +241,7 @@ impl ThirdPartyClient {
 
     // ------------------------------------------------------------ frames
 
-    /// A frame of a master; one of the subscription waits for a reader that is `slow`.
+    /// Handles a frame from a master. Subscription frames are buffered while the reader is `slow`.
     pub(super) fn handle_frame(
         &mut self,
         core: &mut SimContext,
@@ -305,7 +307,7 @@ impl ThirdPartyClient {
         });
     }
 
-    /// What it did not read while it was slow.
+    /// Takes the frames that were buffered while the reader was slow.
     pub(super) fn take_unread(&mut self) -> VecDeque<(ConnId, SimFrame)> {
         std::mem::take(&mut self.unread)
     }

@@ -1,4 +1,4 @@
-//! What a scheduler makes of updates of its tasks and operations.
+//! A simulated scheduler's handling of task and operation status updates.
 
 use super::{CallContext, FrameworkEvent, SimFramework, TaskEntry};
 use crate::{core::SimContext, trace::note};
@@ -25,10 +25,11 @@ impl SimFramework {
         core.report_if_err("updates", verdict);
         let launch = core.checkers.tasks.get(&task);
         if launch.is_some_and(|it| it.is_duplicated) && state == TaskState::TaskError {
-            // The second of that name. The first is not touched by it.
+            // The error is for the duplicate launch of this task ID and does not affect the
+            // original.
             return;
         }
-        // One that nobody knows was never launched, or ended long ago.
+        // An unknown task was never launched or terminated long ago.
         let is_terminal =
             crate::checkers::updates::is_terminal(state) || state == TaskState::TaskUnknown;
         if let Some(known) = self.store.tasks.get_mut(&task) {
@@ -42,7 +43,7 @@ impl SimFramework {
                 core.checkers.tasks.invalidate_kill(&task);
             }
         } else if !is_terminal {
-            // It was lost and is found.
+            // A task that was considered lost has reappeared.
             let agent_id = status.agent_id.clone().unwrap_or_default().value;
             self.store.tasks.insert(
                 task.clone(),
@@ -60,7 +61,7 @@ impl SimFramework {
         }
         let Some(uuid) = uuid else { return };
         if self.uses_native_client && self.style.max_ack_delay == 0 {
-            // Its session does.
+            // The session acknowledges automatically.
             return;
         }
         let acknowledge = call::Acknowledge {

@@ -1,8 +1,7 @@
-//! Connections of clients: frames become inputs, and what the machine sends becomes frames.
+//! Client connections of a master: converts frames to inputs and outgoing messages to frames.
 //!
-//! What stands here is what the listeners of the master do: who does not lead refuses and names
-//! the leader, a stream whose reader is slow is closed, and everything is closed when the
-//! leadership ends.
+//! Replaces the master's listeners: a follower rejects requests with a leader hint, a slow reader's
+//! stream is closed, and all connections are closed when leadership ends.
 
 use super::{MasterHost, MasterProcess};
 use crate::{
@@ -28,15 +27,15 @@ use tepui_replication_node::RaftRole;
 /// A scheduler's subscription.
 #[derive(Debug)]
 struct SchedulerStream {
-    /// `Mesos-Stream-Id`, until the first event says that the subscription was taken.
+    /// The `Mesos-Stream-Id`, held until the first event confirms the subscription.
     unsent_stream_id: Option<String>,
-    /// The machine was told that its reader is behind.
+    /// Whether the state machine was told that the reader is behind.
     is_behind: bool,
-    /// The machine waits until everything was read.
+    /// Whether the state machine is waiting for the reader to drain the stream.
     awaits_catch_up: bool,
 }
 
-/// Open connections.
+/// The open client connections.
 #[derive(Debug, Default)]
 pub(super) struct ClientConnections {
     streams: BTreeMap<ConnectionId, SchedulerStream>,
@@ -45,7 +44,7 @@ pub(super) struct ClientConnections {
 }
 
 impl ClientConnections {
-    /// The open subscription with this `Mesos-Stream-Id`.
+    /// Returns the open subscription with this `Mesos-Stream-Id`.
     fn find_stream(&self, stream_id: &str) -> Option<ConnectionId> {
         let id = stream_id.strip_prefix(STREAM_ID_PREFIX)?.parse().ok()?;
         let id = ConnectionId(id);
@@ -53,13 +52,13 @@ impl ClientConnections {
     }
 }
 
-/// What stands before the number of a connection in its `Mesos-Stream-Id`.
+/// Precedes the connection number in a `Mesos-Stream-Id`.
 const STREAM_ID_PREFIX: &str = "stream-";
 
-/// A reader is behind when this part of what may wait for it waits.
+/// A reader is behind once its backlog reaches the queue limit divided by this.
 const BACKPRESSURE_DIVISOR: usize = 8;
 
-/// Who operates the cluster authenticates as this.
+/// The principal that the operator authenticates as.
 pub(crate) const OPERATOR_PRINCIPAL: &str = "operator";
 
 impl MasterProcess {
@@ -114,7 +113,7 @@ impl MasterProcess {
                     let input = MasterInput::StateWatchClosed { connection };
                     self.enqueue_final_input(master, core, connection, input);
                 }
-                // A request whose client is gone takes effect all the same.
+                // A request takes effect even if its client has disconnected.
             }
             SimFrame::Ping => {
                 if self.ensure_open(core, conn) {
@@ -132,7 +131,7 @@ impl MasterProcess {
         }
     }
 
-    /// What comes on a connection that this process does not know is answered with its end.
+    /// Returns whether this process knows the connection, and closes it if not.
     fn ensure_open(&self, core: &mut SimContext, conn: ConnId) -> bool {
         let id = ConnectionId(conn.0);
         let known = self.links.is_open(conn)
@@ -191,7 +190,7 @@ impl MasterProcess {
                 let stream = StreamRef::Header(Some(stream_id.as_str().into()));
                 if let Some(input) = scheduler_call(core, call, stream, Some(request)) {
                     match self.connections.find_stream(&stream_id) {
-                        // Behind what the subscription itself has said.
+                        // Queue the call behind the subscription's earlier inputs.
                         Some(stream) => self.enqueue_input(master, core, stream, input),
                         None => self.enqueue_request(master, core, connection, input),
                     }
@@ -373,7 +372,7 @@ impl MasterProcess {
         }
     }
 
-    /// Tells the machine of readers that have caught up.
+    /// Notifies the state machine of readers that have caught up.
     pub(super) fn notify_caught_up_readers(
         &mut self,
         master: &mut MasterHost,
@@ -406,7 +405,7 @@ impl MasterProcess {
         }
     }
 
-    /// The leadership ended: every stream closes, and every request fails.
+    /// Closes every stream and fails every request when leadership ends.
     pub(super) fn close_all(&mut self, core: &mut SimContext) {
         for (id, _) in std::mem::take(&mut self.connections.streams) {
             core.send(ConnId(id.0), ConnEnd::Client, SimFrame::Closed);
@@ -417,14 +416,15 @@ impl MasterProcess {
         self.close_watches(core);
     }
 
-    /// Who watches variables begins again.
+    /// Closes all watches, so that their clients reopen them.
     pub(super) fn close_watches(&mut self, core: &mut SimContext) {
         for id in std::mem::take(&mut self.connections.watches) {
             core.send(ConnId(id.0), ConnEnd::Client, SimFrame::Closed);
         }
     }
 
-    /// A reader is too slow: the machine is told now, whatever its connection does.
+    /// Disconnects a slow reader and notifies the state machine without waiting for the connection
+    /// to close.
     fn disconnect_slow_reader(
         &mut self,
         master: &mut MasterHost,
@@ -438,7 +438,7 @@ impl MasterProcess {
         self.enqueue_final_input(master, core, id, input);
     }
 
-    /// Ends what hangs on an input that will not be stepped, and its connection.
+    /// Fails the request of an input that will not be processed, and closes its connection.
     pub(super) fn reject_input(
         &mut self,
         master: &mut MasterHost,
@@ -467,7 +467,7 @@ impl MasterProcess {
     }
 }
 
-/// Reads a call as the listeners do.
+/// Decodes and validates a call as the production listeners do.
 fn decode_call(
     core: &mut SimContext,
     bytes: Bytes,

@@ -1,7 +1,7 @@
-//! Links of agents: idle ones say who leads, and a machine's birth turns them into sessions, so
-//! many at a time as come back with an answer.
+//! Agent links of a master. An idle link announces the leader. A new leader turns idle links into
+//! sessions, with a limit on outstanding invitations.
 //!
-//! What stands here is what `master/src/shell/agent_links.rs` does.
+//! Replaces `master/src/shell/agent_links.rs`.
 
 use super::{MasterEvent, MasterHost, MasterProcess};
 use crate::{
@@ -19,31 +19,31 @@ use tepui_master_machine::{
     model::link::{self, agent_message, master_message},
 };
 
-/// An invited agent that has not answered for so long gives its place to the next one.
+/// An invited agent that has not replied within this time loses its slot to the next agent.
 const INVITATION_TIMEOUT: u64 = 5 * SECOND;
 
-/// Sessions have numbers beyond those of connections.
+/// Session IDs start here, above all connection IDs.
 const SESSION_ID_BASE: u64 = 1 << 48;
 
 #[derive(Debug, Default)]
 struct AgentLinkState {
     session: Option<ConnectionId>,
-    /// Holds one of the places for invitations.
+    /// Whether the link holds an invitation slot.
     holds_slot: bool,
-    /// What an idle link was told last.
+    /// The leader last announced on the idle link.
     announced_leader: Option<Option<usize>>,
-    /// Registered without having been invited, and waits with everything behind it.
+    /// An uninvited registration and all later messages, held until the invitation.
     buffered: VecDeque<link::AgentMessage>,
 }
 
-/// Links of agents.
+/// The open agent links.
 #[derive(Debug, Default)]
 pub(super) struct AgentLinkTable {
     links: BTreeMap<ConnId, AgentLinkState>,
     sessions: BTreeMap<ConnectionId, ConnId>,
     sessions_created: u64,
     slots_in_use: usize,
-    /// A machine serves: its fence.
+    /// The leader's fence, set while its state machine is serving.
     fence: Option<link::Fence>,
 }
 
@@ -52,7 +52,7 @@ impl AgentLinkTable {
         self.links.contains_key(&conn)
     }
 
-    /// The connection of a session.
+    /// Returns the connection of a session.
     pub(super) fn conn_of(&self, session: ConnectionId) -> Option<ConnId> {
         self.sessions.get(&session).copied()
     }
@@ -70,7 +70,7 @@ impl AgentLinkTable {
 }
 
 impl MasterProcess {
-    /// An agent opens a link.
+    /// Handles a new link from an agent.
     pub(super) fn handle_link_opened(
         &mut self,
         master: &mut MasterHost,
@@ -82,7 +82,7 @@ impl MasterProcess {
         self.update_idle_links(master, core);
     }
 
-    /// Its half has ended.
+    /// Handles the agent closing its side of a link.
     pub(super) fn handle_link_closed(
         &mut self,
         master: &mut MasterHost,
@@ -98,7 +98,7 @@ impl MasterProcess {
         self.update_idle_links(master, core);
     }
 
-    /// The machine has done with a session: the link ends with it.
+    /// Closes a link whose session the state machine has ended.
     pub(super) fn close_link(
         &mut self,
         master: &mut MasterHost,
@@ -113,7 +113,7 @@ impl MasterProcess {
         self.update_idle_links(master, core);
     }
 
-    /// A machine serves from now on.
+    /// Starts inviting agents once the state machine is serving.
     pub(super) fn activate_links(&mut self, master: &mut MasterHost, core: &mut SimContext) {
         if let Some(leader_term) = &self.thread.leader_term {
             let cluster = leader_term.machine().state().cluster();
@@ -126,7 +126,7 @@ impl MasterProcess {
         self.update_idle_links(master, core);
     }
 
-    /// It does not any more: links are idle again.
+    /// Makes all links idle when the state machine stops serving.
     pub(super) fn deactivate_links(&mut self, master: &mut MasterHost, core: &mut SimContext) {
         self.links.fence = None;
         let conns: Vec<ConnId> = self.links.links.keys().copied().collect();
@@ -136,7 +136,7 @@ impl MasterProcess {
         self.update_idle_links(master, core);
     }
 
-    /// An answer to an invitation leaves: its place is free.
+    /// Frees the link's invitation slot, as when the reply to its registration is sent.
     pub(super) fn release_invitation_slot(
         &mut self,
         master: &mut MasterHost,
@@ -151,7 +151,7 @@ impl MasterProcess {
         }
     }
 
-    /// An invitation has had its time.
+    /// Frees the slot of an invitation that timed out.
     pub(super) fn handle_invitation_timeout(
         &mut self,
         master: &mut MasterHost,
@@ -163,7 +163,7 @@ impl MasterProcess {
         }
     }
 
-    /// Invites who waits for it, or tells who leads.
+    /// Invites waiting agents if this master is serving, and otherwise announces the leader.
     pub(super) fn update_idle_links(&mut self, master: &mut MasterHost, core: &mut SimContext) {
         let leader = self.leader_hint(core);
         let conns: Vec<ConnId> = self
@@ -236,7 +236,7 @@ impl MasterProcess {
         }
     }
 
-    /// A frame of an agent.
+    /// Handles a frame from an agent.
     pub(super) fn handle_agent_frame(
         &mut self,
         master: &mut MasterHost,
@@ -272,7 +272,7 @@ impl MasterProcess {
             }
             return;
         };
-        // Only what answers the master shows that both ways are open.
+        // Only a reply to the master proves that both directions work.
         let is_reply = matches!(
             &message.kind,
             Some(

@@ -1,7 +1,7 @@
-//! The machine's thread: inputs in, log entries and messages out.
+//! The state machine thread: consumes inputs and produces log entries and messages.
 //!
-//! What is done when is decided by [`Reign`] and [`Rota`], as in production. Here are the thread's
-//! clock, what it waits for, panics, and checkers that see everything.
+//! [`LeaderTerm`] and [`FairQueue`] decide what runs when, as in production. This module simulates
+//! the thread's clock, wakeups and panics, and reports every output to the checkers.
 
 use super::{FatalError, MasterEvent, MasterHost, MasterProcess};
 use crate::{
@@ -24,7 +24,7 @@ use tepui_master_machine::{
 };
 use tepui_state::ClusterState;
 
-/// What the raft thread tells this one.
+/// A message from the Raft thread to the state machine thread.
 #[derive(Debug)]
 pub(super) enum ControlMessage {
     Elected { term: u64, state: Box<ClusterState> },
@@ -34,21 +34,20 @@ pub(super) enum ControlMessage {
     State { term: u64, state: Box<ClusterState> },
 }
 
-/// What the thread owns.
+/// The state owned by the state machine thread.
 #[derive(Debug, Default)]
 pub struct MachineThread {
     control: VecDeque<ControlMessage>,
     pub(super) queue: FairQueue,
-    /// `None` while this master does not lead.
+    /// `None` while this master is not the leader.
     pub leader_term: Option<LeaderTerm>,
-    /// The next step panics.
+    /// Whether to inject a panic into the next step.
     pub(crate) panics_on_next_step: bool,
-    // A run is on its way.
     is_run_scheduled: bool,
     generation: u64,
 }
 
-/// Entries between two that carry the hash of the state, as one in a thousand does in production.
+/// Number of entries between state hashes. Production hashes one entry in a thousand.
 const HASH_INTERVAL: u32 = 16;
 
 fn config(core: &SimContext, master: &MasterHost) -> MachineConfig {
@@ -80,7 +79,7 @@ fn config(core: &SimContext, master: &MasterHost) -> MachineConfig {
 }
 
 impl MasterProcess {
-    /// The raft thread says something; the machine's thread hears it in its own time.
+    /// Queues a message from the Raft thread, to be handled asynchronously.
     pub(super) fn send_control(
         &mut self,
         master: &mut MasterHost,
@@ -91,7 +90,7 @@ impl MasterProcess {
         self.schedule_run(master, core);
     }
 
-    /// An open connection says something.
+    /// Queues an input from an open connection.
     pub(super) fn enqueue_input(
         &mut self,
         master: &mut MasterHost,
@@ -103,7 +102,7 @@ impl MasterProcess {
         self.schedule_run(master, core);
     }
 
-    /// A connection says something, and has ended with it.
+    /// Queues a connection's last input and closes its queue.
     pub(super) fn enqueue_final_input(
         &mut self,
         master: &mut MasterHost,
@@ -115,7 +114,7 @@ impl MasterProcess {
         self.thread.queue.close(source);
     }
 
-    /// A connection that asks one thing.
+    /// Queues the input of a single-request connection.
     pub(super) fn enqueue_request(
         &mut self,
         master: &mut MasterHost,
@@ -132,7 +131,7 @@ impl MasterProcess {
     fn schedule_run(&mut self, master: &mut MasterHost, core: &mut SimContext) {
         if !self.thread.is_run_scheduled {
             self.thread.is_run_scheduled = true;
-            // Another thread: what comes meanwhile is in the same drain.
+            // Thread wakeup latency: inputs that arrive meanwhile join the same batch.
             let delay = core.random.between(5_000, 200_000);
             master.schedule(core, delay, MasterEvent::RunMachine);
         }
@@ -150,7 +149,7 @@ impl MasterProcess {
         }
     }
 
-    /// One wait, one entry.
+    /// Runs one iteration of the thread's loop, which proposes one batch.
     pub(super) fn run_machine(
         &mut self,
         master: &mut MasterHost,
@@ -169,7 +168,7 @@ impl MasterProcess {
         }
         if let Some(at) = deadline {
             self.thread.generation += 1;
-            // Not at once: a thread that wakes for a time wakes a little later.
+            // A timed wait always returns slightly late.
             let due = master.timer_fire_time(core, at).max(core.now + 1_000);
             let event = MasterEvent::Wake(self.thread.generation);
             core.schedule_at(due, WorldEvent::Master(master.number, master.epoch, event));
@@ -177,14 +176,14 @@ impl MasterProcess {
         Ok(())
     }
 
-    /// Without a machine: waits for an election, and drops what clients say.
+    /// Discards client inputs and waits to be elected.
     fn run_as_follower(
         &mut self,
         master: &mut MasterHost,
         core: &mut SimContext,
     ) -> Result<(), FatalError> {
-        // Their connections were closed when the leadership ended. Here an ACCEPT of more than two
-        // tasks is a long one.
+        // The inputs' connections were closed when leadership ended. In the simulator, an ACCEPT of
+        // more than two tasks is split into batches.
         self.thread.queue = FairQueue::default().with_batch_budget(2);
         while let Some(control) = self.thread.control.pop_front() {
             if let ControlMessage::Elected { term, state } = control {
@@ -194,7 +193,7 @@ impl MasterProcess {
         Ok(())
     }
 
-    /// With a machine: everything that waits, up to a limit, as one entry.
+    /// Steps the queued inputs, up to a limit, and proposes the result as one entry.
     fn run_as_leader(
         &mut self,
         master: &mut MasterHost,
@@ -246,7 +245,7 @@ impl MasterProcess {
         }
     }
 
-    /// True when the leadership ended, and what was not flushed with it.
+    /// Handles a control message. Returns true if the term ended, which discards unflushed outputs.
     fn handle_control(
         &mut self,
         master: &mut MasterHost,
@@ -346,7 +345,8 @@ impl MasterProcess {
         self.check_outputs(master, core, seen);
     }
 
-    /// A step panics. Its connection is closed, and what else waited on it is not stepped.
+    /// Makes a step panic. Its connection is closed and that connection's queued inputs are
+    /// rejected.
     fn inject_panic(
         &mut self,
         master: &mut MasterHost,
@@ -376,14 +376,14 @@ impl MasterProcess {
         }
     }
 
-    /// Another machine takes the place of one that panicked.
+    /// Replaces a state machine that panicked with one rebuilt from the committed state.
     fn recover_from_panic(
         &mut self,
         master: &mut MasterHost,
         core: &mut SimContext,
         state: ClusterState,
     ) -> Result<(), FatalError> {
-        // Watches are begun again by their clients.
+        // Clients reopen their watches.
         self.close_watches(core);
         if let Some(leader_term) = &mut self.thread.leader_term {
             let (now, wall) = (master.clock.now(core.now), master.clock.wall(core.now));
@@ -396,7 +396,7 @@ impl MasterProcess {
         self.flush_batch(master, core)
     }
 
-    /// The checkers see what steps decided since `seen`, and the state after it.
+    /// Passes the pending outputs from index `seen` on, with the resulting state, to the checkers.
     fn check_outputs(&mut self, master: &MasterHost, core: &mut SimContext, seen: usize) {
         let Some(leader_term) = &self.thread.leader_term else {
             return;
@@ -411,7 +411,7 @@ impl MasterProcess {
         }
     }
 
-    /// Makes an entry of what was decided.
+    /// Flushes the pending outputs as one log entry.
     fn flush_batch(
         &mut self,
         master: &mut MasterHost,
@@ -455,7 +455,7 @@ impl MasterProcess {
         self.deliver(master, core, messages);
     }
 
-    /// Does what a leadership wants done, in its order.
+    /// Executes the actions of a flush in order.
     fn execute_flush(
         &mut self,
         master: &mut MasterHost,
@@ -484,7 +484,7 @@ impl MasterProcess {
     }
 }
 
-/// An operation in a line: its name and what it is about.
+/// Formats an operation for the trace: its name and key fields.
 fn describe(operation: &log::Operation) -> String {
     let Some(kind) = &operation.kind else {
         return "nothing".to_owned();

@@ -1,9 +1,8 @@
-//! A master as a process: its disk, its clock, and what runs while it is up.
+//! A simulated master: its disk, its clock and its process.
 //!
-//! The parts are those of production, composed as there: the node of the replicated log behind a
-//! raft thread (`raft`), the machine and what surrounds it behind a thread (`machine`),
-//! connections that become inputs and messages that become frames (`door`). Only what does the
-//! I/O is simulated.
+//! The process composes the production parts as the real master does: the Raft node on a Raft
+//! thread (`raft`), the state machine on its own thread (`machine`), and the conversion between
+//! frames and inputs or messages (`connections`). Only the I/O is simulated.
 
 mod connections;
 mod links;
@@ -30,58 +29,58 @@ use tepui_replication_node::{
 pub(crate) use raft::RaftThread;
 pub use snapshots::SnapshotTransfer;
 
-/// Length of a tick of the replicated log.
+/// Duration of a Raft tick.
 pub const TICK: u64 = 10 * MILLI;
-/// Ticks without a leader before an election, at least; at most twice as many.
+/// Minimum election timeout in ticks; the maximum is twice this.
 pub const ELECTION_TICKS: u64 = 15;
-/// The longest election time-out.
+/// The longest election timeout.
 pub const MAX_ELECTION_TIMEOUT: u64 = 2 * ELECTION_TICKS * TICK;
 
-/// What happens inside a master.
+/// An internal event of a master.
 #[derive(Debug)]
 pub enum MasterEvent {
-    /// It starts.
+    /// The process starts.
     Start,
-    /// The raft thread's clock.
+    /// A Raft tick.
     Tick,
-    /// The raft thread was busy, and looks at what has come meanwhile.
+    /// The Raft thread finishes a busy period and processes its queued inputs.
     RunRaft,
-    /// The machine's thread has something to do.
+    /// The state machine thread has work.
     RunMachine,
-    /// The machine's deadline, of this generation.
+    /// The state machine's deadline, with the timer's generation.
     Wake(u64),
-    /// The log has written what it was given.
+    /// A log write completed.
     LogWritten,
-    /// The rows have been written.
+    /// The state store completed its current work item.
     StoreWorkDone,
-    /// A peer asks for rows.
+    /// A peer requests a snapshot.
     SnapshotRequested {
-        /// Which master.
+        /// The number of the requesting master.
         requester: usize,
-        /// In which life.
+        /// The requester's process epoch.
         epoch: u64,
-        /// At least this new.
+        /// The snapshot must be at least this recent.
         meta: SnapshotMeta,
     },
-    /// Rows have come; `None` when they did not.
+    /// A snapshot arrived, or `None` if none has so far.
     SnapshotReceived(Option<Box<SnapshotTransfer>>),
-    /// The link to a peer broke.
+    /// The connection to a peer broke.
     PeerDisconnected(NodeId),
-    /// An invitation of an agent has had its time.
+    /// The invitation of an agent timed out.
     InvitationTimeout(u64),
-    /// What became of the rows that a peer was promised.
+    /// The result of a snapshot transfer to a peer.
     SnapshotStatus {
-        /// The peer.
+        /// The receiving peer.
         peer: NodeId,
-        /// Whether it got them.
+        /// Whether the peer received the snapshot.
         delivered: bool,
     },
-    /// Is the peer that was promised rows still there?
+    /// Check whether a peer can still receive the snapshot announced to it.
     CheckSnapshotPeer(NodeId),
 }
 
 impl MasterEvent {
-    /// For the trace.
+    /// Returns the value that identifies this event in the trace hash.
     pub fn kind(&self) -> u64 {
         match self {
             MasterEvent::Start => 1,
@@ -101,36 +100,36 @@ impl MasterEvent {
     }
 }
 
-/// What a master keeps while its process is down, and what its processes share.
+/// The host of a master: state that survives process restarts.
 #[derive(Debug)]
 pub struct MasterHost {
-    /// Its number among the masters.
+    /// The master's index.
     pub number: usize,
-    /// Its node's id; another one after its disk was lost.
+    /// The Raft node ID, which changes when the disk is lost.
     pub id: NodeId,
-    /// Of its processes; rises.
+    /// The process epoch, incremented on each crash.
     pub epoch: u64,
-    /// Its clock.
+    /// The host's clock.
     pub clock: SimClock,
-    /// The log's store.
+    /// The Raft log store.
     pub log: SharedLog,
-    /// The rows' store.
+    /// The state store.
     pub store: RecordStore,
-    /// Times as slow as other disks.
+    /// Factor by which disk latency is multiplied.
     pub disk_slowdown: u64,
-    /// By how much its timers ring late, at most.
+    /// Maximum delay added to timers.
     pub max_timer_delay: u64,
-    /// When the write that was begun last is done.
+    /// The time at which the latest log write completes.
     pub busy_until: u64,
-    /// The next sync fails; how long the master is down then.
+    /// If set, the next fsync fails and the master stays down for this long.
     pub fail_sync: Option<u64>,
-    /// Nothing can be written.
+    /// Whether all writes fail.
     pub is_disk_full: bool,
-    /// The newest version of the log that its release knows.
+    /// The newest cluster version that the installed release supports.
     pub supported_version: u64,
-    /// Of the cluster that it is a member of; rises when a backup is restored.
+    /// The cluster's incarnation, incremented when a backup is restored.
     pub incarnation: u64,
-    // The members of a cluster that is founded with it, or that it joins.
+    // The members of the cluster that this master bootstraps or joins.
     initial_members: RaftMembership,
 }
 
@@ -143,7 +142,7 @@ impl MasterHost {
         core.schedule_after(delay, WorldEvent::Master(self.number, self.epoch, event));
     }
 
-    /// When a timer rings that is set to a time of the local clock.
+    /// Returns the true time at which a timer set for local time `at` fires.
     fn timer_fire_time(&self, core: &mut SimContext, at: Instant) -> u64 {
         let due = self.clock.true_time(core.now, at);
         match self.max_timer_delay {
@@ -152,7 +151,7 @@ impl MasterHost {
         }
     }
 
-    /// How long a sync takes now.
+    /// Draws the latency of an fsync.
     fn sync_latency(&self, core: &mut SimContext) -> u64 {
         let (low, high) = core.shape.sync_latency;
         let sync = core.random.between(low, high);
@@ -161,45 +160,45 @@ impl MasterHost {
     }
 }
 
-/// A running process.
+/// A running master process.
 #[derive(Debug)]
 pub struct MasterProcess {
-    /// The raft thread.
+    /// The Raft thread.
     pub(crate) raft: RaftThread,
-    /// The state moved by committed entries alone.
+    /// The state with only committed entries applied.
     pub committed: CommittedState,
-    /// The machine's thread.
+    /// The state machine thread.
     pub(crate) thread: machine::MachineThread,
     connections: connections::ClientConnections,
     links: links::AgentLinkTable,
-    /// Peers that were promised rows, and nothing was heard of it since.
+    /// Peers to which a snapshot was announced and whose result is outstanding.
     outgoing_snapshots: BTreeMap<NodeId, snapshots::AnnouncedSnapshot>,
-    /// A ticket whose rows are on their way.
+    /// The snapshot being fetched from a peer.
     incoming_snapshot: Option<snapshots::SnapshotFetch>,
 }
 
-/// A master.
+/// A simulated master.
 #[derive(Debug)]
 pub struct SimMaster {
-    /// What outlives its process.
+    /// State that survives process restarts.
     pub host: MasterHost,
-    /// What runs.
+    /// The process, if it is running.
     pub process: Option<MasterProcess>,
 }
 
-/// Why a process cannot go on.
+/// An error that terminates the process.
 #[derive(Debug)]
 pub(crate) struct FatalError(pub(crate) String);
 
 impl SimMaster {
-    /// A master that was never started.
+    /// Creates a master that has not started.
     pub fn new(core: &mut SimContext, number: usize, initial_members: RaftMembership) -> SimMaster {
         let id = number as u64 + 1;
         core.nodes.insert(id, number);
         let drift = core.shape.drift;
         let span = 2 * drift.unsigned_abs();
         let drift = core.random.below(span + 1) as i64 - drift;
-        // Processes were booted at different times.
+        // Hosts booted at different times.
         let local = core.random.below(1000 * SECOND);
         SimMaster {
             host: MasterHost {
@@ -222,18 +221,18 @@ impl SimMaster {
         }
     }
 
-    /// Whether its process runs.
+    /// Returns whether the process is running.
     pub fn is_up(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Whether this master has a machine.
+    /// Returns whether this master runs a leader's state machine.
     pub fn is_leader(&self) -> bool {
         let process = self.process.as_ref();
         process.is_some_and(|it| it.thread.leader_term.is_some())
     }
 
-    /// Whether its node leads, and in which term.
+    /// Returns the term if the Raft node is the leader.
     pub fn leading_term(&self) -> Option<u64> {
         match self.process.as_ref()?.raft.node().role() {
             RaftRole::Leader { term } => Some(term),
@@ -241,12 +240,12 @@ impl SimMaster {
         }
     }
 
-    /// Starts the process in a while.
+    /// Starts the process after `delay`.
     pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
         self.host.schedule(core, delay, MasterEvent::Start);
     }
 
-    /// The process dies; without `power` its peers hear nothing of it.
+    /// Kills the process. With `power_loss`, peers are not notified.
     pub fn crash(&mut self, core: &mut SimContext, power_loss: bool) {
         let host = self.host.host_id();
         if self.process.take().is_none() {
@@ -265,7 +264,7 @@ impl SimMaster {
             if power_loss { " (power loss)" } else { "" }
         );
         core.resume(host);
-        // Whoever starts it again wakes its machine.
+        // A restart also wakes a suspended host.
         self.host.clock.set_suspended(core.now, false);
         match power_loss {
             true => core.set_powered_off(host, true),
@@ -282,7 +281,7 @@ impl SimMaster {
         }
     }
 
-    /// A new disk gets the rows of a backup: it is the only member of the cluster's next
+    /// Restores a backup to a new disk, making this master the only member of the cluster's next
     /// incarnation.
     pub fn restore(
         &mut self,
@@ -311,7 +310,7 @@ impl SimMaster {
         self.host.log.0.borrow_mut().write(vec![batch], true);
     }
 
-    /// The disk is gone; what comes up is another node that nobody knows.
+    /// Replaces the disk with an empty one. The master restarts as a new node that no peer knows.
     pub fn lose_disk(&mut self, core: &mut SimContext, id: NodeId, members: RaftMembership) {
         debug_assert!(self.process.is_none(), "the process must be down");
         note!(
@@ -334,7 +333,7 @@ impl SimMaster {
         let host = self.host.host_id();
         core.set_powered_off(host, false);
         if self.host.is_disk_full {
-            // It says so and ends; its supervisor tries again.
+            // The process reports the error and exits; its supervisor retries.
             self.start_after(core, SECOND);
             return;
         }
@@ -348,7 +347,7 @@ impl SimMaster {
                     self.host.schedule(core, TICK, MasterEvent::Tick);
                 }
             }
-            // No fault of ours leaves a store that cannot be opened.
+            // No simulated fault may leave a store that cannot be opened.
             Err(text) => core.report_violation("start", format!("{host} cannot start: {text}")),
         }
     }
@@ -363,7 +362,7 @@ impl SimMaster {
         }
     }
 
-    /// Something happens inside, in the life in which it was begun.
+    /// Handles an event scheduled in the current process epoch.
     pub fn handle(&mut self, core: &mut SimContext, event: MasterEvent) {
         if matches!(event, MasterEvent::Start) {
             self.start(core);
@@ -412,7 +411,7 @@ impl SimMaster {
         self.exit_on_error(core, result);
     }
 
-    /// A message of another master.
+    /// Handles a Raft message from another master.
     pub fn handle_raft_message(
         &mut self,
         core: &mut SimContext,
@@ -426,7 +425,7 @@ impl SimMaster {
         }
     }
 
-    /// A frame of a client; without a process the host says that nobody listens.
+    /// Handles a client's frame. If the process is down, the connection is refused.
     pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
         match &mut self.process {
             Some(process) => process.handle_frame(&mut self.host, core, conn, frame),
@@ -435,7 +434,7 @@ impl SimMaster {
         }
     }
 
-    /// The operator asks the leader to change the members.
+    /// Proposes a membership change for the operator. Returns whether it was proposed.
     pub fn change_members(&mut self, core: &mut SimContext, changes: &[MemberChange]) -> bool {
         let Some(process) = &mut self.process else {
             return false;
@@ -447,7 +446,7 @@ impl SimMaster {
         proposed
     }
 
-    /// The operator asks the leader to hand over, or to give up.
+    /// Transfers leadership to `to`, or steps down if it is `None`.
     pub fn step_down(&mut self, core: &mut SimContext, to: Option<NodeId>) {
         let Some(process) = &mut self.process else {
             return;

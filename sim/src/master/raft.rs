@@ -1,7 +1,7 @@
-//! The raft thread, and the log's: carry out what the driver of the node says.
+//! The Raft thread and the log writer thread, which execute the effects of the [`RaftDriver`].
 //!
-//! In which order things are done is decided there, as in production; here are simulated threads and
-//! a simulated disk.
+//! The driver decides the order of operations, as in production. The threads and the disk are
+//! simulated.
 
 use super::{
     FatalError, MasterEvent, MasterHost, MasterProcess, TICK, machine::ControlMessage,
@@ -25,32 +25,32 @@ use tepui_replication_node::{
 };
 use tepui_state::{ClusterState, EncodedEntry, decode_entry};
 
-/// Batches of one sync, at most.
+/// Maximum number of batches written with one fsync.
 const MAX_BATCHES_PER_SYNC: usize = 256;
 
-/// Bytes proposed and not yet committed, at most.
+/// Maximum number of bytes proposed but not yet committed.
 const MAX_IN_FLIGHT_BYTES: usize = 64 << 20;
 
-/// Of a thousand steps that have something done, after how many the thread is busy for a while.
+/// Probability that the thread stalls, per thousand steps that have effects.
 const STALLS_PER_MILLE: u64 = 5;
 
-/// What the raft thread owns, and what it shares with the machine's.
+/// The state of the Raft thread, including what it shares with the state machine thread.
 #[derive(Debug)]
 pub(crate) struct RaftThread {
     pub(crate) driver: RaftDriver<SharedLog>,
     pub(crate) proposal_guard: ProposalGuard,
-    // What has come since the last step.
+    // Inputs received since the last step.
     inputs: Vec<DriverInput>,
-    // The thread is at work until then, and hears nothing.
+    // The thread processes no inputs until this time.
     busy_until: u64,
-    // Batches that wait for the log's thread, and how many of them it is writing.
+    // Batches queued for the log writer, and how many of them are being written.
     log_queue: VecDeque<LogWrite>,
     batches_in_flight: usize,
-    // What waits for the rows' thread; it is at work with the first.
+    // Work queued for the state store thread; the first item is in progress.
     pub(super) store_queue: VecDeque<StoreWork>,
     // When the state store completes its current write. A snapshot for a peer waits behind it.
     pub(crate) store_busy_until: u64,
-    // Rows that have come, and who promised them, until the node says whether they are needed.
+    // A fetched snapshot and its sender, held until the node installs or discards it.
     pub(super) fetched_snapshot: Option<(NodeId, RecordStore)>,
 }
 
@@ -60,7 +60,7 @@ impl RaftThread {
     }
 }
 
-/// The driver's time.
+/// Converts an instant to the driver's time representation.
 fn driver_time(at: Instant) -> Duration {
     Duration::from_nanos(at.0)
 }
@@ -77,7 +77,7 @@ impl MasterProcess {
         let config = NodeConfig {
             applied: master.store.applied,
             max_message_bytes: limits.max_message_bytes,
-            // Small, so that disks are read.
+            // A small cache forces reads from disk.
             cache_bytes: limits.max_message_bytes * 4,
             require_snapshot_data: true,
             ..NodeConfig::new(master.id, core.shape.seed, master.initial_members.clone())
@@ -119,7 +119,7 @@ impl MasterProcess {
         })
     }
 
-    /// The raft thread wakes for its next tick at the latest.
+    /// Runs the Raft thread and schedules its next tick.
     pub(super) fn tick(
         &mut self,
         master: &mut MasterHost,
@@ -136,7 +136,7 @@ impl MasterProcess {
         Ok(())
     }
 
-    /// Something has come for the raft thread.
+    /// Queues an input for the driver and runs the Raft thread.
     pub(super) fn send_driver_input(
         &mut self,
         master: &mut MasterHost,
@@ -147,7 +147,7 @@ impl MasterProcess {
         self.run_raft(master, core)
     }
 
-    /// Steps of the driver, and what it wants done, until it wants nothing.
+    /// Steps the driver and executes its effects until none remain.
     pub(super) fn run_raft(
         &mut self,
         master: &mut MasterHost,
@@ -169,7 +169,7 @@ impl MasterProcess {
             for effect in output.effects {
                 self.execute_effect(effect, master, core)?;
             }
-            // Now and then that takes its time, and what comes meanwhile waits.
+            // Occasionally the effects are slow, and new inputs queue up meanwhile.
             if has_effects && core.random.chance(STALLS_PER_MILLE) {
                 let delay = core.random.between(MILLI / 10, 3 * TICK);
                 self.raft.busy_until = core.now + delay;
@@ -256,14 +256,14 @@ impl MasterProcess {
             return self.send_driver_input(master, core, DriverInput::Message(message));
         };
         match self.incoming_snapshot.is_some() || self.raft.fetched_snapshot.is_some() {
-            // One at a time: the sender promises them again.
+            // Only one snapshot is fetched at a time; the sender will announce this one again.
             true => self.report_snapshot_status(master, core, from, false),
             false => self.start_snapshot_fetch(master, core, from, message, meta),
         }
         Ok(())
     }
 
-    /// Applies what is committed.
+    /// Applies a committed entry.
     fn apply(
         &mut self,
         master: &mut MasterHost,
@@ -353,7 +353,7 @@ impl MasterProcess {
         }
     }
 
-    /// Tells the sender of a ticket what became of its rows.
+    /// Reports the result of a snapshot transfer to its sender.
     pub(super) fn report_snapshot_status(
         &self,
         master: &MasterHost,
@@ -376,9 +376,9 @@ impl MasterProcess {
         core.schedule_after(delay, WorldEvent::Master(host, epoch, event));
     }
 
-    // ------------------------------------------------------------ the log's thread
+    // ------------------------------------------------------------ the log writer thread
 
-    /// Begins to write what waits, unless a write is under way or must wait for rows.
+    /// Starts writing the queued batches unless a write is in progress.
     pub(super) fn write_log(&mut self, master: &mut MasterHost, core: &mut SimContext) {
         if self.raft.batches_in_flight > 0 || self.raft.log_queue.is_empty() {
             return;
@@ -418,7 +418,7 @@ impl MasterProcess {
         let synced = group.iter().any(|it| it.batch.must_sync);
         let batches = group.into_iter().map(|it| it.batch).collect();
         if synced && master.fail_sync.is_some() {
-            // Nobody knows what is on the disk now.
+            // After a failed fsync the contents of the disk are undefined.
             master.log.0.borrow_mut().write(batches, false);
             return Err(FatalError("fsync of the log failed".to_owned()));
         }
@@ -428,9 +428,9 @@ impl MasterProcess {
         Ok(())
     }
 
-    // ------------------------------------------------------------ the machine's end
+    // ------------------------------------------------------------ calls from the state machine thread
 
-    /// Proposes an entry of the term, or ends the leadership that decided it.
+    /// Proposes an entry in `term`, or steps down if the proposal is rejected.
     pub(super) fn propose(
         &mut self,
         master: &mut MasterHost,
@@ -466,7 +466,7 @@ impl MasterProcess {
         }
     }
 
-    /// Asks whether this master still leads.
+    /// Requests confirmation that this master is still the leader (ReadIndex).
     pub(super) fn confirm_leadership(
         &mut self,
         master: &mut MasterHost,
@@ -501,8 +501,8 @@ fn trace_raft_event(master: &MasterHost, core: &mut SimContext, event: RaftEvent
                 "a proposal of term {term} was rejected: {error}"
             );
         }
-        // A node that is no member any more may go on sending for a while, and others may take this
-        // one for the node that this host was before its disk was lost.
+        // A removed member may keep sending for a while, and peers may still address the node that
+        // ran on this host before its disk was lost.
         RaftEvent::MessageDropped(
             StepError::UnknownPeer { .. } | StepError::WrongRecipient { .. },
         ) => {}

@@ -1,8 +1,8 @@
-//! Rows: written behind the log, and copied to a peer that lags behind it.
+//! The state store: flushes records after the log, and sends snapshots to lagging peers.
 //!
-//! A ticket alone travels as a message of the log. Who gets one fetches rows first, and goes on as
-//! before meanwhile; then the node hears of the ticket, and if it says so they take the place of
-//! the rows that were there, before the log that begins behind them is written.
+//! The Raft snapshot message carries only metadata. The receiver first fetches the records, and
+//! keeps operating meanwhile. It then passes the message to the node. If the node accepts it, the
+//! snapshot replaces the stored records before any later log entry is written.
 
 use super::{FatalError, MasterEvent, MasterHost, MasterProcess};
 use crate::{
@@ -17,20 +17,20 @@ use tepui_master_machine::committed_state::CommittedState;
 use tepui_replication_node::{DriverInput, FlushRequest, NodeId, SnapshotMeta};
 use tepui_state::ClusterState;
 
-/// What the rows' thread is asked for, in order.
+/// A work item for the state store thread. Items run in order.
 #[derive(Debug)]
 pub(super) enum StoreWork {
-    /// To write what changed.
+    /// Write the changed records.
     Flush {
         flush: FlushRequest,
-        /// Rows that changed, encoded.
+        /// The changed records, encoded.
         changes: Vec<(Bytes, Option<Bytes>)>,
     },
-    /// To send everything, as of now, to a master in this life of it.
+    /// Send a snapshot of the store to the given master and process epoch.
     SendSnapshot { to: usize, epoch: u64 },
 }
 
-/// Rows on their way to a peer.
+/// A snapshot in transit to a peer.
 #[derive(Debug)]
 pub struct SnapshotTransfer {
     from: usize,
@@ -38,33 +38,33 @@ pub struct SnapshotTransfer {
     store: RecordStore,
 }
 
-/// A ticket whose rows are fetched.
+/// An announced snapshot that is being fetched.
 #[derive(Debug)]
 pub(super) struct SnapshotFetch {
     meta: SnapshotMeta,
     message: Bytes,
     from: NodeId,
     attempts: usize,
-    /// Who was asked last, in which life and until when its answer is waited for.
+    /// The latest request: the source master, its process epoch and the deadline.
     last_request: Option<(usize, u64, u64)>,
 }
 
-/// A peer that was promised rows, as its sender knows it.
+/// The sender's view of a snapshot announced to a peer.
 #[derive(Debug)]
 pub(super) struct AnnouncedSnapshot {
     epoch: u64,
-    /// It has asked for them: what was sent breaks off when it ends.
+    /// Whether the peer has requested the snapshot. The transfer then fails only if the peer exits.
     is_requested: bool,
 }
 
-/// A ticket that nobody has asked rows for by then was lost.
+/// An announcement is considered lost if the peer has not requested the snapshot within this time.
 const SNAPSHOT_REQUEST_TIMEOUT: u64 = 2 * SECOND;
 
-/// Tries until the sender of a ticket is told that nothing came of it.
+/// Number of attempts before the failure is reported to the sender.
 const MAX_FETCH_ATTEMPTS: usize = 8;
 
 impl MasterProcess {
-    /// Everything that is committed, as a backup has it.
+    /// Returns a backup of the committed state.
     pub(crate) fn back_up(&self) -> RecordStore {
         let origin = self.raft.driver.applied_origin();
         RecordStore {
@@ -75,7 +75,7 @@ impl MasterProcess {
         }
     }
 
-    /// Gives the rows' thread what has changed.
+    /// Queues the changed records for the state store thread.
     pub(super) fn flush_state(
         &mut self,
         master: &MasterHost,
@@ -103,7 +103,7 @@ impl MasterProcess {
         master.schedule(core, delay, MasterEvent::StoreWorkDone);
     }
 
-    /// The rows' thread has done the first of what it was given.
+    /// Completes the first queued work item and starts the next.
     pub(super) fn handle_store_work_done(
         &mut self,
         master: &mut MasterHost,
@@ -120,9 +120,9 @@ impl MasterProcess {
         }
     }
 
-    // ------------------------------------------------------------ copies
+    // ------------------------------------------------------------ snapshots
 
-    /// A ticket was sent.
+    /// Records that a snapshot was announced to a peer.
     pub(super) fn track_announced_snapshot(
         &mut self,
         master: &MasterHost,
@@ -146,7 +146,8 @@ impl MasterProcess {
         );
     }
 
-    /// Looks whether a peer may still get what it was promised, and tells the node when not.
+    /// Checks whether a peer can still receive its snapshot, and reports failure to the node if
+    /// not.
     pub(super) fn check_snapshot_peer(
         &mut self,
         master: &mut MasterHost,
@@ -171,7 +172,7 @@ impl MasterProcess {
         self.send_driver_input(master, core, DriverInput::SnapshotSent { peer, delivered })
     }
 
-    /// A ticket has come: its rows first.
+    /// Starts fetching an announced snapshot, before the node sees the announcement.
     pub(super) fn start_snapshot_fetch(
         &mut self,
         master: &mut MasterHost,
@@ -204,7 +205,7 @@ impl MasterProcess {
         fetch.attempts += 1;
         let (from, meta) = (fetch.from, fetch.meta);
         let source = core.nodes.get(&from).copied();
-        // Another member at its address says so at once.
+        // If another node now has the sender's address, the request fails immediately.
         let is_current_node = |it: &usize| {
             let ids = core.nodes.iter().filter(|(_, host)| *host == it);
             ids.map(|(id, _)| *id).max() == Some(from)
@@ -233,8 +234,8 @@ impl MasterProcess {
         master.schedule(core, SECOND / 4, MasterEvent::SnapshotReceived(None));
     }
 
-    /// Whether rows may still come: the connection breaks with the process at its other end, unless
-    /// that went with its machine.
+    /// Returns whether the requested snapshot may still arrive. The connection breaks when the
+    /// source process exits, but not when its host loses power.
     fn may_snapshot_arrive(&self, core: &SimContext) -> bool {
         let requested = self
             .incoming_snapshot
@@ -247,7 +248,8 @@ impl MasterProcess {
         })
     }
 
-    /// A peer asks for rows: they are sent as they lie in the store, once they are new enough.
+    /// Handles a peer's snapshot request: flushes the store so that it is recent enough, then sends
+    /// it.
     pub(super) fn handle_snapshot_request(
         &mut self,
         master: &mut MasterHost,
@@ -260,7 +262,7 @@ impl MasterProcess {
         if let Some(announced) = node.and_then(|(id, _)| self.outgoing_snapshots.get_mut(id)) {
             announced.is_requested = true;
         }
-        // Who asked too early tries again.
+        // A peer that asked too early retries.
         if let Ok(flush) = self.raft.driver.flush_for_snapshot(meta.index) {
             self.flush_state(master, core, flush);
             self.enqueue_store_work(
@@ -315,14 +317,14 @@ impl MasterProcess {
         )
     }
 
-    /// The rows that were fetched take the place of those that are there.
+    /// Replaces the stored records with the fetched snapshot.
     pub(super) fn install_snapshot(
         &mut self,
         master: &mut MasterHost,
         core: &mut SimContext,
         meta: SnapshotMeta,
     ) -> Result<(), FatalError> {
-        // The rows' thread does what it was given before; the raft thread waits for it.
+        // The Raft thread waits for the state store thread to finish its queued work.
         for work in std::mem::take(&mut self.raft.store_queue) {
             execute_store_work(master, core, work)?;
         }
@@ -358,7 +360,7 @@ impl MasterProcess {
     }
 }
 
-/// What the rows' thread does; the entry as of which rows are durable now.
+/// Executes a work item. After a flush, returns the log index up to which the store is durable.
 fn execute_store_work(
     master: &mut MasterHost,
     core: &mut SimContext,
@@ -383,7 +385,7 @@ fn execute_store_work(
         from_snapshot: true,
         ..master.store.clone()
     };
-    // A hundred megabytes a second, and time enough for something to go wrong.
+    // 100 MB/s, plus enough time for a fault to occur.
     let bytes: usize = snapshot.records.values().map(Bytes::len).sum();
     let delay = core.net.delay() * 4 + bytes as u64 * 10 + core.random.below(SECOND / 5);
     let transfer = SnapshotTransfer {

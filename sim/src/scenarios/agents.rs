@@ -1,4 +1,4 @@
-//! Agents that crash, are slow, are cut off, and come back.
+//! Scenarios with agents that crash, stall, are partitioned and reconnect.
 
 use super::{
     Scenario, check_at_least, check_tasks_ran, check_tasks_ran_since, cluster_spec, crash_leader,
@@ -57,7 +57,7 @@ pub(super) const SLOW_AGENT: Scenario = Scenario {
         let mut parts = Vec::new();
         let mut at = 3 * SECOND;
         while at < 38 * SECOND {
-            // Well below the ten seconds of unanswered pings.
+            // Well below the ping timeout of ten seconds.
             let lasts = random.between(SECOND, 6 * SECOND);
             let host = SimHost::Agent(random.index(shape.agents));
             parts.push(fault(
@@ -87,7 +87,7 @@ pub(super) const SLOW_AGENT: Scenario = Scenario {
     },
 };
 
-/// Agents are cut off for longer than five pings, while they work and hold all they can.
+/// Fully loaded agents are partitioned for longer than five pings.
 pub(super) const RETURNING_AGENTS: Scenario = Scenario {
     name: "returning_agents",
     invariant: "an unreachable agent returns with all its tasks and executors",
@@ -136,8 +136,8 @@ pub(super) const RETURNING_AGENTS: Scenario = Scenario {
     },
 };
 
-/// Links to followers hear that they are there and not who leads, so that agents register on
-/// them; a while later one of these followers leads.
+/// Agents connect to followers but never receive the leader announcement, so they register on those
+/// links. One of these followers later becomes the leader.
 pub(super) const OLD_REGISTRATIONS: Scenario = Scenario {
     name: "old_registrations",
     invariant: "a stale registration buffered on a link is not treated as current",
@@ -163,7 +163,7 @@ pub(super) const OLD_REGISTRATIONS: Scenario = Scenario {
                     symmetric: false,
                     duration: random.between(1500 * MILLI, 3 * SECOND),
                 };
-                // About when they have come back.
+                // Approximately when the agents have reconnected.
                 let back = random.between(250 * MILLI, 600 * MILLI);
                 parts.push(fault(at + back, cut));
             }
@@ -180,7 +180,7 @@ pub(super) const FORGOTTEN_AGENTS: Scenario = Scenario {
     plan: |seed| {
         let mut shape = cluster_spec(seed, vec![FrameworkSpec::service(1)]);
         shape.agents = 2;
-        // Agents are collected every quarter of an hour.
+        // Agents are garbage collected every 15 minutes.
         shape.duration = 920 * SECOND;
         plan(shape, Vec::new())
     },

@@ -1,4 +1,4 @@
-//! What frameworks do to the others and to themselves.
+//! Scenarios with misbehaving and failing frameworks.
 
 use super::{
     Scenario, check_max_terms, check_tasks_ran, check_tasks_ran_since, cluster_spec, crash_leader,
@@ -95,7 +95,7 @@ pub(super) const RESUBSCRIPTIONS: Scenario = Scenario {
             let host = SimHost::Framework(random.index(3));
             let part = match random.chance(500) {
                 true => Fault::ResetConnections { host },
-                // Its calls come late.
+                // Delays the framework's calls.
                 false => Fault::Partition {
                     from: BTreeSet::from([host]),
                     to: (0..shape.masters).map(SimHost::Master).collect(),
@@ -162,7 +162,8 @@ pub(super) const NEVER_DECLINES: Scenario = Scenario {
     check: |world| check_tasks_ran(world, 1, 20),
 };
 
-/// One who never answers has everything, with the time that it takes, when another one comes.
+/// A framework that never responds to offers holds all resources long enough to count as idle
+/// before another framework returns.
 pub(super) const HOARDERS: Scenario = Scenario {
     name: "hoarders",
     invariant: "idle offers are rescinded when another framework is waiting, even without an offer timeout",
@@ -197,7 +198,8 @@ pub(super) const ROUGH_MANNERS: Scenario = Scenario {
         let mut parts = Vec::new();
         let mut at = 4 * SECOND;
         while at < 38 * SECOND {
-            // The other one keeps its subscription, and what it said on it.
+            // Only framework 0 fails over; framework 1 keeps its subscription and the settings sent
+            // on it.
             let framework = 0;
             parts.push(fault(at, Fault::SchedulerFailover { framework }));
             at += random.between(4 * SECOND, 8 * SECOND);
@@ -212,7 +214,7 @@ pub(super) const ROUGH_MANNERS: Scenario = Scenario {
     },
 };
 
-/// Somebody asks all the time why offers are made as they are.
+/// Offer constraints on racks, while the operator keeps requesting allocation explanations.
 pub(super) const RACKS: Scenario = Scenario {
     name: "racks",
     invariant: "a framework is offered the agents that match its constraints and runs its tasks there",
@@ -240,7 +242,7 @@ pub(super) const RACKS: Scenario = Scenario {
     },
 };
 
-/// Everybody makes every mistake, and works all the same.
+/// Frameworks and the operator send every invalid request, and valid work still proceeds.
 pub(super) const MISTAKES: Scenario = Scenario {
     name: "mistakes",
     invariant: "invalid requests are rejected and do not affect other clients",

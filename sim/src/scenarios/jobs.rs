@@ -1,4 +1,4 @@
-//! What happens to jobs while everything around their scheduler fails.
+//! Scenarios for the Chronos scheduler under cluster faults.
 
 use super::{
     Scenario, check_at_least, cluster_spec, count_tasks_ran_since, fault, plan,
@@ -15,7 +15,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// With faults of every kind, as drawn for this seed, and clocks that somebody sets.
+/// Random faults of every kind for this seed, plus wall clock changes.
 pub(super) const JOBS: Scenario = Scenario {
     name: "jobs",
     invariant: "every scheduled time results in a run or a history entry, under any fault",
@@ -23,7 +23,7 @@ pub(super) const JOBS: Scenario = Scenario {
     check: |_| Ok(()),
 };
 
-/// Nothing else fails, so that it is not an excuse for anything.
+/// Only the scheduler's leader fails, so no other fault can explain a lost or duplicate run.
 pub(super) const LEADERS_OF_JOBS: Scenario = Scenario {
     name: "leaders_of_jobs",
     invariant: "a job scheduler failover neither loses nor duplicates a run",
@@ -37,8 +37,8 @@ pub(super) const LEADERS_OF_JOBS: Scenario = Scenario {
     check: |world| check_jobs_ran(world, 0),
 };
 
-/// What Jepsen did to Chronos 2.3 in 2015: the cluster is divided again and again, with schedulers and agents on both
-/// sides. Jobs were late after that, or never ran again until somebody started Chronos anew.
+/// The 2015 Jepsen test of Chronos 2.3: repeated partitions with schedulers and agents on both
+/// sides. In that test, jobs ran late or not at all until Chronos was restarted.
 pub(super) const PARTITIONS_OF_JOBS: Scenario = Scenario {
     name: "partitions_of_jobs",
     invariant: "jobs run on schedule again after any partition",
@@ -69,7 +69,8 @@ pub(super) const PARTITIONS_OF_JOBS: Scenario = Scenario {
     check: |world| check_jobs_ran(world, 36 * SECOND),
 };
 
-/// One agent after the other is away, for less time than its runs are given and for more.
+/// Agents are partitioned in turn, some for less and some for more than the time after which their
+/// runs are abandoned.
 pub(super) const AGENTS_OF_JOBS: Scenario = Scenario {
     name: "agents_of_jobs",
     invariant: "a run on an unreachable agent gets no second task until it is abandoned",
@@ -92,7 +93,8 @@ pub(super) const AGENTS_OF_JOBS: Scenario = Scenario {
     check: |world| check_jobs_ran(world, 0),
 };
 
-/// The clock of who leads is a month ahead for a while. Then it is set right, or another one takes over who never was wrong.
+/// The leader's clock is a month ahead for a while. Then it is corrected, or a leader with a
+/// correct clock takes over.
 pub(super) const CLOCKS_OF_JOBS: Scenario = Scenario {
     name: "clocks_of_jobs",
     invariant: "jobs resume from the current time after a clock was far ahead",
@@ -116,12 +118,13 @@ pub(super) const CLOCKS_OF_JOBS: Scenario = Scenario {
             parts,
         )
     },
-    // Each 6 and 4 seconds, and what follows.
+    // Jobs run every 6 and every 4 seconds, plus their dependents.
     check: |world| check_jobs_ran(world, 30 * SECOND),
 };
 
-/// All agents are away until their runs are given up, and come back with what they had. Who leads is dead until the
-/// masters have lost them: an order to end a task that was given before would wait for its agent, and end it there.
+/// All agents are partitioned until their runs are abandoned, then return with their tasks. The
+/// scheduler is down until the masters mark the agents unreachable, because an earlier kill would
+/// be queued for the agent and stop the task on its return.
 pub(super) const STRANGERS_OF_JOBS: Scenario = Scenario {
     name: "strangers_of_jobs",
     invariant: "the task of an abandoned run is killed when its agent returns",
@@ -136,7 +139,7 @@ pub(super) const STRANGERS_OF_JOBS: Scenario = Scenario {
             symmetric: true,
             duration: 28 * SECOND,
         };
-        // Pings go without an answer for twelve seconds at most.
+        // Agents are marked unreachable after at most twelve seconds of unanswered pings.
         let dead = Fault::CrashFramework {
             framework: 0,
             duration: 14 * SECOND,
@@ -147,7 +150,7 @@ pub(super) const STRANGERS_OF_JOBS: Scenario = Scenario {
     check: |world| check_jobs_ran(world, 0),
 };
 
-/// Jobs were launched after a time, and ran.
+/// Checks that job tasks launched from `since` on ran.
 fn check_jobs_ran(world: &World, since: u64) -> Result<(), String> {
     check_at_least(count_tasks_ran_since(world, 0, since), 6, "job tasks ran")
 }

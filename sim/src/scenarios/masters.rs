@@ -1,4 +1,4 @@
-//! Who leads, and what a master does when its machine, disk or neighbours fail.
+//! Scenarios for leader election and for failures of a master's host, disk or peers.
 
 use super::{
     Scenario, check_at_least, check_max_terms, check_tasks_ran, cluster_spec, crash_leader, fault,
@@ -52,8 +52,8 @@ pub(super) const STUCK_ELECTION: Scenario = Scenario {
     check: |world| check_tasks_ran(world, 0, 10),
 };
 
-/// First everything stands still together, as on one machine that has too much to do. Then one of
-/// three masters is dead, and one of the other two is late, whichever.
+/// First all hosts freeze together, as on one overloaded host. Then one of the three masters is
+/// down and either of the other two is delayed.
 pub(super) const BUSY_MACHINES: Scenario = Scenario {
     name: "busy_machines",
     invariant: "a live leader keeps leadership, however delayed its host and its last follower are",
@@ -89,7 +89,7 @@ pub(super) const BUSY_MACHINES: Scenario = Scenario {
                 duration: random.between(SECOND / 10, 2 * SECOND),
             };
             parts.push(fault(at, freeze));
-            // Late by less than the others wait for the next heartbeat.
+            // The delay is shorter than the time that followers wait for a heartbeat.
             parts.push(late(at + 5 * SECOND / 2, 80 * MILLI, &mut random));
             at += 4 * SECOND;
         }
@@ -113,7 +113,7 @@ pub(super) const BUSY_MACHINES: Scenario = Scenario {
         }
         plan(shape, parts)
     },
-    // The second one after a death.
+    // A second term is allowed because a master crashes.
     check: |world| check_max_terms(world, 2).and(check_tasks_ran(world, 0, 40)),
 };
 
@@ -143,7 +143,7 @@ pub(super) const HANGING_DISKS: Scenario = Scenario {
         plan(shape, parts)
     },
     check: |world| {
-        // One after each hang.
+        // One new term per hang.
         let terms = world.core.checkers.history.term_count() as u64;
         check_max_terms(world, 5)
             .and(check_at_least(terms, 5, "terms"))
@@ -151,8 +151,8 @@ pub(super) const HANGING_DISKS: Scenario = Scenario {
     },
 };
 
-/// Leadership goes round, over a network that takes its time; every other attempt fails, since who is
-/// to lead stands still.
+/// Leadership rotates over a slow network. Every second transfer fails because its target is
+/// paused.
 pub(super) const HAND_OVERS: Scenario = Scenario {
     name: "hand_overs",
     invariant: "requests queued during a leadership transfer are neither lost nor applied twice",
@@ -178,7 +178,7 @@ pub(super) const HAND_OVERS: Scenario = Scenario {
     check: |world| check_tasks_ran(world, 0, 20),
 };
 
-/// Masters crash while their rows are on their way to slow disks, and nothing of the log is kept.
+/// Masters crash while records are being flushed to slow disks, with no log retention.
 pub(super) const SLOW_ROWS: Scenario = Scenario {
     name: "slow_rows",
     invariant: "the log is compacted only up to the durable state",
@@ -229,7 +229,7 @@ pub(super) const REGISTERS: Scenario = Scenario {
         while at < 39 * SECOND {
             let lasts = random.between(SECOND / 10, 3 * SECOND);
             let part = match random.below(5) {
-                // It stands still, and then believes for a moment that it leads.
+                // The leader is paused, and briefly believes that it still leads when it resumes.
                 4 => {
                     let (host, lead) = (SimHost::Master(0), true);
                     parts.push(fault(
@@ -289,7 +289,7 @@ pub(super) const RESTORED_BACKUP: Scenario = Scenario {
             shape,
             vec![
                 fault(12 * SECOND, Fault::Backup),
-                // Some agents come back later than their frameworks ask for their tasks.
+                // Some agents reconnect only after their frameworks have reconciled.
                 pause(20 * SECOND, SimHost::Agent(0), 4 * SECOND),
                 pause(20 * SECOND, SimHost::Agent(2), 5 * SECOND),
                 fault(
@@ -327,8 +327,8 @@ pub(super) const RESTORED_BACKUP: Scenario = Scenario {
     },
 };
 
-/// A leader is cut off from the others and stands still; when it goes on it believes for a moment
-/// that it leads, and agents that were started again meanwhile have been waiting at its door.
+/// A leader is partitioned and paused. On resuming it briefly believes that it still leads, and
+/// agents that restarted meanwhile are waiting to connect to it.
 pub(super) const OLD_LEADER: Scenario = Scenario {
     name: "old_leader",
     invariant: "a restarted agent rejects leaders older than the newest it has seen",

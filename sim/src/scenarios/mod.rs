@@ -1,5 +1,5 @@
-//! What went wrong in practice, each by name: a plan that leads there, and what must hold at its
-//! end beside everything that the checkers watch all the time.
+//! Named scenarios, based on failures seen in production. Each has a plan that provokes the failure
+//! and a final check in addition to the continuous checkers.
 
 mod agents;
 mod clients;
@@ -18,23 +18,23 @@ use crate::{
     world::{RunOptions, RunOutcome, World, run_checked},
 };
 
-/// A scenario.
+/// A named plan with a final check.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// Its name.
+    /// The name used on the command line.
     pub name: &'static str,
-    /// What must hold.
+    /// The property that the scenario tests.
     pub invariant: &'static str,
     plan: fn(u64) -> SimPlan,
     check: fn(&World) -> Result<(), String>,
 }
 
-/// Runs a scenario under a seed.
+/// Runs a scenario with a seed.
 pub fn run(scenario: &Scenario, seed: u64, options: RunOptions) -> RunOutcome {
     run_checked((scenario.plan)(seed), options, scenario.check)
 }
 
-/// All of them.
+/// All scenarios.
 pub const ALL: &[Scenario] = &[
     clients::UNEXPECTED_MESSAGES,
     clients::CRASHED_FRAMEWORK,
@@ -88,7 +88,7 @@ pub const ALL: &[Scenario] = &[
     jobs::STRANGERS_OF_JOBS,
 ];
 
-// ------------------------------------------------------------ what must hold at the end
+// ------------------------------------------------------------ final checks
 
 fn check_at_least(actual: u64, min: u64, description: &str) -> Result<(), String> {
     match actual >= min {
@@ -99,12 +99,12 @@ fn check_at_least(actual: u64, min: u64, description: &str) -> Result<(), String
     }
 }
 
-/// A framework got its work done meanwhile.
+/// Checks that at least `min` tasks of a framework ran.
 fn check_tasks_ran(world: &World, framework: usize, min: u64) -> Result<(), String> {
     check_tasks_ran_since(world, framework, 0, min)
 }
 
-/// The same of what it asked for after a time.
+/// Checks that at least `min` tasks that a framework launched from `since` on ran.
 fn check_tasks_ran_since(
     world: &World,
     framework: usize,
@@ -115,7 +115,7 @@ fn check_tasks_ran_since(
     check_at_least(ran, min, &format!("tasks of framework {framework} ran"))
 }
 
-/// Tasks of a framework that were asked for after a time and ran.
+/// Counts the tasks that a framework launched from `since` on and that ran.
 fn count_tasks_ran_since(world: &World, framework: usize, since: u64) -> u64 {
     let checkers = &world.core.checkers;
     let launched = checkers.tasks.iter();
@@ -134,9 +134,9 @@ fn check_max_terms(world: &World, max: usize) -> Result<(), String> {
     }
 }
 
-// ------------------------------------------------------------ how to get there
+// ------------------------------------------------------------ plan builders
 
-/// Whoever leads then dies, with what its disk had not synced when the `power` fails.
+/// Crashes the current leader at time `at`. With `power_loss`, its peers are not notified.
 fn crash_leader(at: u64, power_loss: bool, duration: u64) -> (u64, PlanStep) {
     fault(
         at,
@@ -166,7 +166,7 @@ fn plan(cluster: ClusterSpec, mut steps: Vec<(u64, PlanStep)>) -> SimPlan {
     SimPlan { cluster, steps }
 }
 
-/// Batches of one role that hold all they can.
+/// Returns a batch framework in `role` that uses as many resources as it can.
 fn greedy(role: &str) -> FrameworkSpec {
     FrameworkSpec {
         role: role.to_owned(),

@@ -1,4 +1,4 @@
-//! What operators do with agents and machines.
+//! Scenarios with operator actions on agents and hosts.
 
 use super::{
     Scenario, check_at_least, check_tasks_ran, check_tasks_ran_since, cluster_spec, crash_leader,
@@ -50,7 +50,7 @@ pub(super) const MAINTENANCE: Scenario = Scenario {
     },
 };
 
-/// Each agent is drained in turn, and comes back.
+/// Each agent is drained in turn and then reactivated.
 pub(super) const DRAINS: Scenario = Scenario {
     name: "drains",
     invariant: "a drained agent becomes empty, and a reactivated agent runs tasks again",
@@ -79,7 +79,7 @@ pub(super) const DRAINS: Scenario = Scenario {
                 PlanStep::Action(OperatorAction::Reactivate { agent }),
             ));
         }
-        // The last one stays as it is.
+        // The leader crashes during the first drain.
         parts.push(crash_leader(8 * SECOND, false, SECOND));
         plan(shape, parts)
     },
@@ -124,7 +124,7 @@ pub(super) const WITHDRAWN_AGENTS: Scenario = Scenario {
                         duration: lasts,
                     },
                 ),
-                // Longer than five pings: it is unreachable.
+                // Longer than five pings, so the agent becomes unreachable.
                 2 => pause(at, SimHost::Agent(agent), 13 * SECOND),
                 3 => fault(at, Fault::Panic),
                 _ => crash_leader(at, random.chance(500), lasts),

@@ -1,4 +1,4 @@
-//! Who holds what: reservations, volumes, quotas, weights.
+//! Scenarios for resource accounting: reservations, volumes, quotas and weights.
 
 use super::{
     Scenario, check_at_least, check_tasks_ran, check_tasks_ran_since, cluster_spec,
@@ -22,7 +22,7 @@ pub(super) const PERSISTENT_DATA: Scenario = Scenario {
             vec![
                 greedy("other"),
                 FrameworkSpec::with_kind(WorkloadKind::Reserver),
-                // What it reserves is not for the role above.
+                // Its reservations must not be offered to the parent role.
                 FrameworkSpec {
                     role: "other/x".to_owned(),
                     ..FrameworkSpec::with_kind(WorkloadKind::Reserver)
@@ -64,8 +64,8 @@ pub(super) const PERSISTENT_DATA: Scenario = Scenario {
     check: |world| check_tasks_ran(world, 1, 5),
 };
 
-/// Agents die while the ends of operations wait to be acknowledged, and what they have on their
-/// disks is written anew all the time.
+/// Agents crash while terminal operation updates are unacknowledged, and their checkpoint logs are
+/// compacted constantly.
 pub(super) const SLOW_OPERATIONS: Scenario = Scenario {
     name: "slow_operations",
     invariant: "an agent resends a terminal operation update until the framework acknowledges it",
@@ -210,8 +210,8 @@ pub(super) const QUOTA: Scenario = Scenario {
     check: |world| check_tasks_ran(world, 0, 10).and(check_tasks_ran(world, 1, 10)),
 };
 
-/// One role takes all that it can get for as long as it likes, before another one comes that was
-/// promised something.
+/// One role takes all the resources that it can and keeps them, before a role with a guarantee
+/// arrives.
 pub(super) const GUARANTEES: Scenario = Scenario {
     name: "guarantees",
     invariant: "a role's guaranteed resources are available when it needs them",
@@ -224,7 +224,7 @@ pub(super) const GUARANTEES: Scenario = Scenario {
             role: "a/x".to_owned(),
             ..FrameworkSpec::batch()
         };
-        // It ends before much of what the first one has becomes free by itself.
+        // The run ends before many of the first role's tasks finish on their own.
         let shape = ClusterSpec {
             duration: 21 * SECOND,
             ..cluster_spec(seed, vec![endless, late])
@@ -248,11 +248,12 @@ pub(super) const GUARANTEES: Scenario = Scenario {
         ];
         plan(shape, parts)
     },
-    // Of 50 seeds the first runs the fewest: 5, the others 8 to 22. Without the guarantee half run 3 or less.
+    // Over 50 seeds, seed 1 runs the fewest tasks (5) and the others run 8 to 22. Without the
+    // guarantee, half run 3 or fewer.
     check: |world| check_tasks_ran_since(world, 1, 20 * SECOND, 5),
 };
 
-/// Two roles want more than there is; the leader that was told of their weights dies.
+/// Two roles demand more than the cluster has, and the leader that received their weights crashes.
 pub(super) const WEIGHTS: Scenario = Scenario {
     name: "weights",
     invariant: "roles are allocated resources according to their weights, across leader changes",

@@ -1,4 +1,4 @@
-//! What happens to services while everything around their scheduler fails.
+//! Scenarios for the Marathon scheduler under cluster faults.
 
 use super::{Scenario, check_at_least, cluster_spec, fault, plan};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// With faults of every kind, as drawn for this seed.
+/// Random faults of every kind for this seed.
 pub(super) const SERVICES: Scenario = Scenario {
     name: "services",
     invariant: "services converge to their target state under any fault",
@@ -20,7 +20,7 @@ pub(super) const SERVICES: Scenario = Scenario {
     check: |_| Ok(()),
 };
 
-/// Nothing else fails, so that it is not an excuse for anything.
+/// Only the scheduler's leader fails, so no other fault can explain a violation.
 pub(super) const LEADERS_OF_SERVICES: Scenario = Scenario {
     name: "leaders_of_services",
     invariant: "a service scheduler failover only causes delay",
@@ -37,7 +37,7 @@ pub(super) const LEADERS_OF_SERVICES: Scenario = Scenario {
     check: check_services_launched,
 };
 
-/// The first framework's leader dies again and again, or is deposed.
+/// Returns steps that repeatedly crash or depose the leader of framework 0.
 pub(super) fn scheduler_failovers(random: &mut SimRng) -> Vec<(u64, PlanStep)> {
     let mut steps = Vec::new();
     let mut at = 4 * SECOND;
@@ -55,8 +55,8 @@ pub(super) fn scheduler_failovers(random: &mut SimRng) -> Vec<(u64, PlanStep)> {
     steps
 }
 
-/// One agent after the other is away for long enough to be given up, and comes back with what it had; the last
-/// one with nothing. The clocks of the masters are days ahead.
+/// Agents are partitioned in turn for long enough that their instances are replaced, then return
+/// with their tasks; the last agent is wiped instead. The masters' clocks are days ahead.
 pub(super) const AGENTS_OF_SERVICES: Scenario = Scenario {
     name: "agents_of_services",
     invariant: "tasks on returning agents either match the target state or are killed",

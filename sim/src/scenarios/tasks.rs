@@ -1,4 +1,4 @@
-//! Tasks to their end: kills, last words, and what is kept of them.
+//! Scenarios for task termination: kills, terminal updates and retention of completed tasks.
 
 use super::{Scenario, check_at_least, check_tasks_ran, cluster_spec, crash_leader, fault, plan};
 use crate::{

@@ -1,12 +1,13 @@
-//! `torture`: real masters, agents and frameworks under faults; see `tepui_tests::torture`.
+//! `torture`: runs real masters, agents and frameworks under fault injection; see
+//! `tepui_tests::torture`.
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use std::{path::PathBuf, process::ExitCode};
 use tepui_tests::torture::{self, faults::Fault, net};
 
-/// Kills, pauses, cuts off and fills up a cluster under load, and checks what its clients saw.
-/// Needs root, for network namespaces of its own.
+/// Injects crashes, pauses, network partitions and full disks into a cluster under load, and checks
+/// what its clients observed. Requires root to create network namespaces.
 #[derive(Debug, Parser)]
 struct TortureArgs {
     /// Duration of fault injection, in seconds
@@ -107,7 +108,8 @@ async fn main() -> Result<ExitCode> {
         dir: dir.clone(),
     })
     .await;
-    // The mounts below the folder end with this process; it can be removed when they are gone.
+    // The mounts under the directory last until this process exits; it can only be removed
+    // afterwards.
     let report = match report {
         Ok(report) => report,
         Err(error) => {
@@ -134,7 +136,7 @@ async fn main() -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// What runs the frameworks that are not ours.
+/// Returns the name and Python interpreter of each third-party framework.
 fn third_party_interpreters(names: &[String]) -> Result<Vec<(&'static str, String)>> {
     let mut interpreters = Vec::new();
     for name in names {
@@ -148,7 +150,8 @@ fn third_party_interpreters(names: &[String]) -> Result<Vec<(&'static str, Strin
     Ok(interpreters)
 }
 
-/// The engine runs and has the image, before the network of the run hides the world.
+/// Starts the Docker engine and prepares the test image. Must run before entering the isolated
+/// network namespace.
 fn prepare_docker() -> Result<()> {
     let scripts = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts");
     for script in ["docker.sh", "test-image.sh"] {

@@ -1,6 +1,6 @@
-//! `trial_executor`: an executor of a framework, written from the public description of the v1 API, in JSON. It
-//! shares no code with the product. Its tasks run until they are killed, or finish at once where their data are
-//! `done`; messages are answered with the same.
+//! `trial_executor`: a custom executor for tests, written against the public v1 executor API
+//! (JSON). It shares no code with the product. Tasks run until killed, or finish immediately if
+//! their data is `done`. Framework messages are echoed.
 
 use anyhow::{Context, Result, bail, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, io::Read as _, net::SocketAddr, time::Duration};
 use tepui_tests::http::{self, StreamingResponse};
 
-/// Between two subscriptions.
 const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(50);
 
 struct TrialExecutor {
@@ -17,9 +16,9 @@ struct TrialExecutor {
     token: String,
     framework_id: String,
     executor_id: String,
-    /// Of which no update was acknowledged.
+    /// Tasks for which no status update has been acknowledged yet.
     unacknowledged_tasks: BTreeMap<String, Value>,
-    /// Those that were not acknowledged, oldest first.
+    /// Oldest first.
     unacknowledged_updates: Vec<Value>,
 }
 
@@ -44,7 +43,7 @@ fn main() -> Result<()> {
     loop {
         match executor.run_subscription() {
             Ok(true) => return Ok(()),
-            // The agent is away for a moment.
+            // The agent is temporarily unavailable.
             Ok(false) => {}
             Err(error) => println!("{error:#}"),
         }
@@ -84,14 +83,14 @@ impl TrialExecutor {
         });
         let update = json!({ "status": status });
         self.unacknowledged_updates.push(update.clone());
-        // What does not get through goes with the next subscription.
+        // An undelivered update is resent with the next SUBSCRIBE.
         if let Err(error) = self.send_call("UPDATE", json!({ "update": update })) {
             println!("{error:#}");
         }
         Ok(())
     }
 
-    /// Subscribes, and does what it is told until the stream ends; whether it has to end itself.
+    /// Subscribes and handles events until the stream ends. Returns `true` on SHUTDOWN.
     fn run_subscription(&mut self) -> Result<bool> {
         let tasks: Vec<&Value> = self.unacknowledged_tasks.values().collect();
         let subscribe = json!({ "unacknowledged_tasks": tasks, "unacknowledged_updates": self.unacknowledged_updates });

@@ -1,4 +1,4 @@
-//! What is done to a cluster, one at a time.
+//! The faults that are injected into a cluster, one at a time.
 
 use super::nodes::TortureCluster;
 use anyhow::{Context, Result};
@@ -9,36 +9,37 @@ use tepui_sim::random::SimRng;
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// `kill -9` of the leader, which is started again after a while.
+    /// Kills the leader with `SIGKILL` and restarts it after a delay.
     KillLeader,
-    /// The same with a follower.
+    /// Kills a follower with `SIGKILL` and restarts it after a delay.
     KillFollower,
-    /// The leader stands still for a while, and goes on as if nothing had been.
+    /// Pauses the leader with `SIGSTOP` and resumes it after a delay.
     PauseLeader,
-    /// The leader is cut off from the other masters, not from agents and frameworks.
+    /// Partitions the leader from the other masters, but not from agents and frameworks.
     PartitionLeader,
-    /// The leader is cut off from everybody.
+    /// Partitions the leader from all other nodes.
     IsolateLeader,
-    /// The leader reaches the others and does not hear them.
+    /// Asymmetric partition: the leader can send to the other masters but receives nothing from
+    /// them.
     DropLeaderInbound,
-    /// A follower is cut off from everybody.
+    /// Partitions a follower from all other nodes.
     IsolateFollower,
-    /// All masters but the leader are killed: nobody has a quorum for a while.
+    /// Kills all masters except the leader, so that quorum is lost temporarily.
     LoseQuorum,
-    /// Every master is killed at once.
+    /// Kills all masters at once.
     KillMasters,
-    /// `SIGTERM` and a new start of every master, one after the other.
+    /// Rolling restart of all masters with `SIGTERM`.
     RollMasters,
-    /// The leader's disk is full for a while.
+    /// Fills the leader's disk temporarily.
     FillDisk,
-    /// One master after the other loses its disk and comes back as another member, until none of
-    /// those of before is left.
+    /// Wipes each master in turn and lets it rejoin as a new member, until no original member is
+    /// left.
     ReplaceMembers,
-    /// `kill -9` of an agent, which is started again.
+    /// Kills an agent with `SIGKILL` and restarts it.
     KillAgent,
-    /// An agent stands still for a while.
+    /// Pauses an agent temporarily.
     PauseAgent,
-    /// An agent is cut off from everybody for a while.
+    /// Partitions an agent from all other nodes temporarily.
     IsolateAgent,
 }
 
@@ -62,7 +63,7 @@ impl Fault {
         Fault::IsolateAgent,
     ];
 
-    /// As on the command line.
+    /// Returns the name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Fault::KillLeader => "kill-leader",
@@ -83,21 +84,21 @@ impl Fault {
         }
     }
 
-    /// By its name.
+    /// Parses a name from the command line.
     pub fn parse(name: &str) -> Option<Fault> {
         Fault::ALL.into_iter().find(|it| it.name() == name)
     }
 }
 
-/// How long a master that was told to end may take.
+/// How long a master may take to exit after `SIGTERM`.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the next one waits for the cluster during a rolling restart.
+/// How long to wait for the cluster to recover, for example between the steps of a rolling restart.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Injects a fault, lets it last, and heals it; returns the victim's name.
+/// Injects a fault, waits, and heals it. Returns the name of the affected node.
 ///
 /// # Errors
-/// What could not be done.
+/// If the fault cannot be injected or healed.
 pub async fn inject(
     fault: Fault,
     nodes: &mut TortureCluster,
@@ -181,7 +182,7 @@ pub async fn inject(
             }
             Ok("all".to_owned())
         }
-        // Whoever is alone has no disk to lose.
+        // With fewer than three masters, losing a disk loses the quorum.
         Fault::ReplaceMembers if masters < 3 => Ok("none".to_owned()),
         Fault::ReplaceMembers => {
             for index in 0..nodes.masters.len() {
@@ -204,7 +205,7 @@ pub async fn inject(
             fill_disk(&filler).context("filling the disk")?;
             pause().await;
             std::fs::remove_file(&filler)?;
-            // It may have ended, saying why, or not have needed room meanwhile.
+            // The master may have exited with an error, or may not have needed any space meanwhile.
             node.start()?;
             Ok(node.name.clone())
         }
@@ -225,7 +226,7 @@ pub async fn inject(
     }
 }
 
-/// Writes until there is no room left.
+/// Writes to `path` until the file system is full.
 fn fill_disk(path: &std::path::Path) -> Result<()> {
     let mut file = File::create(path)?;
     let mut size = 1 << 20;

@@ -1,4 +1,4 @@
-//! What the frameworks saw, and what must hold of it.
+//! Records what the frameworks observed, and checks the task invariants against it.
 
 use anyhow::{Result, bail};
 use std::{
@@ -10,27 +10,27 @@ use std::{
 use tepui_scheduler_api::{task::is_terminal, v1};
 use v1::task_status::Reason;
 
-/// How a task has to end.
+/// The expected outcome of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpectedOutcome {
-    /// By itself, with this exit status.
+    /// The task exits on its own with this status.
     Exit(u8),
-    /// It is killed.
+    /// The framework kills the task.
     Killed,
 }
 
-/// What is known of one task.
+/// The expected outcome and observed updates of one task.
 #[derive(Debug)]
 struct TaskHistory {
     expected: ExpectedOutcome,
-    /// States in the order in which they were told, without repetitions of one update.
+    /// Status updates in order of arrival, without duplicates.
     updates: Vec<ObservedUpdate>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 struct ObservedUpdate {
     state: v1::TaskState,
-    /// None for the answers of a reconciliation.
+    /// `None` for reconciliation replies.
     uuid: Option<Vec<u8>>,
     reason: Option<Reason>,
     message: String,
@@ -40,11 +40,10 @@ struct ObservedUpdate {
 struct WorkloadHistoryState {
     tasks: BTreeMap<String, TaskHistory>,
     unexpected: Vec<String>,
-    /// When offers came.
     offer_times: Vec<Instant>,
 }
 
-/// Written by all frameworks of a run.
+/// The history shared by all frameworks of a run.
 #[derive(Debug, Default)]
 pub struct WorkloadHistory {
     inner: Mutex<WorkloadHistoryState>,
@@ -52,7 +51,7 @@ pub struct WorkloadHistory {
 }
 
 impl WorkloadHistory {
-    /// Empty.
+    /// Creates an empty history.
     pub fn new() -> WorkloadHistory {
         WorkloadHistory::default()
     }
@@ -61,7 +60,7 @@ impl WorkloadHistory {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A task is about to be launched.
+    /// Records that a task is about to be launched.
     pub fn record_launch(&self, task: &str, expected: ExpectedOutcome) {
         let task_history = TaskHistory {
             expected,
@@ -71,18 +70,18 @@ impl WorkloadHistory {
         assert!(before.is_none(), "task ID {task} is already in use");
     }
 
-    /// Something that never may be told was.
+    /// Records an event that is itself a violation.
     pub fn record_unexpected(&self, text: String) {
         self.lock().unexpected.push(text);
     }
 
-    /// An offer came.
+    /// Records the arrival of an offer.
     pub fn record_offer(&self) {
         self.lock().offer_times.push(Instant::now());
         self.offered.notify_waiters();
     }
 
-    /// An update came.
+    /// Records a status update.
     pub fn record_update(&self, status: &v1::TaskStatus) {
         let mut inner = self.lock();
         let observed = ObservedUpdate {
@@ -111,10 +110,11 @@ impl WorkloadHistory {
         }
     }
 
-    /// Waits for an offer that came after `moment`; the longest time without any since then.
+    /// Waits for an offer later than `since`, and returns the longest gap between offers from then
+    /// on.
     ///
     /// # Errors
-    /// None came.
+    /// If no offer arrives within `timeout`.
     pub async fn wait_for_offer_after(
         &self,
         since: Instant,
@@ -131,14 +131,14 @@ impl WorkloadHistory {
         }
     }
 
-    /// Tasks that have ended.
+    /// Returns the number of tasks that have reached a terminal state.
     pub fn terminal_count(&self) -> usize {
         let inner = self.lock();
         let ended = |it: &&TaskHistory| it.updates.iter().any(|it| is_terminal(it.state));
         inner.tasks.values().filter(ended).count()
     }
 
-    /// Tasks by their last state.
+    /// Returns the task counts by last observed state.
     pub fn final_states(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
         for task_history in self.lock().tasks.values() {
@@ -149,7 +149,7 @@ impl WorkloadHistory {
         counts
     }
 
-    /// What must not have happened, given how often each task lived.
+    /// Returns the invariant violations, given how often each task was executed.
     pub fn check(&self, executions: &BTreeMap<String, u64>) -> Vec<String> {
         let inner = self.lock();
         let mut violations = inner.unexpected.clone();
@@ -171,7 +171,7 @@ impl WorkloadHistory {
 }
 
 impl WorkloadHistoryState {
-    /// The longest time without an offer between `moment` and the last one.
+    /// Returns the longest gap without an offer between `since` and the latest offer.
     fn longest_offer_gap(&self, since: Instant) -> Option<Duration> {
         let after = self.offer_times.partition_point(|it| *it <= since);
         let mut before = since;
@@ -191,7 +191,7 @@ impl TaskHistory {
             return Some("executed more than once".to_owned());
         }
         let Some(first) = self.updates.iter().position(|it| is_terminal(it.state)) else {
-            // Who asks without naming an agent is told no more than that.
+            // TASK_UNKNOWN is the only possible reply to a request that names no agent.
             if executions == 0
                 && self
                     .updates
@@ -203,13 +203,13 @@ impl TaskHistory {
             return Some("never reached a terminal state".to_owned());
         };
         let end = &self.updates[first];
-        // A launch that was lost with its master, or came too late for its offer, is told as
-        // such when it is made or asked for; it must not have run. Everything else is from the
-        // agent, which knows.
+        // A launch that was lost in a master failover, or whose offer had expired, is reported as
+        // lost at launch or on reconciliation, and must not have run. All other states come from
+        // the agent and are authoritative.
         let never_ran = |state| matches!(state, TaskLost | TaskDropped | TaskGone);
         let is_consistent = |it: &ObservedUpdate| {
-            // UNKNOWN is what a KILL is answered that names no agent, also one that came when
-            // the task had just ended.
+            // A KILL without an agent ID is answered with TASK_UNKNOWN, also if the task has just
+            // terminated.
             let is_absent = never_ran(it.state) || it.state == TaskUnknown;
             let too_late = it.state == TaskUnknown && self.expected == ExpectedOutcome::Killed;
             it.state == end.state || is_absent && never_ran(end.state) || too_late
@@ -221,7 +221,7 @@ impl TaskHistory {
                 other.state.as_str_name()
             ));
         }
-        // Reconciliation has words of its own.
+        // Reconciliation replies carry their own message, so only updates with a UUID are searched.
         let has_message = |text: String| {
             let mut updates = self.updates.iter().filter(|it| it.uuid.is_some());
             updates.any(|it| it.message.contains(&text))
@@ -235,7 +235,7 @@ impl TaskHistory {
             {
                 None
             }
-            // Before its first command it leaves no trace of a life.
+            // A task killed before its first command has no recorded execution.
             (TaskKilled, ExpectedOutcome::Killed) => None,
             (state, _) if never_ran(state) && executions == 0 => None,
             (state, expected) => Some(format!(
@@ -246,10 +246,11 @@ impl TaskHistory {
     }
 }
 
-/// How often each task lived: every life wrote a line to the file of its name.
+/// Returns how often each task was executed. Every execution appends a line to the file named after
+/// its task.
 ///
 /// # Errors
-/// The folder cannot be read.
+/// If the directory cannot be read.
 pub fn count_executions(dir: &Path) -> Result<BTreeMap<String, u64>> {
     let mut executions = BTreeMap::new();
     for entry in std::fs::read_dir(dir)? {
@@ -315,7 +316,8 @@ mod tests {
             violation_count(ExpectedOutcome::Exit(0), &[(TaskUnknown, None)], 1),
             1
         );
-        // Twice, never, not at all, as something else, after its end, lost while it ran.
+        // Violations, in order: ran twice, never terminated, finished without running, wrong exit
+        // status, update after the terminal state, lost although it ran.
         assert_eq!(
             violation_count(ExpectedOutcome::Exit(0), &[running, ended], 2),
             1

@@ -1,9 +1,9 @@
-//! Torture: real masters and agents, each in a network namespace of its own, under a real
-//! workload, while processes are killed and paused, links cut and disks filled; then a check of
-//! what the clients saw and of what ran.
+//! Fault-injection (torture) test. Real masters and agents run a real workload, each in its own
+//! network namespace, while processes are killed and paused, the network is partitioned and disks
+//! are filled. Afterwards, checkers verify what the clients observed and which tasks ran.
 //!
-//! Everything lives in network and mount namespaces made for the run, which end with it; see
-//! [`net`]. The binary `torture` is its command line.
+//! Everything runs in network and mount namespaces that are created for the run and disappear with
+//! it; see [`net`]. The `torture` binary is the CLI.
 
 pub mod faults;
 pub mod history;
@@ -22,55 +22,56 @@ use std::{
 };
 use tepui_sim::random::SimRng;
 
-/// What a run is made of.
+/// Configuration of a torture run.
 #[derive(Debug, Clone)]
 pub struct TortureOptions {
-    /// Seconds of faults, more when each kind takes longer; a settled start and an end without faults come in addition.
+    /// Duration of fault injection, extended until each fault kind has run once. Startup and the
+    /// final fault-free phase are not included.
     pub seconds: u64,
-    /// Masters, one to five.
+    /// Number of masters, 1 to 5.
     pub masters: usize,
-    /// Agents, one to nine.
+    /// Number of agents, 1 to 9.
     pub agents: usize,
-    /// Frameworks, every other one over HTTP.
+    /// Number of frameworks; they alternate between gRPC and HTTP.
     pub frameworks: usize,
-    /// Tasks that each framework keeps going.
+    /// Concurrent tasks per framework.
     pub tasks: usize,
-    /// Tasks that one more framework keeps going, which end at once; 0 for no such framework.
+    /// Concurrent tasks of an extra framework whose tasks exit immediately; 0 disables it.
     pub short_tasks: usize,
-    /// So many tasks of a hundred run in Docker.
+    /// Percentage of tasks that run in Docker.
     pub docker_percent: u64,
-    /// Interpreters of frameworks that are not ours: what carries each, and what runs it.
+    /// Third-party frameworks, as pairs of client kind and Python interpreter.
     pub third_party: Vec<(&'static str, String)>,
-    /// Clients of the state service.
+    /// Number of state service clients.
     pub state_clients: u64,
-    /// Kinds of faults to draw from; see [`faults::Fault`].
+    /// Fault kinds to choose from; see [`faults::Fault`].
     pub faults: Vec<faults::Fault>,
-    /// Draws faults, their victims and their lengths.
+    /// Seed for choosing faults, their targets and their durations.
     pub seed: u64,
-    /// Where logs and state go.
+    /// Directory for logs and state.
     pub dir: PathBuf,
 }
 
-/// What came of it.
+/// Result of a torture run.
 #[derive(Debug)]
 pub struct TortureReport {
-    /// Faults injected, by name, each with the longest time without any offer, in seconds.
+    /// For each fault name, the injection count and the longest gap between offers, in seconds.
     pub faults: BTreeMap<&'static str, (u32, f64)>,
-    /// Tasks by how they ended.
+    /// Task counts by final state.
     pub tasks: BTreeMap<String, u64>,
-    /// Calls to the state service that were answered.
+    /// Number of state service calls that got a response.
     pub state_calls: usize,
-    /// What must not have happened.
+    /// Invariant violations found by the checkers.
     pub violations: Vec<String>,
 }
 
-/// How long the cluster may take to form, and to come to rest after the last fault.
+/// How long the cluster may take to form, and to settle after a fault.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Runs it; progress goes to standard output.
+/// Runs the torture test, printing progress to stdout.
 ///
 /// # Errors
-/// What kept the run from being one; what the checker found is in the report.
+/// If the run cannot be carried out. Invariant violations are returned in the report instead.
 pub async fn run(options: TortureOptions) -> Result<TortureReport> {
     std::fs::create_dir_all(options.dir.join("lives"))?;
     let mut cluster = nodes::TortureCluster::start(&options).await?;
@@ -158,7 +159,7 @@ pub async fn run(options: TortureOptions) -> Result<TortureReport> {
     })
 }
 
-/// Injects one fault after the other until the time is over.
+/// Injects faults one at a time until the configured duration has elapsed.
 async fn inject_faults(
     options: &TortureOptions,
     cluster: &mut nodes::TortureCluster,
@@ -172,7 +173,7 @@ async fn inject_faults(
     let end = Instant::now() + Duration::from_secs(options.seconds);
     let mut round = 0;
     while Instant::now() < end || round < options.faults.len() {
-        // Each kind once, then by chance.
+        // Each kind runs once in order; later faults are chosen at random.
         let fault = match options.faults.get(round) {
             Some(fault) => *fault,
             None => options.faults[random.below(options.faults.len() as u64) as usize],

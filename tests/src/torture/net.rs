@@ -1,7 +1,7 @@
-//! A network for one run: a bridge, and a namespace with an address for every node.
+//! The network of a torture run: a bridge, and one network namespace with its own address per node.
 //!
-//! All of it is made inside a network and a mount namespace of the run's own, so nothing of it
-//! is seen outside and nothing is left when the run has ended.
+//! Everything is created inside private network and mount namespaces, so it is invisible to the
+//! host and disappears when the run ends.
 
 use anyhow::{Context, Result, bail};
 use std::{
@@ -9,14 +9,14 @@ use std::{
     process::{Command, ExitStatus},
 };
 
-/// Set for the process that runs inside.
+/// Environment variable that is set in the re-executed process.
 const INSIDE_NAMESPACE_ENV: &str = "TEPUI_TORTURE_INSIDE";
 
-/// Runs this very command line again in namespaces of its own, unless that was done already;
-/// `None` when inside.
+/// Re-executes the current command line in new network and mount namespaces and returns its exit
+/// status. Returns `None` in the re-executed process.
 ///
 /// # Errors
-/// `unshare` is missing, or namespaces may not be made: it takes root.
+/// If `unshare` cannot be run. Creating the namespaces requires root.
 pub fn reexec_in_namespaces() -> Result<Option<ExitStatus>> {
     if std::env::var_os(INSIDE_NAMESPACE_ENV).is_some() {
         return Ok(None);
@@ -32,10 +32,10 @@ pub fn reexec_in_namespaces() -> Result<Option<ExitStatus>> {
     Ok(Some(status))
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 ///
 /// # Errors
-/// With what it wrote, when it does not succeed.
+/// If the command fails. The error includes its stderr.
 pub fn run_command(line: &str) -> Result<()> {
     let mut words = line.split_whitespace();
     let program = words.next().context("empty command line")?;
@@ -49,10 +49,10 @@ pub fn run_command(line: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes the bridge, with an address for the frameworks.
+/// Creates the bridge and gives it the address that the frameworks use.
 ///
 /// # Errors
-/// A command failed.
+/// If a command fails.
 pub fn create_bridge() -> Result<()> {
     std::fs::create_dir_all("/run/netns")?;
     run_command("mount -t tmpfs tmpfs /run/netns")?;
@@ -62,18 +62,17 @@ pub fn create_bridge() -> Result<()> {
     run_command("ip link set hub up")
 }
 
-/// A node's end of the network.
+/// The network namespace of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NetworkNamespace {
-    /// The last byte of its address.
     last_octet: u8,
 }
 
 impl NetworkNamespace {
-    /// Makes a namespace and links it to the bridge.
+    /// Creates a namespace and connects it to the bridge.
     ///
     /// # Errors
-    /// A command failed.
+    /// If a command fails.
     pub fn new(last_octet: u8) -> Result<NetworkNamespace> {
         let netns = NetworkNamespace { last_octet };
         let name = netns.name();
@@ -93,12 +92,12 @@ impl NetworkNamespace {
         format!("n{}", self.last_octet)
     }
 
-    /// Its address.
+    /// Returns the node's IP address.
     pub fn address(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 77, 0, self.last_octet)
     }
 
-    /// A command that will run there. Mounts stay as they are.
+    /// Returns a command that runs in this network namespace. The mount namespace is unchanged.
     pub fn command(self, program: &std::path::Path) -> Command {
         let mut command = Command::new("nsenter");
         command
@@ -115,36 +114,36 @@ impl NetworkNamespace {
         ))
     }
 
-    /// Hears nothing of `other` any more.
+    /// Drops all packets from `other`.
     ///
     /// # Errors
-    /// `iptables` failed.
+    /// If `iptables` fails.
     pub fn drop_inbound_from(self, other: Ipv4Addr) -> Result<()> {
         self.iptables(&format!("-A INPUT -s {other} -j DROP"))
     }
 
-    /// Neither hears `other` nor reaches it.
+    /// Drops all packets from and to `other`.
     ///
     /// # Errors
-    /// `iptables` failed.
+    /// If `iptables` fails.
     pub fn partition_from(self, other: Ipv4Addr) -> Result<()> {
         self.drop_inbound_from(other)?;
         self.iptables(&format!("-A OUTPUT -d {other} -j DROP"))
     }
 
-    /// Reaches nobody, and nobody reaches it.
+    /// Drops all packets from and to the bridge.
     ///
     /// # Errors
-    /// `iptables` failed.
+    /// If `iptables` fails.
     pub fn isolate(self) -> Result<()> {
         self.iptables("-A INPUT -i eth0 -j DROP")?;
         self.iptables("-A OUTPUT -o eth0 -j DROP")
     }
 
-    /// All links are whole again.
+    /// Removes all partitions.
     ///
     /// # Errors
-    /// `iptables` failed.
+    /// If `iptables` fails.
     pub fn heal(self) -> Result<()> {
         self.iptables("-F")
     }

@@ -1,4 +1,4 @@
-//! The processes of a run: masters and agents in their places.
+//! The master and agent processes of a torture run, each in its own network namespace.
 
 use super::{TortureOptions, net, net::NetworkNamespace};
 use crate::{cluster::binary, http};
@@ -16,33 +16,32 @@ use std::{
 const MASTER_PORT: u16 = 5050;
 const RAFT_PORT: u16 = 5052;
 const AGENT_PORT: u16 = 5051;
-/// Room of a master's state: little, so that it can be filled up.
+/// Size of a master's tmpfs work directory. It is small so that it can be filled.
 const DISK_MB: u64 = 512;
-/// How long a master that is asked something may take.
+/// Timeout for a request to a master.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// Between two questions.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// One process that can be started again.
+/// A restartable master or agent process.
 #[derive(Debug)]
 pub struct TortureNode {
-    /// Where it is.
+    /// The node's network namespace.
     pub netns: NetworkNamespace,
-    /// How it is called in reports.
+    /// The name used in reports.
     pub name: String,
     program: PathBuf,
     flags: Vec<String>,
     log: PathBuf,
     child: Option<Child>,
-    /// Its state.
+    /// The value of `--work_dir`.
     pub work_dir: PathBuf,
 }
 
 impl TortureNode {
-    /// Starts it, if it does not run.
+    /// Starts the process unless it is already running.
     ///
     /// # Errors
-    /// It cannot be started.
+    /// If the process cannot be spawned.
     pub fn start(&mut self) -> Result<()> {
         if self.is_running()? {
             return Ok(());
@@ -61,10 +60,10 @@ impl TortureNode {
         Ok(())
     }
 
-    /// Whether it runs.
+    /// Returns whether the process is running.
     ///
     /// # Errors
-    /// It cannot be asked.
+    /// If its status cannot be queried.
     pub fn is_running(&mut self) -> Result<bool> {
         match &mut self.child {
             None => Ok(false),
@@ -72,10 +71,10 @@ impl TortureNode {
         }
     }
 
-    /// Sends a signal, if it runs.
+    /// Sends a signal if the process is running.
     ///
     /// # Errors
-    /// It cannot be sent.
+    /// If the signal cannot be sent.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         if self.is_running()?
             && let Some(child) = &self.child
@@ -85,10 +84,10 @@ impl TortureNode {
         Ok(())
     }
 
-    /// Waits until it has ended, which it was told to.
+    /// Waits for the process to exit after it has been signaled.
     ///
     /// # Errors
-    /// It does not end.
+    /// On timeout.
     pub async fn wait_for_exit(&mut self, timeout: Duration) -> Result<()> {
         let started = Instant::now();
         while self.is_running()? {
@@ -100,13 +99,13 @@ impl TortureNode {
         Ok(())
     }
 
-    /// `kill -9`.
+    /// Sends `SIGKILL` and waits for the process to exit.
     ///
     /// # Errors
-    /// It cannot be killed.
+    /// If waiting fails.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
-            // It may have ended already.
+            // The process may have exited already.
             let _ = child.kill();
             child.wait()?;
         }
@@ -124,7 +123,7 @@ impl Drop for TortureNode {
     }
 }
 
-/// All of them.
+/// All nodes of a torture run.
 #[derive(Debug)]
 pub struct TortureCluster {
     /// The masters.
@@ -135,10 +134,10 @@ pub struct TortureCluster {
 }
 
 impl TortureCluster {
-    /// Starts everything, without waiting for anything.
+    /// Creates the network and starts all nodes, without waiting for them.
     ///
     /// # Errors
-    /// A namespace or a process cannot be made.
+    /// If a namespace or process cannot be created.
     pub async fn start(options: &TortureOptions) -> Result<TortureCluster> {
         net::create_bridge()?;
         let mut namespaces = Vec::new();
@@ -216,7 +215,7 @@ impl TortureCluster {
         Ok(nodes)
     }
 
-    /// `host:port` of the masters' APIs.
+    /// Returns the masters' API addresses as `host:port`.
     pub fn master_addresses(&self) -> Vec<String> {
         let all = self.masters.iter();
         all.map(|it| format!("{}:{MASTER_PORT}", it.netns.address()))
@@ -226,12 +225,13 @@ impl TortureCluster {
     async fn get(&self, master: usize, path: &str) -> Result<Value> {
         let address = SocketAddr::from((self.masters[master].netns.address(), MASTER_PORT));
         let path = path.to_owned();
-        // Of one that stands still the thread is left behind until its own patience ends.
+        // If the master is paused, the blocking thread is abandoned until its own read timeout
+        // expires.
         let response = tokio::task::spawn_blocking(move || http::get(address, &path));
         tokio::time::timeout(REQUEST_TIMEOUT, response).await??
     }
 
-    /// The master that says that it leads; none when nobody or more than one does.
+    /// Returns the master that reports itself as leader, or `None` unless exactly one does.
     pub async fn current_leader(&self) -> Option<usize> {
         let mut leaders = Vec::new();
         for index in 0..self.masters.len() {
@@ -247,12 +247,12 @@ impl TortureCluster {
         }
     }
 
-    /// Takes away everything that a master had, which does not run.
+    /// Deletes all state of a stopped master.
     ///
     /// # Errors
-    /// Something cannot be removed.
+    /// If a file cannot be removed.
     pub fn wipe(&mut self, master: usize) -> Result<()> {
-        // The folder itself is a mount.
+        // The directory itself is a mount point, so only its contents are removed.
         for entry in std::fs::read_dir(&self.masters[master].work_dir)? {
             let path = entry?.path();
             match path.is_dir() {
@@ -263,11 +263,11 @@ impl TortureCluster {
         Ok(())
     }
 
-    /// Waits until the member at a master's place has a vote, and has another id than `old`; its
-    /// id.
+    /// Waits until the member at a master's address is a voter with an ID other than `old_id`, and
+    /// returns that ID.
     ///
     /// # Errors
-    /// It does not come.
+    /// On timeout.
     pub async fn wait_for_voter_other_than(
         &self,
         master: usize,
@@ -296,10 +296,10 @@ impl TortureCluster {
         }
     }
 
-    /// Waits for a leader.
+    /// Waits for a leader and returns its index.
     ///
     /// # Errors
-    /// None comes.
+    /// On timeout.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<usize> {
         let started = Instant::now();
         loop {
@@ -313,10 +313,10 @@ impl TortureCluster {
         }
     }
 
-    /// Waits until the leader has every agent attached.
+    /// Waits until all agents are active on the leader.
     ///
     /// # Errors
-    /// Some do not come.
+    /// On timeout.
     pub async fn wait_for_agents(&self, timeout: Duration) -> Result<()> {
         let agent_count = self.agents.len() as f64;
         let description = format!("{agent_count} active agents");
@@ -358,10 +358,10 @@ impl TortureCluster {
         }
     }
 
-    /// Waits until nothing is used any more, and checks that no process of a task is left.
+    /// Waits until no resources are in use and no task process is left.
     ///
     /// # Errors
-    /// Something is.
+    /// On timeout.
     pub async fn wait_until_idle(&self, timeout: Duration) -> Result<()> {
         self.wait_for_metrics(timeout, "all resources to be released", |it| {
             it["master/cpus_used"].as_f64() == Some(0.0)
@@ -383,7 +383,7 @@ impl TortureCluster {
         }
     }
 
-    /// Panics and aborts that the processes wrote about, which no fault excuses.
+    /// Returns the panics in the nodes' logs. No injected fault justifies a panic.
     pub fn logged_panics(&self) -> Vec<String> {
         let mut panics = Vec::new();
         for node in self.masters.iter().chain(&self.agents) {
@@ -406,7 +406,7 @@ impl Drop for TortureCluster {
     }
 }
 
-/// Processes whose command line names the path.
+/// Returns the PIDs of other processes whose command line contains the path.
 fn processes_with_argument(path: &Path) -> Result<Vec<i32>> {
     let needle = path.display().to_string();
     let mut pids = Vec::new();

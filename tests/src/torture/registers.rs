@@ -1,5 +1,5 @@
-//! Clients of the state service that meet at a few variables, and whether what they were told is
-//! what registers tell.
+//! State service clients that contend on a few variables, and a linearizability check of their
+//! histories.
 
 use std::{
     collections::BTreeMap,
@@ -16,14 +16,13 @@ use tepui_sim::{
 };
 use tokio::sync::watch;
 
-/// Variables.
 const VARIABLE_COUNT: u64 = 4;
-/// How long a call is tried until it counts as one without an answer.
+/// How long a call is retried before its outcome counts as unknown.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What all clients asked for and were told, a history for each variable: linearizability is a
-/// property of each. The library does not say as of which revision it answers; a version says
-/// as much of one variable that is never expunged.
+/// The requests and responses of all clients, with one history per variable, since linearizability
+/// can be checked for each separately. The client library does not report the revision of a read;
+/// for a variable that is never expunged, its version serves instead.
 #[derive(Debug)]
 pub struct StateCallHistory {
     started: Instant,
@@ -53,7 +52,8 @@ impl StateCallHistory {
     fn record_request(&self, name: &str, request: RegisterRequest) -> usize {
         let mut histories = self.lock();
         let history = histories.entry(name.to_owned());
-        // Under the lock: the time is before the call is sent, and after those that it follows.
+        // The timestamp is taken under the lock, so it precedes sending this call and follows those
+        // of earlier calls.
         history.or_default().begin_call(self.now(), request)
     }
 
@@ -64,7 +64,7 @@ impl StateCallHistory {
         }
     }
 
-    /// Calls that were answered.
+    /// Returns the number of calls that got a response.
     pub fn completed_count(&self) -> usize {
         self.lock()
             .values()
@@ -72,7 +72,7 @@ impl StateCallHistory {
             .sum()
     }
 
-    /// What is wrong with them.
+    /// Returns the linearizability violations.
     pub fn check(&self) -> Vec<String> {
         let histories = self.lock();
         let violations = histories.iter().filter_map(|(name, history)| {
@@ -83,10 +83,10 @@ impl StateCallHistory {
     }
 }
 
-/// One client: call after call, until it is told to stop.
+/// Runs one client, which sends calls sequentially until it is told to stop.
 ///
 /// # Errors
-/// The list of masters is no good.
+/// If the list of masters is invalid.
 pub async fn run(
     client: u64,
     masters: Vec<String>,
@@ -150,7 +150,8 @@ pub async fn run(
     Ok(())
 }
 
-/// What an answer is to the checker; `None` when it may have taken effect or not.
+/// Converts a call's result for the checker. Returns `None` if it is unknown whether the call took
+/// effect.
 fn to_checker_response<T>(
     response: Result<T>,
     convert: impl FnOnce(T) -> RegisterResponse,

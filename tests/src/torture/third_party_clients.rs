@@ -1,5 +1,6 @@
-//! Frameworks of a run that our library does not carry: pymesos as it is, and plain HTTP. Each
-//! is a Python process that says what it asks for and hears; the same checker judges it.
+//! Torture frameworks that do not use Tepui's client library: unmodified pymesos, and plain HTTP.
+//! Each is a Python process that prints its calls and events, which go to the same checker as those
+//! of the other frameworks.
 
 use super::history::{ExpectedOutcome, WorkloadHistory};
 use anyhow::{Context, Result, bail};
@@ -12,27 +13,27 @@ use tokio::{
     sync::watch,
 };
 
-/// One framework.
+/// Configuration of one third-party framework.
 #[derive(Debug)]
 pub struct ThirdPartyConfig {
     /// `pymesos` or `http`.
     pub kind: &'static str,
-    /// The interpreter that has what it needs.
+    /// A Python interpreter with the required packages.
     pub python: String,
-    /// The masters' APIs.
+    /// The masters' API addresses.
     pub masters: Vec<String>,
-    /// Tasks at a time.
+    /// Number of concurrent tasks.
     pub tasks: usize,
-    /// Where a task leaves a line for each of its lives.
+    /// Directory in which each execution of a task appends a line to the task's file.
     pub executions_dir: std::path::PathBuf,
-    /// Draws kinds of tasks.
+    /// Seed for choosing task kinds.
     pub seed: u64,
 }
 
-/// Runs a framework until it is told to stop and its tasks have ended.
+/// Runs a framework until it is told to stop and all its tasks have terminated.
 ///
 /// # Errors
-/// It ends before that.
+/// If the process exits earlier or fails.
 pub async fn run(
     config: ThirdPartyConfig,
     history: Arc<WorkloadHistory>,
@@ -79,7 +80,7 @@ pub async fn run(
     }
 }
 
-/// Takes a line down; true when it is the last one.
+/// Records one output line in the history. Returns `true` for the final line.
 fn record_line(kind: &str, line: &str, history: &WorkloadHistory) -> Result<bool> {
     let message: Value = serde_json::from_str(line).with_context(|| format!("{kind}: {line}"))?;
     if let Some(task) = message["launch"].as_str() {
@@ -106,7 +107,7 @@ fn parse_status(task: &str, update: &Value) -> Result<v1::TaskStatus> {
     Ok(v1::TaskStatus {
         task_id: v1::TaskId { value: task.into() },
         state: state.with_context(|| format!("update has no valid state: {update}"))? as i32,
-        // Compared, not read.
+        // UUIDs are only compared, so they are not decoded.
         uuid: text("uuid").map(|it| it.into_bytes().into()),
         reason: reason.map(|it| it as i32),
         message: text("message"),

@@ -1,6 +1,8 @@
-//! Frameworks of a run: tasks that end well, end badly, or have to be killed, one after the
-//! other, with reconciliation of what is doubtful. One that is in a hurry has as many tasks run as
-//! the machine can, all of which end at once: masters and agents have other ways for those.
+//! The workload of a torture run: frameworks that continuously launch tasks that succeed, fail or
+//! must be killed, and reconcile those whose state is uncertain.
+//!
+//! The short-task framework runs as many tasks as the host can, all of which exit immediately.
+//! Masters and agents use different code paths under such load.
 
 use super::history::{ExpectedOutcome, WorkloadHistory};
 use anyhow::Result;
@@ -14,47 +16,47 @@ use tepui_scheduler_api::{Driver, Event, Options, Session, Transport, call, task
 use tepui_sim::random::SimRng;
 use tokio::sync::watch;
 
-/// One framework.
+/// Configuration of one framework.
 #[derive(Debug)]
 pub struct WorkloadConfig {
-    /// Which one; odd ones speak HTTP.
+    /// Index of the framework. Odd ones use HTTP, even ones gRPC.
     pub index: usize,
-    /// The masters' APIs.
+    /// The masters' API addresses.
     pub masters: Vec<String>,
-    /// Tasks at a time.
+    /// Number of concurrent tasks.
     pub tasks: usize,
-    /// Where a task leaves a line for each of its lives.
+    /// Directory in which each execution of a task appends a line to the task's file.
     pub executions_dir: PathBuf,
-    /// So many tasks of a hundred run in Docker.
+    /// Percentage of tasks that run in Docker.
     pub docker_percent: u64,
-    /// Its tasks end at once, and it takes all room that there is for them.
+    /// Whether tasks exit immediately and each offer is filled completely.
     pub short_tasks_only: bool,
-    /// Draws kinds of tasks.
+    /// Seed for choosing task kinds.
     pub seed: u64,
 }
 
-/// A task that has not ended.
+/// A task that has not reached a terminal state.
 #[derive(Debug)]
 struct ActiveTask {
     agent_id: v1::AgentId,
-    /// When it has to be killed, and when that was last asked for.
+    /// When to send the next KILL, if the task is to be killed.
     kill_at: Option<Instant>,
     last_update: Instant,
 }
 
-/// The image of the tests, made of busybox.
+/// The busybox-based test image.
 const IMAGE: &str = "tepui-test:1";
 const TASK_CPUS: f64 = 0.1;
 const TASK_MEM_MB: f64 = 16.0;
-/// Silence of a task after which it is asked for.
+/// A task is reconciled after this long without a status update.
 const RECONCILE_AFTER: Duration = Duration::from_secs(5);
-/// Between two KILL calls for the same task.
+/// Interval between KILL calls for the same task.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs a framework until it is told to stop and its tasks have ended.
+/// Runs a framework until it is told to stop and all its tasks have terminated.
 ///
 /// # Errors
-/// The master refuses it for good.
+/// If the master rejects the framework permanently.
 pub async fn run(
     config: WorkloadConfig,
     history: Arc<WorkloadHistory>,
@@ -93,8 +95,8 @@ pub async fn run(
             }
         }
         if framework.stopping && framework.active_tasks.is_empty() {
-            // The masters are whole again; a goodbye that is lost all the same is not what is
-            // tested here.
+            // The faults are over by now. A TEARDOWN that fails anyway is outside the scope of this
+            // test.
             let _ = framework.driver.teardown().await;
             return Ok(());
         }
@@ -132,7 +134,7 @@ impl WorkloadFramework {
                 }
             }
             Event::Subscribed { again: true, .. } => {
-                // Everything that was under way is in doubt.
+                // After resubscribing, all active tasks need to be reconciled.
                 for active in self.active_tasks.values_mut() {
                     active.last_update -= RECONCILE_AFTER;
                 }
@@ -142,7 +144,8 @@ impl WorkloadFramework {
         }
     }
 
-    /// Calls may be lost with a connection; what is in doubt is asked for later.
+    /// Launches tasks on an offer or declines it. Call errors are ignored: lost launches are found
+    /// by reconciliation.
     async fn handle_offer(&mut self, offer: &v1::Offer) {
         let capacity =
             |name, per_task: f64| (task::amount(&offer.resources, name) / per_task) as usize;
@@ -202,7 +205,7 @@ impl WorkloadFramework {
             ),
             _ => {
                 let after = Duration::from_millis(500 + self.random.below(4000));
-                // The shell itself is what is killed.
+                // The loop keeps the shell itself as the process that is killed.
                 let line = format!("{record_execution}; while true; do sleep 1; done");
                 (line, ExpectedOutcome::Killed, Some(now + after))
             }
@@ -221,7 +224,7 @@ impl WorkloadFramework {
         info
     }
 
-    /// Kills what is due and asks for what was silent for long.
+    /// Kills the tasks that are due, and reconciles those without a recent update.
     async fn kill_and_reconcile(&mut self) {
         let now = Instant::now();
         let mut to_reconcile = Vec::new();
@@ -245,7 +248,7 @@ impl WorkloadFramework {
     }
 }
 
-/// A container that sees where lives are written down, under the same name.
+/// Returns a Docker container that mounts the executions directory at its host path.
 fn docker_container(executions_dir: &Path) -> v1::ContainerInfo {
     let executions_dir = executions_dir.display().to_string();
     v1::ContainerInfo {
@@ -265,7 +268,7 @@ fn docker_container(executions_dir: &Path) -> v1::ContainerInfo {
     }
 }
 
-/// The command that leaves a trace of a life.
+/// Returns the shell command that records one execution of a task.
 fn record_execution_command(dir: &Path, task: &str) -> String {
     format!("echo $$ >> {}/{task}", dir.display())
 }

@@ -1,4 +1,4 @@
-//! `plot`: results as SVG. Growth over sizes, distributions of samples, two results side by side.
+//! `plot`: renders results as SVG growth curves, sample distributions or comparisons.
 
 mod chart;
 mod ratios;
@@ -12,7 +12,7 @@ use anyhow::{Result, bail};
 use chart::{Chart, Scale, Series, Style};
 use std::path::PathBuf;
 
-/// More lines cannot be told apart.
+/// Maximum number of series per chart; more would be indistinguishable.
 const MAX_SERIES: usize = 10;
 
 /// Options of `tepui-bench plot`.
@@ -41,10 +41,10 @@ enum PlotKind {
     Compare,
 }
 
-/// Draws.
+/// Runs the `plot` command.
 ///
 /// # Errors
-/// A file is no result, or holds nothing of the kind.
+/// Fails if a file is not a result file or has no data for the plot type.
 pub(crate) fn run(options: &PlotOptions) -> Result<()> {
     let read = |path: &PathBuf| Ok((path.display().to_string(), RunResults::read(path)?));
     let mut all: Vec<(String, RunResults)> =
@@ -80,7 +80,7 @@ pub(crate) fn run(options: &PlotOptions) -> Result<()> {
     write_atomically(&options.out, &svg)
 }
 
-/// The names of a metric in a plot of one result, or of several.
+/// Returns a metric's legend label, prefixed with the file name if several results are plotted.
 fn label(all: &[(String, RunResults)], file: &str, metric: &MetricSamples) -> String {
     match all.len() {
         1 => metric.name.clone(),
@@ -105,8 +105,8 @@ fn environment_summary(all: &[(String, RunResults)]) -> String {
     )
 }
 
-/// Medians over the sizes on logarithmic axes, with the fitted power law of each; empty when
-/// there is nothing. One chart for times, others below it for what is not time.
+/// Plots medians against size on log-log axes, with a fitted power law for each metric. There is
+/// one chart per unit, times first. Returns an empty string if there is no data.
 pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
     let mut charts = Vec::new();
     for unit in [
@@ -158,7 +158,7 @@ pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
     chart::render(&charts)
 }
 
-/// The medians of each metric of the unit, by rising size.
+/// Returns the medians of each metric with the given unit, in ascending order of size.
 fn curves(results: &RunResults, unit: MetricUnit) -> Vec<(String, Vec<(f64, f64)>)> {
     let mut all: Vec<(String, Vec<(f64, f64)>)> = Vec::new();
     for point in &results.points {
@@ -176,8 +176,8 @@ fn curves(results: &RunResults, unit: MetricUnit) -> Vec<(String, Vec<(f64, f64)
     all
 }
 
-/// Which part of the samples is at most how large, at the largest size; empty when there is
-/// nothing with several samples.
+/// Plots the cumulative distribution of the samples at the largest size. Returns an empty string if
+/// no metric has several samples.
 pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
     let mut charts = Vec::new();
     for unit in [
@@ -231,7 +231,7 @@ pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
     chart::render(&charts)
 }
 
-/// The ratios of two sides with what is known of them.
+/// Plots the ratios between two sides with their confidence intervals.
 pub(crate) fn comparison(report: &compare::ComparisonReport) -> String {
     ratios::render(report)
 }
@@ -260,7 +260,7 @@ mod tests {
         }
     }
 
-    /// Tags are closed in order, and no number is lost.
+    /// Asserts that tags are properly nested and that all numbers are finite.
     fn assert_well_formed(svg: &str) {
         assert!(
             svg.starts_with("<svg") && svg.ends_with("</svg>\n"),

@@ -1,4 +1,4 @@
-//! `tepui job calendar`: days on which several jobs do not run.
+//! `tepui job calendar`: manages named sets of days on which jobs do not run.
 
 use super::client::{self, ChronosClient};
 use crate::{
@@ -52,7 +52,7 @@ fn calendar_path(name: &str) -> String {
     format!("/calendars/{}", client::percent_encode(name))
 }
 
-/// Runs one of them.
+/// Runs a `tepui job calendar` subcommand.
 pub(super) async fn run(
     context: &Context,
     client: &ChronosClient,

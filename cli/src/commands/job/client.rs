@@ -1,4 +1,4 @@
-//! The way to `tepui-chronos`.
+//! HTTP client for `tepui-chronos`.
 
 use crate::{
     Context, ids,
@@ -17,20 +17,20 @@ const CHRONOS: SchedulerProfile = SchedulerProfile {
     framework_name: "chronos",
     conflict_hint: None,
 };
-/// Of Chronos' API.
+/// Path prefix of the Chronos API.
 const API_PREFIX: &str = "/v1/scheduler";
-/// Between two looks whether a run has ended.
+/// Interval between polls while waiting for a run to end.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Who answers for jobs.
+/// Client for the job scheduler.
 pub(super) struct ChronosClient(SchedulerClient);
 
-/// The path of a job.
+/// Returns the path of a job, relative to [`API_PREFIX`].
 pub(super) fn job_path(name: &str) -> String {
     format!("/job/{}", percent_encode(name))
 }
 
-/// A name in a path. Those of Chronos 2 may have blanks and `#`.
+/// Percent-encodes a name for use in a URL path. Chronos 2 job names may contain spaces and `#`.
 pub(super) fn percent_encode(name: &str) -> String {
     let mut encoded = String::new();
     for byte in name.bytes() {
@@ -38,25 +38,27 @@ pub(super) fn percent_encode(name: &str) -> String {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'.' | b'-' => {
                 encoded.push(char::from(byte));
             }
-            // Nothing fails that writes into a text.
+            // Writing to a `String` cannot fail.
             _ => drop(write!(encoded, "%{byte:02X}")),
         }
     }
     encoded
 }
 
-/// What tells runs of a job apart: `1797000000123` of `backup@1797000000123`.
+/// Returns the timestamp that identifies a run within its job: `1797000000123` for
+/// `backup@1797000000123`.
 pub(super) fn run_timestamp(run: &str) -> &str {
     run.rsplit_once('@').map_or(run, |(_, stamp)| stamp)
 }
 
-/// Whether a run waits, or is under way.
+/// Returns whether a run is queued or in progress.
 pub(super) fn is_active(run: &Value) -> bool {
     matches!(text(run, "status"), "waiting" | "running" | "reporting")
 }
 
 impl ChronosClient {
-    /// At `named`, or where the framework says that people find it.
+    /// Creates a client for `address` or, if it is `None`, for the web UI URL that the framework
+    /// registered with the masters.
     pub(super) async fn discover(
         context: &Context,
         address: Option<&str>,
@@ -66,7 +68,7 @@ impl ChronosClient {
         ))
     }
 
-    /// Asks Chronos' API.
+    /// Sends a request to the Chronos API and returns the JSON response.
     pub(super) async fn request(
         &self,
         method: &str,
@@ -78,24 +80,24 @@ impl ChronosClient {
         self.0.request(method, &path, query, body).await
     }
 
-    /// The same where the answer is a text.
+    /// Sends a GET request to the Chronos API and returns the plain-text response.
     pub(super) async fn get_text(&self, path: &str) -> Result<String> {
         self.0.get_text(&format!("{API_PREFIX}{path}")).await
     }
 
-    /// All jobs, as pages see them.
+    /// Returns all jobs, as the summary rows that the web UI uses.
     pub(super) async fn jobs(&self) -> Result<Vec<Value>> {
         let jobs = self.0.request("GET", "/tepui/v1/jobs", &[], &Value::Null);
         Ok(list(jobs.await?, "jobs")?)
     }
 
-    /// The days of each calendar, by its name.
+    /// Returns the days of each calendar, keyed by calendar name.
     pub(super) async fn calendars(&self) -> Result<Map<String, Value>> {
         let calendars = self.request("GET", "/calendars", &[], &Value::Null).await?;
         Ok(calendars.as_object().cloned().unwrap_or_default())
     }
 
-    /// When a job is due next, by the clock of its zone.
+    /// Returns the next `count` run times of a job, in its time zone.
     pub(super) async fn next_run_times(&self, name: &str, count: usize) -> Result<Vec<String>> {
         let path = format!("/tepui/v1/coming/{}", percent_encode(name));
         let query = [("count", &*count.to_string())];
@@ -105,33 +107,33 @@ impl ChronosClient {
         Ok(runs.map(str::to_owned).collect())
     }
 
-    /// When a job would be due that is not made, and what is wrong with it.
+    /// Validates a job definition and returns its next run times and errors, without creating the
+    /// job.
     pub(super) async fn preview(&self, job: &Value) -> Result<Value> {
         let (path, count) = ("/tepui/v1/preview", [("count", "5")]);
         self.0.request("POST", path, &count, job).await
     }
 
-    /// The names of all jobs.
     pub(super) async fn job_names(&self) -> Result<Vec<String>> {
         let jobs = self.jobs().await?;
         Ok(jobs.iter().map(|it| text(it, "name").to_owned()).collect())
     }
 
-    /// The name that is meant.
+    /// Resolves a full or partial job name to the full name.
     pub(super) async fn resolve_name(&self, partial_name: &str) -> Result<String> {
         let names = self.job_names().await?;
         let names = names.iter().map(String::as_str);
         ids::resolve_partial("job", "tepui job list", partial_name, names)
     }
 
-    /// The runs of a job that are remembered, the latest first.
+    /// Returns the retained runs of a job, newest first.
     pub(super) async fn runs(&self, name: &str) -> Result<Vec<Value>> {
         let path = format!("{}/runs", job_path(name));
         let mut runs = self.request("GET", &path, &[], &Value::Null).await?;
         Ok(runs.as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
-    /// Makes a job, or changes one that is there; what that has done stays.
+    /// Creates a job, or updates it if it exists. An update preserves the job's history.
     pub(super) async fn create_or_update(&self, job: &Value, exists: bool) -> Result<()> {
         let (method, path) = match exists {
             true => (
@@ -143,7 +145,7 @@ impl ChronosClient {
         self.0.request(method, &path, &[], job).await.map(drop)
     }
 
-    /// Has a job not run by itself any more, or again.
+    /// Disables or enables automatic runs of a job.
     pub(super) async fn set_disabled(&self, name: &str, is_disabled: bool) -> Result<()> {
         let method = if is_disabled { "PUT" } else { "DELETE" };
         let path = format!("/tepui/v1/disabled/{}", percent_encode(name));
@@ -153,7 +155,8 @@ impl ChronosClient {
             .map(drop)
     }
 
-    /// Waits until a run has ended. One that is not remembered has.
+    /// Waits until a run has ended and returns it. A run that is missing from the history counts as
+    /// ended.
     pub(super) async fn wait_for_run(&self, name: &str, id: &str) -> Result<Value> {
         loop {
             let runs = self.runs(name).await?;

@@ -1,4 +1,4 @@
-//! `tepui job create`: jobs out of a file, or one in a few words.
+//! `tepui job create`: creates jobs from a file, or one job from command-line options.
 
 use super::{client::ChronosClient, display};
 use crate::{
@@ -65,7 +65,7 @@ pub(super) struct JobCreateOptions {
     dry_run: bool,
 }
 
-/// Makes them, or changes those that are there.
+/// Creates the jobs, or updates existing ones if `--update` is set.
 pub(super) async fn run(
     context: &Context,
     client: &ChronosClient,
@@ -113,7 +113,7 @@ fn job_name(job: &Value) -> &str {
     text(job, "name")
 }
 
-/// When a job runs next that was made, behind what is said of it.
+/// Returns when a newly saved job runs next, as a suffix for the "created" or "updated" message.
 async fn describe_next_run(client: &ChronosClient, job: &Value) -> Result<String> {
     let dependencies = display::format_dependencies(job);
     if !dependencies.is_empty() {
@@ -127,7 +127,7 @@ async fn describe_next_run(client: &ChronosClient, job: &Value) -> Result<String
     Ok(next.map_or_else(String::new, |it| format!("; next run: {it}")))
 }
 
-/// The jobs of a file.
+/// Returns the jobs in a file, which holds either one job or a list of them.
 fn parse_job_list(body: Value) -> Result<Vec<Value>> {
     let jobs = match body {
         Value::Array(jobs) => jobs,
@@ -144,13 +144,14 @@ fn parse_job_list(body: Value) -> Result<Vec<Value>> {
     Ok(jobs)
 }
 
-/// The zone of this machine, where it has one with a name.
+/// Returns the IANA name of the system time zone, if it has one.
 fn system_time_zone() -> Option<String> {
     let zone = jiff::tz::TimeZone::system();
     zone.iana_name().map(str::to_owned)
 }
 
-/// The job that the options describe. `here` is the zone that is meant when none is named.
+/// Builds a job definition from the options. `default_zone` applies to a cron expression without
+/// `--zone`.
 fn job_from_options(options: &JobCreateOptions, default_zone: Option<String>) -> Result<Value> {
     let mut job = Map::new();
     let mut put = |key: &str, value: Value| job.insert(key.to_owned(), value);
@@ -166,7 +167,7 @@ fn job_from_options(options: &JobCreateOptions, default_zone: Option<String>) ->
     }
     if let Some(schedule) = &options.schedule {
         put("schedule", schedule.as_str().into());
-        // The start of a repetition names its own.
+        // The start time of an ISO 8601 interval carries its own UTC offset.
         let is_cron = !schedule.starts_with('R');
         let zone = options.zone.clone().or(default_zone.filter(|_| is_cron));
         zone.map(|it| put("scheduleTimeZone", it.into()));

@@ -1,4 +1,4 @@
-//! The first job of `tepui local --demo`: it says what time it is, again and again.
+//! The demo job of `tepui local --demo`, which prints the time periodically.
 
 use super::{client::ChronosClient, display};
 use crate::{Context, commands::logs, output::try_println};
@@ -11,14 +11,13 @@ use std::{
 use tepui_operator_api::text;
 
 const JOB_NAME: &str = "clock";
-/// Between two runs.
+/// Interval between runs.
 const INTERVAL_SECONDS: u32 = 30;
-/// From the request to the end of the first run.
+/// Timeout from creating the job until its first run succeeds.
 const FIRST_RUN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Has it run, and shows what the first run wrote.
+/// Creates the demo job and prints the output of its first run.
 pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Result<()> {
     try_println!("==> creating a job that prints the time every {INTERVAL_SECONDS} seconds");
     let started = Instant::now();
@@ -32,7 +31,7 @@ pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Res
         "mem": 32,
         "disk": 1,
     });
-    // A folder that was kept has it from the last time.
+    // The job already exists if the work directory was reused.
     let exists = client.job_names().await?.iter().any(|it| it == JOB_NAME);
     client.create_or_update(&job, exists).await?;
     loop {

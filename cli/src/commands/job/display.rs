@@ -1,4 +1,4 @@
-//! Jobs and runs as people see them.
+//! Formats jobs and runs for display.
 
 use super::client::{self, ChronosClient};
 use crate::{
@@ -37,19 +37,19 @@ const RUN_COLUMNS: &[TableColumn] = &[
     ("WHY", run_details),
 ];
 
-/// So many runs are shown with their job.
+/// Number of runs that `job show` lists.
 const MAX_RECENT_RUNS: usize = 5;
 
 fn u64_field(value: &Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_default()
 }
 
-/// How long ago a time was.
+/// Formats the time elapsed since the timestamp `at`.
 fn age(at: &str) -> String {
     output::format_age(time_format::parse_time(at, 0.0).ok())
 }
 
-/// What a job does.
+/// Returns the state of a job, derived from its running and queued runs.
 fn state(job: &Value) -> String {
     match (u64_field(job, "running"), u64_field(job, "queued")) {
         (1, _) => "running".to_owned(),
@@ -60,7 +60,7 @@ fn state(job: &Value) -> String {
     }
 }
 
-/// In how long a job is due.
+/// Formats the time until a job is next due.
 fn format_next_run(job: &Value) -> String {
     let remaining = job["next"].as_f64().map(|it| it - time_format::now());
     match remaining {
@@ -70,11 +70,12 @@ fn format_next_run(job: &Value) -> String {
     }
 }
 
-/// The jobs after which a job runs, if it does.
+/// Formats the parents of a job as `after a and b` or `after a or b`. Returns an empty string if it
+/// has none.
 pub(super) fn format_dependencies(job: &Value) -> String {
     let parents = job["parents"].as_array().into_iter().flatten();
     let parents: Vec<&str> = parents.filter_map(Value::as_str).collect();
-    // A row says it in one way, a definition in the other.
+    // List rows have the field `any`; job definitions have `parentRule`.
     let is_any = job["any"] == true || job["parentRule"] == "ANY";
     match (parents.is_empty(), is_any) {
         (true, _) => String::new(),
@@ -83,7 +84,7 @@ pub(super) fn format_dependencies(job: &Value) -> String {
     }
 }
 
-/// A time as the scheduler says it, for people: `Wed 2026-12-23 07:30 +01:00`.
+/// Formats a timestamp from the scheduler for display, such as `Wed 2026-12-23 07:30 +01:00`.
 pub(super) fn format_time(at: &str) -> String {
     let (local_time, rest) = at
         .split_at_checked("2026-12-23T07:30:00".len())
@@ -105,7 +106,7 @@ fn format_times<'a>(times: impl Iterator<Item = &'a str>) -> String {
     times.join(", ")
 }
 
-/// What a job executes, with its arguments.
+/// Returns the command of a job followed by its arguments.
 fn command_line(job: &Value) -> String {
     let arguments = job["arguments"].as_array().into_iter().flatten();
     let arguments = arguments.filter_map(Value::as_str);
@@ -113,7 +114,7 @@ fn command_line(job: &Value) -> String {
     parts.collect::<Vec<_>>().join(" ").trim().to_owned()
 }
 
-/// What starts a job.
+/// Formats what triggers a job: its schedule and time zone, or its parents.
 fn format_trigger(job: &Value) -> String {
     let dependencies = format_dependencies(job);
     let schedule = match text(job, "schedule") {
@@ -134,7 +135,7 @@ fn last_attempt(run: &Value) -> &Value {
     attempts.and_then(|it| it.last()).unwrap_or(&Value::Null)
 }
 
-/// From the first launch to the end, or until now.
+/// Formats the time from a run's first launch to its end, or to now if it has not ended.
 fn run_duration(run: &Value) -> String {
     let parse = |it: &str| time_format::parse_time(it, 0.0).ok();
     let Some(started) = parse(text(first_attempt(run), "launchedAt")) else {
@@ -144,7 +145,8 @@ fn run_duration(run: &Value) -> String {
     output::format_duration(ended.unwrap_or_else(time_format::now) - started)
 }
 
-/// Why a run is there, or why it waits, or what was said at its end.
+/// Returns the WHY column of a run: what triggered it, followed by what it is waiting for or how it
+/// ended.
 pub(super) fn run_details(run: &Value) -> String {
     let waits_for = &run["waitsFor"];
     let reason = match text(waits_for, "kind") {
@@ -181,7 +183,7 @@ pub(super) fn run_details(run: &Value) -> String {
     parts.collect::<Vec<_>>().join("; ")
 }
 
-/// What was said of a task at last, and what it wrote at last.
+/// Returns the last status message of an attempt, followed by its last line of output.
 fn attempt_summary(attempt: &Value) -> String {
     let message = text(&attempt["last"], "message");
     match text(attempt, "lastLines").lines().last() {
@@ -279,7 +281,7 @@ pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) 
     Ok(())
 }
 
-/// The runs of a job.
+/// Prints the runs of a job.
 pub(super) fn print_history(context: &Context, name: &str, runs: &[Value]) -> Result<()> {
     let empty_message = format!("{name} has not run yet; start it with `tepui job run {name}`");
     Ok(output::print_table_or(
@@ -290,7 +292,7 @@ pub(super) fn print_history(context: &Context, name: &str, runs: &[Value]) -> Re
     )?)
 }
 
-/// When jobs would run that are not made, and what is wrong with them.
+/// Prints the next run times and validation errors of job definitions, without creating the jobs.
 pub(super) async fn print_preview(
     context: &Context,
     client: &ChronosClient,
@@ -333,7 +335,8 @@ fn format_preview(job: &Value) -> Vec<String> {
     lines
 }
 
-/// A line for each mistake in a job, and for each part that is left out or taken for something else, as its preview says.
+/// Returns one line for each validation error in a preview, and for each field that is ignored or
+/// reinterpreted.
 pub(super) fn format_diagnostics(preview: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for key in ["faults", "notices"] {

@@ -1,4 +1,4 @@
-//! Who runs after whom, as a tree for people.
+//! Renders the job dependency graph as a tree.
 
 use super::client::ChronosClient;
 use crate::{Context, output};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_operator_api::text;
 
-/// All jobs, and their children below them.
+/// Prints all jobs, with each job's children below it.
 pub(super) async fn show(context: &Context, client: &ChronosClient) -> Result<()> {
     let jobs = client.jobs().await?;
     if context.json {
@@ -31,7 +31,8 @@ fn parents(job: &Value) -> impl Iterator<Item = &str> {
     parents.filter_map(Value::as_str)
 }
 
-/// A line for each job below each of its parents. What is below it is shown once.
+/// Returns one line per job under each of its parents. A job's subtree is expanded only the first
+/// time.
 fn render_tree(jobs: &[Value]) -> Vec<String> {
     let names: BTreeSet<&str> = jobs.iter().map(|it| text(it, "name")).collect();
     let mut children: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -46,7 +47,7 @@ fn render_tree(jobs: &[Value]) -> Vec<String> {
         known_parents.for_each(|it| children.entry(it).or_default().push(name));
     }
     let mut seen = BTreeSet::new();
-    // What is still to be shown, the next one last: what stands before its name, and before those below it.
+    // Depth-first stack of (job name, prefix of its line, prefix of its children's lines).
     let mut stack: Vec<(&str, String, String)> = Vec::new();
     stack.extend(
         roots

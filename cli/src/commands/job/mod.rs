@@ -1,6 +1,6 @@
-//! `tepui job`: what runs to its end, at times of the calendar or after other jobs.
+//! `tepui job`: manages batch jobs, which run to completion on a schedule or after other jobs.
 //!
-//! Jobs are run by `tepui-chronos`, which has Chronos' API; these commands speak that.
+//! `tepui-chronos` runs the jobs. These commands call its Chronos-compatible API.
 
 mod calendar;
 mod client;
@@ -104,7 +104,7 @@ enum JobCommand {
     },
 }
 
-/// What becomes of jobs that run after one that goes.
+/// How the dependent jobs of a deleted job are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum ChildPolicy {
     /// Do not delete the job if it has dependent jobs
@@ -140,7 +140,7 @@ struct JobRunOptions {
     again: Option<String>,
 }
 
-/// Runs one of them.
+/// Runs a `tepui job` subcommand.
 pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCode> {
     let client = ChronosClient::discover(context, options.jobs.as_deref()).await?;
     match options.command {
@@ -171,7 +171,8 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
             let result = logs::run(context, logs::LogsOptions::for_task(task, follow, lines)).await;
             let last_lines = text(&attempt, "lastLines");
             return match result {
-                // Its agent may be gone, or its sandbox.
+                // The agent or the sandbox may be gone. Fall back to the last lines stored by the
+                // scheduler.
                 Err(error) if !last_lines.is_empty() && !context.json => {
                     output::print_line(format_args!("{last_lines}"))?;
                     let message = format!(
@@ -219,13 +220,13 @@ pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says what was done to a job.
+/// Prints the outcome of an operation on a job or calendar.
 fn print_result(context: &Context, name: &str, outcome: &str) -> Result<()> {
     let result = json!({ "name": name });
     output::print_result(context, &result, &format!("{name}: {outcome}"))
 }
 
-/// Ends what a job has under way, and what waits to be.
+/// Kills all running and queued runs of a job.
 async fn kill_runs(context: &Context, client: &ChronosClient, job_name: &str) -> Result<()> {
     let name = client.resolve_name(job_name).await?;
     confirm::prompt(
@@ -254,7 +255,7 @@ async fn kill_runs(context: &Context, client: &ChronosClient, job_name: &str) ->
     output::print_result(context, &result, &message)
 }
 
-/// Says what can be done when other jobs run after one that is to go.
+/// Fails if other jobs depend on the job, with an error that explains the `--children` options.
 async fn ensure_no_children(client: &ChronosClient, name: &str) -> Result<()> {
     let jobs = client.jobs().await?;
     let is_child = |it: &&Value| {
@@ -275,7 +276,8 @@ async fn ensure_no_children(client: &ChronosClient, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// What a run has of its own: other arguments, and variables beside those of its job.
+/// Returns the overrides for a single run: replacement arguments and additional environment
+/// variables.
 fn run_overrides(options: &JobRunOptions) -> Result<Value> {
     let mut overrides = json!({ "environmentVariables": parse_environment(&options.environment)? });
     if !options.arguments.is_empty() {
@@ -284,7 +286,7 @@ fn run_overrides(options: &JobRunOptions) -> Result<Value> {
     Ok(overrides)
 }
 
-/// Variables as a job has them.
+/// Converts `--env` arguments to Chronos `environmentVariables` entries.
 fn parse_environment(env_args: &[String]) -> Result<Vec<Value>> {
     let variables = env_args.iter().map(|it| env_vars::parse_env_var(it));
     let variables =
@@ -292,7 +294,7 @@ fn parse_environment(env_args: &[String]) -> Result<Vec<Value>> {
     variables.collect()
 }
 
-/// Starts a job, and waits for its end where that is wanted.
+/// Starts or retries a run and, with `--wait`, waits for it to end.
 async fn start_run(
     context: &Context,
     client: &ChronosClient,
@@ -311,7 +313,7 @@ async fn start_run(
         Some(run) => {
             let path = format!("{runs}/{}", client::run_timestamp(run));
             client.request("PUT", &path, &[], &Value::Null).await?;
-            // The newest that repeats one.
+            // The response has no run ID, so use the newest run that is a retry.
             let runs = client.runs(&name).await?;
             let retry = runs.iter().find(|it| !it["cause"]["repeat"].is_null());
             retry.map_or("", |it| text(it, "id")).to_owned()
@@ -331,7 +333,7 @@ async fn start_run(
     })
 }
 
-/// Lets a job run by itself, or not any more.
+/// Disables or enables automatic runs of a job.
 async fn set_disabled(
     context: &Context,
     client: &ChronosClient,
@@ -349,7 +351,7 @@ async fn set_disabled(
     print_result(context, &name, outcome)
 }
 
-/// The last attempt of a run; of the last run that had one when none is named.
+/// Returns the last attempt of `run` or, if `run` is `None`, of the latest run that has an attempt.
 async fn last_attempt(client: &ChronosClient, name: &str, run: Option<&str>) -> Result<Value> {
     let runs = client.runs(name).await?;
     let list_command = format!("tepui job history {name}");

@@ -1,9 +1,10 @@
-//! How a task ended, as a shell would say it.
+//! Maps a task's terminal status to a shell exit status.
 
 use crate::exit_code::FailureKind;
 use tepui_scheduler_api::v1;
 
-/// The exit status of a shell that ran the same command. Mesos tells it only in words.
+/// Returns the exit status that a shell would report for the same command. Mesos provides it only
+/// in the status message.
 pub(super) fn exit_code(status: &v1::TaskStatus) -> u8 {
     let message = status.message.as_deref().unwrap_or_default();
     let state = status.state();
@@ -25,7 +26,7 @@ pub(super) fn exit_code(status: &v1::TaskStatus) -> u8 {
     }
 }
 
-/// The number of the signal that the message names.
+/// Returns the number of the signal named in a status message.
 fn parse_signal(message: &str) -> Option<u8> {
     let name = message.split_once("terminated with signal ")?.1;
     let known = [

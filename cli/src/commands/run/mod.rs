@@ -1,12 +1,12 @@
-//! `tepui run`: tasks now, as if they ran here.
+//! `tepui run`: runs tasks on the cluster as if they were local commands.
 //!
-//! A framework of its own for each run: it takes the first offers with room ([`what`] says what a task
-//! needs), copies the tasks' output from their agents, all of it ([`copying`]), and ends with their exit
-//! status ([`ending`]). Ctrl-C kills them; a second one leaves at once, and so does the first where there
-//! is nothing to wait for.
+//! Each invocation registers its own framework. It accepts the first offers that fit ([`spec`]),
+//! streams the tasks' complete output from their agents ([`stream_output`]), and exits with their
+//! status ([`exit_status`]). Ctrl-C kills the tasks. A second Ctrl-C exits immediately, and so does
+//! the first if no task has been launched.
 //!
-//! With `--detach` it leaves once they run. The master knows such frameworks by a label, and looks after
-//! their tasks itself.
+//! With `--detach` the command exits once the tasks are running. The master recognizes such
+//! frameworks by a label and acknowledges their status updates itself.
 
 mod exit_status;
 mod spec;
@@ -32,21 +32,22 @@ use tokio::{
     time::Instant,
 };
 
-/// How long a task waits for room before it is said why.
+/// How long a task waits for an offer before the reason is printed.
 const EXPLAIN_DELAY: Duration = Duration::from_secs(1);
-/// How long Ctrl-C waits for a master that is away, to have tasks killed.
+/// How long to wait after Ctrl-C for a master to become reachable, so that the tasks can be killed.
 const INTERRUPT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the master may take to end the framework.
+/// Timeout for tearing down the framework.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// What masters that do not know the label give such tasks, in seconds: a hundred years.
+/// Failover timeout of a detached framework: 100 years. It keeps the tasks alive on masters that do
+/// not recognize the `DETACHED` label.
 const DETACHED_FAILOVER_TIMEOUT_SECS: f64 = 100.0 * 365.0 * 86_400.0;
 
-/// How far a run has come, for those who want to leave it.
+/// Progress of a run, which determines how Ctrl-C is handled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct RunProgress {
-    /// There is a task to be killed.
+    /// Whether a task has been launched and would have to be killed.
     launched: bool,
-    /// A master listens.
+    /// Whether the framework is connected to a master.
     connected: bool,
 }
 
@@ -60,21 +61,23 @@ pub(crate) async fn run(context: &Context, options: RunOptions) -> Result<ExitCo
         }
     });
     let (progress, progress_receiver) = watch::channel(RunProgress::default());
-    // Whatever the run waits for - a master, an offer, a reader of ours - it can be left.
+    // Ctrl-C must be able to abort the run whatever it is blocked on: a master, an offer or the
+    // reader of the output.
     tokio::select! {
         result = run_tasks(context, &options, spec, progress, interrupted.clone()) => result,
         reason = wait_for_abort(interrupted, progress_receiver, INTERRUPT_RECONNECT_TIMEOUT) => Err(FailureKind::Interrupted.error(reason)),
     }
 }
 
-/// Ends when Ctrl-C asks for more than the kill of a task.
+/// Completes when Ctrl-C should abort the run instead of just killing the tasks. Returns the error
+/// message.
 async fn wait_for_abort(
     interrupted: watch::Receiver<u32>,
     mut progress: watch::Receiver<RunProgress>,
     reconnect_timeout: Duration,
 ) -> &'static str {
     let first_interrupt = async {
-        // Its sender lives as long as the program.
+        // The sender lives as long as the process, so this cannot fail.
         let _ = interrupted.clone().wait_for(|it| *it > 0).await;
         loop {
             if !progress.borrow().launched {
@@ -108,13 +111,13 @@ async fn run_tasks(
     interrupted: watch::Receiver<u32>,
 ) -> Result<ExitCode> {
     let api = context.api()?;
-    // Fails at once, with advice, when there is no master to talk to.
+    // Fail fast, with a helpful error, if no master is reachable.
     api.master("/version", &[]).await?;
 
     let ids = options.task_ids();
     let name = options.name.as_deref().unwrap_or(&ids[0]);
     let session = Session::start(context.scheduler_options(framework_info(options, name)))?;
-    // Each stream of a task may fail when it is read, and when it is written.
+    // Each task has two streams, and each stream can report one read error and one write error.
     let (error_sender, error_receiver) = mpsc::channel(4 * ids.len());
     let mut runner = TaskRunner {
         api,
@@ -135,7 +138,7 @@ async fn run_tasks(
     let result = runner.drive().await;
     if options.detach && result.is_ok() {
         if runner.tasks.iter().all(|it| it.terminal_status.is_some()) {
-            // Nothing is left to be looked after.
+            // All tasks have already ended, so the framework is not needed.
             let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, runner.driver.teardown()).await;
         }
         return runner.detach();
@@ -145,8 +148,8 @@ async fn run_tasks(
         true => runner.finish_output().await,
         false => Ok(Vec::new()),
     };
-    // The framework was made for these tasks only; a failure to say goodbye changes nothing
-    // for the person who waits, the master removes it when the connection closes.
+    // The framework exists only for these tasks. A failed teardown is ignored, because the master
+    // removes the framework when the connection closes.
     if runner.progress.borrow().connected {
         let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, runner.driver.teardown()).await;
     }
@@ -169,7 +172,7 @@ async fn run_tasks(
             0 if copied.lost > 0 => FailureKind::OutputLost.exit_status(),
             code => code,
         };
-        // The first that says something.
+        // The first non-zero status wins.
         code = if code == 0 { task_code } else { code };
     }
     Ok(ExitCode::from(code))
@@ -182,7 +185,7 @@ fn framework_info(options: &RunOptions, name: &str) -> v1::FrameworkInfo {
         r#type: Some(v1::framework_info::capability::Type::MultiRole as i32),
     }];
     if options.detach {
-        // Tasks of an agent that was away a while go on with it.
+        // Keep the tasks running when their agent returns after being unreachable.
         framework.capabilities.push(v1::framework_info::Capability {
             r#type: Some(v1::framework_info::capability::Type::PartitionAware as i32),
         });
@@ -197,15 +200,15 @@ fn framework_info(options: &RunOptions, name: &str) -> v1::FrameworkInfo {
     framework
 }
 
-/// One of the tasks.
+/// State of one task of the run.
 struct RunTask {
     id: String,
-    /// Where it was launched.
+    /// The agent that the task was launched on. `None` while it is pending.
     agent: Option<v1::AgentId>,
-    /// Where its ports can be reached, `host:port` of each.
+    /// The `host:port` address of each published port.
     ports: Vec<String>,
     output: Option<OutputStreamer>,
-    /// Whether it has run.
+    /// Whether the task has reached `TASK_RUNNING`.
     reached_running: bool,
     terminal_status: Option<v1::TaskStatus>,
 }
@@ -223,7 +226,7 @@ impl RunTask {
     }
 }
 
-/// Tasks that are being run.
+/// The scheduler that launches and tracks the tasks of one run.
 struct TaskRunner<'a> {
     api: Api,
     tasks: Vec<RunTask>,
@@ -233,12 +236,13 @@ struct TaskRunner<'a> {
     events: Events,
     json: bool,
     framework_id: String,
-    /// The ports that agents give to tasks: what somebody else has of them is not ours to take.
+    /// Cached port ranges that each agent manages. A port in these ranges that is missing from an
+    /// offer is held by another task or framework.
     agent_port_ranges: BTreeMap<String, Vec<(u64, u64)>>,
     error_sender: mpsc::Sender<anyhow::Error>,
-    /// What cannot be copied, for good: nobody reads our output any more, for one.
+    /// Fatal errors from streaming the output, such as a closed stdout pipe.
     error_receiver: mpsc::Receiver<anyhow::Error>,
-    /// That the tasks have ended.
+    /// Set to true once the tasks have ended.
     tasks_done: watch::Sender<bool>,
     progress: watch::Sender<RunProgress>,
     interrupted: watch::Receiver<u32>,
@@ -249,14 +253,14 @@ impl TaskRunner<'_> {
         self.tasks.iter().any(|it| it.agent.is_none())
     }
 
-    /// Whether there is nothing more to be heard.
+    /// Returns whether every task has ended or, with `--detach`, has reached `TASK_RUNNING`.
     fn is_done(&self) -> bool {
         let detach = self.options.detach;
         let mut tasks = self.tasks.iter();
         tasks.all(|it| it.terminal_status.is_some() || (detach && it.reached_running))
     }
 
-    /// From subscription to the tasks' last statuses, or until all run.
+    /// Handles scheduler events until all tasks have ended or, with `--detach`, are running.
     async fn drive(&mut self) -> Result<()> {
         let mut interrupted = self.interrupted.clone();
         let started = Instant::now();
@@ -307,7 +311,8 @@ impl TaskRunner<'_> {
             Event::Offers(offers) => {
                 for offer in offers {
                     let next = self.tasks.iter().position(|it| it.agent.is_none());
-                    // The rest of an offer comes again at once, and is the next task's.
+                    // Launch one task per offer. The remainder is offered again immediately, for
+                    // the next task.
                     match next {
                         Some(next) if self.fits(&offer).await => self.launch(next, &offer).await?,
                         _ => self.decline(offer.id),
@@ -333,11 +338,11 @@ impl TaskRunner<'_> {
         Ok(())
     }
 
-    /// Whether a task can run there.
+    /// Returns whether a task fits in the offer.
     async fn fits(&mut self, offer: &v1::Offer) -> bool {
         let agent = &offer.agent_id.value;
         if self.spec.needs_agent_port_ranges(offer) && !self.agent_port_ranges.contains_key(agent) {
-            // Without an answer the engine says whether a port is free.
+            // If the lookup fails, the Docker engine reports any port conflict at launch.
             let ports = spec::fetch_agent_port_ranges(&self.api, agent)
                 .await
                 .unwrap_or_default();
@@ -350,7 +355,7 @@ impl TaskRunner<'_> {
         self.spec.fits(offer, port_ranges)
     }
 
-    /// Has every task killed that still runs.
+    /// Kills all launched tasks that have not ended.
     fn kill_tasks(&self) {
         let active = self
             .tasks
@@ -361,18 +366,19 @@ impl TaskRunner<'_> {
         eprintln!("tepui: killing {names} (press Ctrl-C again to exit without waiting)");
         for value in ids {
             let driver = self.driver.clone();
-            // Waits for a master where there is none.
+            // Spawned because the call blocks while no master is connected.
             tokio::spawn(async move { driver.kill(v1::TaskId { value }).await });
         }
     }
 
-    /// Calls wait while no master listens, and nobody here waits with them.
+    /// Declines an offer in the background, because calls block while no master is connected.
     fn decline(&self, offer: v1::OfferId) {
         let driver = self.driver.clone();
         tokio::spawn(async move { driver.decline(offer, None).await });
     }
 
-    /// A launch that was on its way when a master died may never have arrived.
+    /// Reconciles the launched tasks after resubscribing: a launch that was in flight during a
+    /// master failover may have been lost.
     fn reconcile_tasks(&self) {
         let active = self.tasks.iter().filter(|it| it.terminal_status.is_none());
         let tasks = active.filter_map(|it| {
@@ -391,7 +397,7 @@ impl TaskRunner<'_> {
         }
     }
 
-    /// Says on standard error why there is no offer yet.
+    /// Prints to stderr why no suitable offer has arrived yet.
     fn explain_pending(&self) {
         let (api, framework) = (self.api.clone(), self.framework_id.clone());
         let (requirements, role) = (
@@ -402,7 +408,7 @@ impl TaskRunner<'_> {
         tokio::spawn(async move {
             let reasons = pending_reason::explain_pending(&api, &framework, &role, requirements);
             let lines = tokio::select! {
-                // Without an answer there is nothing to add.
+                // If the query fails, print nothing.
                 lines = reasons => lines.unwrap_or_default(),
                 _ = tasks_done.changed() => return,
             };
@@ -455,7 +461,7 @@ impl TaskRunner<'_> {
             tasks_done,
         );
         self.progress.send_modify(|it| it.launched = true);
-        // What is left of the offer is for the others.
+        // Do not filter the remainder of the offer, which the other instances need.
         let filters = (self.tasks.len() > 1).then_some(v1::Filters {
             refuse_seconds: Some(0.0),
         });
@@ -470,9 +476,9 @@ impl TaskRunner<'_> {
         Ok(())
     }
 
-    /// Waits until all that the tasks wrote is copied, in their order.
+    /// Waits until all output has been copied. Returns the results in task order.
     async fn finish_output(&mut self) -> Result<Vec<CopiedOutput>> {
-        // What was heard so far was about the tasks.
+        // Earlier interrupts were requests to kill the tasks; only a new one aborts the copy.
         self.interrupted.borrow_and_update();
         let mut outputs = Vec::new();
         for task in &mut self.tasks {
@@ -493,7 +499,7 @@ impl TaskRunner<'_> {
         }
     }
 
-    /// Names the tasks and leaves them to the master.
+    /// Prints the task IDs and leaves the tasks to the master.
     fn detach(&self) -> Result<ExitCode> {
         let mut code = 0;
         for task in &self.tasks {
@@ -524,13 +530,13 @@ async fn sleep_until_deadline(deadline: Option<Instant>) {
     }
 }
 
-/// What the master refuses for good.
+/// Converts a fatal session error, such as a rejected subscription, to a CLI error.
 fn session_error(error: tepui_scheduler_api::Error) -> anyhow::Error {
     credentials::add_credentials_hint(error.into())
         .context(FailureKind::CannotRun.with_message("cannot run the task"))
 }
 
-/// `host:port`; IPv6 addresses in brackets.
+/// Formats an address as `host:port`, with IPv6 addresses in brackets.
 fn format_address(address: &v1::Address) -> Option<String> {
     let host = address.ip.as_ref().or(address.hostname.as_ref())?;
     Some(match host.contains(':') {
@@ -550,7 +556,7 @@ mod tests {
             (false, true, 1, true),
             (true, true, 1, false),
             (true, true, 2, true),
-            // After a while.
+            // Aborts after the reconnect timeout.
             (true, false, 1, true),
             (true, false, 0, false),
         ] {

@@ -1,4 +1,5 @@
-//! What is to run, and what it needs of an agent.
+//! Options of `tepui run`, and the task specification that is built from them and matched against
+//! offers.
 
 use crate::{exit_code::FailureKind, pending_reason::TaskRequirements, sizes};
 use anyhow::{Result, ensure};
@@ -77,17 +78,17 @@ pub(crate) struct RunOptions {
     tty: bool,
 }
 
-/// A port of a task.
+/// A port to publish, parsed from `--publish`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PortSpec {
-    /// Of the agent; any free one when not said.
+    /// Port on the agent. `None` selects any free port.
     host_port: Option<u64>,
-    /// Of the container.
+    /// Port inside the container.
     container_port: u32,
     protocol: Option<String>,
 }
 
-/// What of the machine a task sees.
+/// A host directory or Docker volume to mount, parsed from `--volume`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct VolumeSpec {
     source: String,
@@ -152,7 +153,7 @@ fn parse_volume(input: &str) -> Result<VolumeSpec, String> {
     if source.is_empty() || !path.starts_with('/') {
         return Err(expected());
     }
-    // A folder that begins here, as Docker has it.
+    // As in Docker, a source that starts with `.` is relative to the current directory.
     let source = match source.starts_with('.') {
         true => std::path::absolute(source).map_err(|it| format!("{source}: {it}"))?,
         false => source.into(),
@@ -165,7 +166,7 @@ fn parse_volume(input: &str) -> Result<VolumeSpec, String> {
 }
 
 impl RunOptions {
-    /// Of the tasks, one for each instance.
+    /// Returns the task IDs, one per instance.
     pub(super) fn task_ids(&self) -> Vec<String> {
         let name = self
             .name
@@ -178,7 +179,7 @@ impl RunOptions {
     }
 }
 
-/// What the options say, understood.
+/// Validated description of the task to launch.
 #[derive(Debug)]
 pub(super) struct TaskSpec {
     command: v1::CommandInfo,
@@ -190,8 +191,10 @@ pub(super) struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// Validates the options and builds the task specification.
+    ///
     /// # Errors
-    /// Options that do not go together.
+    /// The options are unsupported or conflict with each other.
     pub(super) fn from_options(options: &RunOptions) -> Result<TaskSpec> {
         ensure!(
             !(options.interactive || options.tty),
@@ -218,7 +221,7 @@ impl TaskSpec {
         );
         let mut ports = options.ports.clone();
         if is_process {
-            // It listens where it is reached.
+            // A process listens directly on the host port.
             for port in &mut ports {
                 port.host_port = Some(port.container_port.into()).filter(|it| *it > 0);
             }
@@ -233,7 +236,7 @@ impl TaskSpec {
         })
     }
 
-    /// For saying why it waits.
+    /// Returns the requirements used to explain why the task is pending.
     pub(super) fn requirements(&self, options: &RunOptions) -> TaskRequirements {
         TaskRequirements {
             cpus: options.cpus,
@@ -242,14 +245,17 @@ impl TaskSpec {
         }
     }
 
-    /// Whether a port is asked for that an offer has not: then it matters whether the agent gives it out.
+    /// Returns whether a requested host port is missing from the offer. If so, [`Self::fits`] needs
+    /// the agent's port ranges.
     pub(super) fn needs_agent_port_ranges(&self, offer: &v1::Offer) -> bool {
         let mut ports = self.ports.iter().filter_map(|it| it.host_port);
         ports.any(|it| task::take_port(&offer.resources, Some(it), &[]).is_none())
     }
 
-    /// Whether one task has room in an offer. A port that the agent gives to tasks must be in it; any other
-    /// is the machine's, and free as far as anybody knows.
+    /// Returns whether one task fits in the offer.
+    ///
+    /// A host port within `agent_port_ranges` must be in the offer. Any other port is not managed
+    /// by the agent and is assumed to be free.
     pub(super) fn fits(&self, offer: &v1::Offer, agent_port_ranges: &[(u64, u64)]) -> bool {
         let has = |name, required| task::amount(&offer.resources, name) >= required;
         has("cpus", self.cpus)
@@ -272,7 +278,8 @@ impl TaskSpec {
                 })
     }
 
-    /// What an offer has of the ports.
+    /// Returns the port and resource taken from the offer for each requested port, or `None` if it
+    /// is not offered.
     fn take_ports(&self, offer: &v1::Offer) -> Vec<Option<(u64, v1::Resource)>> {
         let mut taken: Vec<u64> = self.ports.iter().filter_map(|it| it.host_port).collect();
         let ports = self.ports.iter().map(|port| {
@@ -283,7 +290,8 @@ impl TaskSpec {
         ports.collect()
     }
 
-    /// A task for an offer that fits, and its ports: inside, and outside.
+    /// Builds a task for an offer that fits. Also returns its ports as (container port, host port)
+    /// pairs.
     pub(super) fn build_task(
         &self,
         options: &RunOptions,
@@ -330,7 +338,8 @@ impl TaskSpec {
     }
 }
 
-/// Leads a port of the agent to one of the container.
+/// Maps a host port to a container port: as a Mesos port mapping if the port was offered, otherwise
+/// as a Docker `publish` parameter.
 fn publish_port(
     docker: &mut v1::container_info::DockerInfo,
     port: &PortSpec,
@@ -364,7 +373,7 @@ fn env_variable(name: String, value: String) -> v1::environment::Variable {
 
 fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
     let mut command = match (&options.image, options.command.as_slice()) {
-        // The image's own command.
+        // Run the image's default command.
         (Some(_), []) => v1::CommandInfo {
             shell: Some(false),
             ..Default::default()
@@ -372,7 +381,7 @@ fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
         (Some(_), args) => v1::CommandInfo {
             shell: Some(false),
             value: args.first().cloned(),
-            // For Docker the value is the first word; arguments follow it.
+            // For Docker, `value` is the program and `arguments` does not repeat it.
             arguments: args[1..].to_vec(),
             ..Default::default()
         },
@@ -433,7 +442,7 @@ fn build_container(options: &RunOptions) -> Option<v1::ContainerInfo> {
     Some(container)
 }
 
-/// Whether an attribute has a value, or holds it.
+/// Returns whether an attribute equals `value` or, for ranges and sets, contains it.
 fn attribute_matches(attribute: &v1::Attribute, value: &str) -> bool {
     let number = value.parse::<f64>().ok();
     let range =
@@ -453,7 +462,7 @@ fn attribute_matches(attribute: &v1::Attribute, value: &str) -> bool {
             .is_some_and(|it| it.item.iter().any(|it| it == value))
 }
 
-/// The ports that an agent gives to tasks, whoever has them.
+/// Returns the port ranges that an agent manages as resources, allocated or not.
 pub(super) async fn fetch_agent_port_ranges(api: &Api, agent: &str) -> Result<Vec<(u64, u64)>> {
     let agents = api.master("/slaves", &[("slave_id", agent)]).await?;
     let ports = list(agents, "slaves")?
@@ -463,7 +472,7 @@ pub(super) async fn fetch_agent_port_ranges(api: &Api, agent: &str) -> Result<Ve
     Ok(parse_ranges(&ports["resources"]["ports"]))
 }
 
-/// Reads `[31000-31999, 8080-8080]`.
+/// Parses ranges such as `[31000-31999, 8080-8080]`.
 fn parse_ranges(input: &Value) -> Vec<(u64, u64)> {
     let input = input.as_str().unwrap_or_default();
     let ranges = input
@@ -515,7 +524,7 @@ mod tests {
         let (options, spec) = parse_spec("-p 8080:80 -p 81 -p 31000:53/udp web")?;
         assert!(spec.needs_agent_port_ranges(&offer()));
         assert!(spec.fits(&offer(), &[(31000, 31009)]));
-        // Somebody else has it.
+        // Port 8080 is managed by the agent but not offered, so it is in use.
         assert!(!spec.fits(&offer(), &[(8000, 8999)]));
         let (task, port_pairs) = spec.build_task(&options, "a", &offer());
         assert_eq!(port_pairs, [(80, 8080), (81, 31001), (53, 31000)]);

@@ -1,20 +1,20 @@
-//! The output of a task, copied while it runs.
+//! Streams the output of a task while it runs.
 
 use crate::sandbox::{self, LinePrefixer, LogDestination, LogStream, StartPosition, TaskLogReader};
 use anyhow::Result;
 use tokio::{sync::mpsc, task::JoinHandle};
 
-/// What was copied of a task's output.
+/// Result of streaming a task's output.
 #[derive(Debug, Default)]
 pub(super) struct CopiedOutput {
-    /// Only where it is not written at once.
+    /// Captured output. Filled only with `--json`; otherwise the output is written immediately.
     pub(super) stdout: Vec<u8>,
     pub(super) stderr: Vec<u8>,
-    /// Bytes that were gone before they could be read.
+    /// Number of bytes that were rotated away before they could be read.
     pub(super) lost: u64,
 }
 
-/// The copying of both streams.
+/// Background copy of a task's stdout and stderr.
 pub(super) struct OutputStreamer {
     copy: JoinHandle<[(LogDestination, u64); 2]>,
     _reader_guard: sandbox::AttachGuard,
@@ -23,7 +23,8 @@ pub(super) struct OutputStreamer {
 const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
 
 impl OutputStreamer {
-    /// `prefix` comes before each line where several tasks write; `failed` is told what cannot be copied.
+    /// Starts streaming. `prefix` is prepended to each line when several tasks share the output.
+    /// Copy errors are sent to `error_sender`.
     pub(super) fn start(
         source: &TaskLogReader,
         json: bool,
@@ -45,7 +46,7 @@ impl OutputStreamer {
         }
     }
 
-    /// Waits until everything is copied.
+    /// Waits until both streams have been copied to their end.
     pub(super) async fn finish(self) -> Result<CopiedOutput> {
         let [(stdout, stdout_lost), (stderr, stderr_lost)] = self.copy.await?;
         let into_buffer = |destination| match destination {
@@ -60,7 +61,7 @@ impl OutputStreamer {
     }
 }
 
-/// Copies both to their ends. The answer is where they went, and how many bytes were lost.
+/// Copies both streams to their end. Returns each stream's destination and number of bytes lost.
 async fn copy_streams(
     source: &TaskLogReader,
     mut to: [LogDestination; 2],

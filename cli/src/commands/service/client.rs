@@ -1,4 +1,4 @@
-//! The way to `tepui-marathon`.
+//! Client for the Marathon API of `tepui-marathon`.
 
 use crate::{
     Context, ids,
@@ -17,14 +17,15 @@ const MARATHON_PROFILE: SchedulerProfile = SchedulerProfile {
     framework_name: "marathon",
     conflict_hint: Some("use --update to modify the existing service"),
 };
-/// Between two looks whether a deployment has ended.
+/// Interval between checks whether a deployment has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Who answers for services.
+/// Client for the service scheduler.
 pub(super) struct MarathonClient(SchedulerClient);
 
 impl MarathonClient {
-    /// At `named`, or where the framework says that people find it.
+    /// Creates a client for `address` or, by default, for the web UI URL that the framework
+    /// advertises.
     pub(super) async fn connect(
         context: &Context,
         address: Option<&str>,
@@ -34,7 +35,7 @@ impl MarathonClient {
         ))
     }
 
-    /// Asks, and reads the reason of a refusal.
+    /// Sends a request and converts an error response into a readable error.
     pub(super) async fn request(
         &self,
         method: &str,
@@ -45,7 +46,7 @@ impl MarathonClient {
         self.0.request(method, path, query, body).await
     }
 
-    /// The path of a service that was named in full, or by an end that no other has.
+    /// Resolves a full service ID, or a unique suffix of path segments, to the service ID.
     pub(super) async fn resolve_id(&self, name: &str) -> Result<String> {
         let apps = self.request("GET", "/v2/apps", &[], &Value::Null).await?;
         let apps = list(apps, "apps")?;
@@ -58,13 +59,13 @@ impl MarathonClient {
         ids::require_unique("service", "tepui service list", name, matches)
     }
 
-    /// A service with its tasks.
+    /// Fetches a service with its tasks.
     pub(super) async fn fetch_app(&self, name: &str) -> Result<Value> {
         let path = super::app_path(&self.resolve_id(name).await?);
         Ok(self.request("GET", &path, &[], &Value::Null).await?["app"].take())
     }
 
-    /// All that is known of a service's past, newest first.
+    /// Fetches the stored versions of a service, newest first.
     pub(super) async fn fetch_versions(&self, id: &str) -> Result<Vec<String>> {
         let path = format!("{}/versions", super::app_path(id));
         let versions = list(
@@ -73,12 +74,12 @@ impl MarathonClient {
         )?;
         let versions = versions.iter().filter_map(Value::as_str);
         let mut versions: Vec<String> = versions.map(str::to_owned).collect();
-        // Marathon itself has them in no order.
+        // Marathon returns versions unordered.
         versions.sort_unstable_by(|a, b| b.cmp(a));
         Ok(versions)
     }
 
-    /// Waits until a deployment has ended.
+    /// Waits until a deployment has finished.
     pub(super) async fn wait_for_deployment(&self, id: &str) -> Result<()> {
         loop {
             let deployments = self

@@ -1,20 +1,21 @@
-//! Definitions of services.
+//! Helpers for Marathon app and group definitions.
 
 use crate::exit_code::FailureKind;
 use anyhow::Result;
 use serde_json::Value;
 use tepui_operator_api::text;
 
-/// What is sent for a file.
+/// The HTTP method and path to which a definition file is sent.
 #[derive(Debug, PartialEq)]
 pub(super) struct DeployRequest {
     pub(super) method: &'static str,
     pub(super) path: String,
-    /// It is about one service.
+    /// Whether the file defines a single app.
     pub(super) is_app: bool,
 }
 
-/// Whether a body is a service, several, or a group, and where it goes.
+/// Chooses the request for a definition, depending on whether it is one app, a list of apps or a
+/// group.
 pub(super) fn create_request(body: &Value, update: bool) -> Result<DeployRequest> {
     let id = text(body, "id").trim_matches('/');
     let is_group = body.get("apps").is_some() || body.get("groups").is_some();
@@ -41,7 +42,7 @@ pub(super) fn create_request(body: &Value, update: bool) -> Result<DeployRequest
     })
 }
 
-/// What a service was told to be, without what became of it.
+/// Returns an app's definition without its runtime status and version fields.
 pub(super) fn without_status_fields(app: &Value) -> Value {
     let mut app = app.clone();
     for field in [

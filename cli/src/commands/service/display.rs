@@ -1,4 +1,4 @@
-//! Services as people see them.
+//! Output of the `tepui service` commands: lists, details, deployment plans and explanations.
 
 use super::client::MarathonClient;
 use crate::{
@@ -42,12 +42,12 @@ fn u64_field(value: &Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_default()
 }
 
-/// How long ago a time was.
+/// Formats the time elapsed since `timestamp`.
 fn format_age(timestamp: &str) -> String {
     output::format_age(time_format::parse_time(timestamp, 0.0).ok())
 }
 
-/// The image, or the beginning of the command.
+/// Returns the app's Docker image or, if it has none, its command.
 fn image_or_command(app: &Value) -> String {
     let image = text(&app["container"]["docker"], "image");
     let args = app["args"].as_array().into_iter().flatten();
@@ -72,7 +72,7 @@ fn health_summary(app: &Value) -> String {
     }
 }
 
-/// The word for how a service does, as people who know Marathon expect it.
+/// Returns the state of a service, using the status names of Marathon's UI.
 fn service_state(app: &Value, queue_entry: Option<&Value>) -> &'static str {
     let has_tasks = u64_field(app, "tasksRunning") + u64_field(app, "tasksStaged") > 0;
     let is_deploying = app["deployments"]
@@ -87,7 +87,7 @@ fn service_state(app: &Value, queue_entry: Option<&Value>) -> &'static str {
     }
 }
 
-/// What waits, by service.
+/// Fetches Marathon's launch queue, keyed by service ID.
 async fn fetch_launch_queue(client: &MarathonClient) -> Result<BTreeMap<String, Value>> {
     let queue = client
         .request("GET", "/v2/queue", &[], &Value::Null)
@@ -180,7 +180,7 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
     Ok(())
 }
 
-/// The steps of a deployment that was not begun.
+/// Prints the steps of a deployment plan from a dry run.
 pub(super) fn print_plan(context: &Context, plan: &Value) -> Result<()> {
     if context.json {
         return Ok(output::print_line(format_args!("{plan:#}"))?);
@@ -205,7 +205,7 @@ pub(super) fn print_plan(context: &Context, plan: &Value) -> Result<()> {
     Ok(output::print_lines(&lines)?)
 }
 
-/// Why a service has not the instances that it should have.
+/// Explains why a service has fewer instances than desired.
 pub(super) async fn explain(context: &Context, client: &MarathonClient, app: &Value) -> Result<()> {
     let id = text(app, "id");
     let queue_entry = fetch_launch_queue(client).await?.remove(id);

@@ -1,4 +1,4 @@
-//! The first service of `tepui local --demo`: each instance answers with a page that says which one it is.
+//! The demo service of `tepui local --demo`. Each instance serves a page that identifies it.
 
 use super::client::MarathonClient;
 use crate::{Context, exit_code::FailureKind, output::try_println};
@@ -15,12 +15,11 @@ use tokio::net::TcpListener;
 
 const SERVICE_ID: &str = "/hello";
 const INSTANCES: u32 = 2;
-/// From the request to the last healthy instance.
+/// Timeout from creating the service until all instances are healthy.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What an instance runs: answers on this machine until somebody ends it.
+/// Runs one instance: serves the page on loopback until the process is killed.
 pub(crate) async fn serve() -> Result<ExitCode> {
     let env_var = |name: &str| std::env::var(name).unwrap_or_default();
     let port = env_var("PORT0")
@@ -40,7 +39,7 @@ pub(crate) async fn serve() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Has it run, and says where it answers.
+/// Creates the demo service and prints the URL of each instance.
 pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Result<()> {
     try_println!("==> creating a web service with {INSTANCES} instances");
     let started = Instant::now();

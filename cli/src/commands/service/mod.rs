@@ -1,7 +1,7 @@
-//! `tepui service`: what runs for long, and how many of it.
+//! `tepui service`: manages long-running services.
 //!
-//! Services are kept running by `tepui-marathon`, which has Marathon's API; these commands speak that, and
-//! work with Marathon itself, too.
+//! `tepui-marathon` keeps the services running. These commands call its Marathon-compatible API,
+//! and also work against Marathon itself.
 
 mod client;
 mod definition;
@@ -117,7 +117,7 @@ struct ServiceCreateOptions {
     change: DeploymentOptions,
 }
 
-/// How a change is made.
+/// Options of the commands that start a deployment.
 #[derive(Debug, clap::Args)]
 struct DeploymentOptions {
     /// Cancel conflicting deployments
@@ -128,7 +128,7 @@ struct DeploymentOptions {
     wait: bool,
 }
 
-/// Runs one of them.
+/// Runs a `tepui service` subcommand.
 pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<ExitCode> {
     let client = MarathonClient::connect(context, options.services.as_deref()).await?;
     match options.command {
@@ -219,7 +219,7 @@ fn app_path(id: &str) -> String {
     format!("/v2/apps{id}")
 }
 
-/// Asks for a change, and says what came of it.
+/// Sends a request that starts a deployment, and prints the result.
 async fn deploy(
     context: &Context,
     client: &MarathonClient,
@@ -228,14 +228,14 @@ async fn deploy(
     body: &Value,
     message: &str,
 ) -> Result<()> {
-    // Deleting cancels what is in its way unless told otherwise.
+    // A delete cancels conflicting deployments by default, even without `force`.
     let force = [("force", "true")];
     let query = if change.force { &force[..] } else { &[] };
     let response = client.request(method, path, query, body).await?;
     await_deployment(context, client, change, &response, message).await
 }
 
-/// Waits for the deployment that an answer names, if that is wanted.
+/// Prints the result and, with `--wait`, waits for the deployment named in the response.
 async fn await_deployment(
     context: &Context,
     client: &MarathonClient,
@@ -266,7 +266,7 @@ async fn create(
     let request = definition::create_request(&body, options.update)?;
     let mut query = Vec::new();
     if options.dry_run {
-        // Others would do it all the same.
+        // Other endpoints ignore `dryRun` and would apply the change.
         let supports_dry_run = request.path.starts_with("/v2/groups") && request.method == "PUT";
         ensure!(
             supports_dry_run,
@@ -279,7 +279,7 @@ async fn create(
         query.push(("force", "true"));
     }
     if options.update && request.is_app {
-        // What the file does not say is as it would be in a new one.
+        // Reset the fields that the file omits to their defaults.
         query.push(("partialUpdate", "false"));
     }
     let response = client
@@ -296,7 +296,8 @@ async fn create(
     await_deployment(context, client, &options.change, &response, &message).await
 }
 
-/// Goes back to a version; to the last one with something else in it when none is named.
+/// Rolls a service back to `version`, or by default to the newest version with a different
+/// definition.
 async fn rollback(
     context: &Context,
     client: &MarathonClient,
@@ -328,7 +329,7 @@ async fn rollback(
     .await
 }
 
-/// The newest version that says something else than the present one.
+/// Returns the newest version whose definition differs from the current one.
 async fn previous_version(client: &MarathonClient, id: &str, current: &Value) -> Result<String> {
     let versions = client.fetch_versions(id).await?;
     let current_definition = definition::without_status_fields(current);
@@ -342,7 +343,8 @@ async fn previous_version(client: &MarathonClient, id: &str, current: &Value) ->
     Err(FailureKind::NotFound.error(format!("{id} has no previous version to roll back to")))
 }
 
-/// The task of the newest instance that runs, or of the last one that did.
+/// Returns the task ID of the newest running instance or, if none is running, of the newest
+/// instance.
 async fn newest_task_id(client: &MarathonClient, service: &str) -> Result<String> {
     let app = client.fetch_app(service).await?;
     let id = text(&app, "id").to_owned();

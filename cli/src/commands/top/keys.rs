@@ -1,12 +1,12 @@
-//! Keys of a terminal in raw mode.
+//! Reads and decodes key presses from a terminal in raw mode.
 
 use std::io::Read as _;
 use tokio::sync::mpsc;
 
-/// Keys that wait while the screen is drawn.
+/// Number of key presses buffered while the screen is being drawn.
 const KEY_BUFFER_SIZE: usize = 64;
 
-/// A key that means something here.
+/// A key that `tepui top` recognizes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyPress {
     Char(char),
@@ -19,12 +19,12 @@ pub(super) enum KeyPress {
     PageDown,
     Home,
     End,
-    /// Ctrl-C, which ends nothing by itself now.
+    /// Ctrl-C, which does not raise SIGINT in raw mode.
     Interrupt,
 }
 
-/// What is typed, read by a thread: a terminal cannot be waited for together with others. Ends when the
-/// terminal does.
+/// Reads key presses on a dedicated thread, because reading the terminal blocks. The channel closes
+/// when the terminal does.
 pub(super) fn spawn_reader() -> mpsc::Receiver<KeyPress> {
     let (sender, receiver) = mpsc::channel(KEY_BUFFER_SIZE);
     std::thread::spawn(move || {
@@ -40,7 +40,7 @@ pub(super) fn spawn_reader() -> mpsc::Receiver<KeyPress> {
     receiver
 }
 
-/// Sequences that terminals send for keys without letters.
+/// Escape sequences that terminals send for navigation keys.
 const ESCAPE_SEQUENCES: [(&str, KeyPress); 14] = [
     ("\x1b[A", KeyPress::Up),
     ("\x1bOA", KeyPress::Up),
@@ -58,7 +58,7 @@ const ESCAPE_SEQUENCES: [(&str, KeyPress); 14] = [
     ("\x1b[8~", KeyPress::End),
 ];
 
-/// The keys of what a terminal sends at once. An escape that nothing follows was typed.
+/// Decodes the bytes of one read. An ESC byte that starts no sequence is the Escape key.
 fn parse_keys(bytes: &[u8]) -> Vec<KeyPress> {
     let text = String::from_utf8_lossy(bytes);
     let mut rest = text.as_ref();
@@ -73,7 +73,7 @@ fn parse_keys(bytes: &[u8]) -> Vec<KeyPress> {
         rest = &rest[ch.len_utf8()..];
         match ch {
             '\x1b' if rest.starts_with(['[', 'O']) => {
-                // Some other key's: up to its last letter.
+                // Skip an unknown escape sequence up to its final character.
                 let end = rest[1..].find(|it: char| it.is_ascii_alphabetic() || it == '~');
                 rest = end.map_or("", |at| &rest[at + 2..]);
             }
@@ -99,7 +99,7 @@ mod tests {
             ("jé", &[Char('j'), Char('é')][..]),
             ("\x1b[B\x1b[5~q", &[Down, PageUp, Char('q')]),
             ("\x1b", &[Escape]),
-            // F5, and an arrow with Ctrl.
+            // F5 and Ctrl-Right are ignored.
             ("\x1b[15~\x1b[1;5Cx", &[Char('x')]),
             ("\r\x7f\x03\t", &[Enter, Backspace, Interrupt]),
         ] {

@@ -1,7 +1,7 @@
-//! `tepui top`: the cluster at work, on the whole screen, with the keys of the web interface.
+//! `tepui top`: a live, full-screen view of the cluster with the same key bindings as the web UI.
 //!
-//! What is typed, the list and the overview come each from a source of its own; [`state`] decides what a key
-//! does, [`screen`] draws. Nothing can be changed from here without `--write`.
+//! Key presses, list updates and overview updates arrive on separate channels. [`state`] handles
+//! the keys and [`screen`] renders. The view is read-only unless `--write` is given.
 
 mod keys;
 mod screen;
@@ -30,11 +30,11 @@ use std::{
 use tepui_operator_api::Api;
 use tepui_proto::json as wire;
 
-/// Between two looks at what a task writes.
+/// Interval between refreshes of the log view.
 const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an agent may take to show it.
+/// Timeout for reading logs from the agent.
 const LOG_READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Lines of output that are shown at most.
+/// Maximum number of lines shown per log stream.
 const MAX_LOG_LINES: usize = 500;
 
 /// Options of `tepui top`.
@@ -51,18 +51,18 @@ pub(crate) struct TopOptions {
     write: bool,
 }
 
-/// The terminal as it was, however this ends.
+/// Restores the terminal on drop.
 struct TerminalGuard;
 
 impl Drop for TerminalGuard {
     fn drop(&mut self) {
-        // Nobody is left to be told.
+        // Errors cannot be reported at this point.
         let _ = terminal::disable_raw_mode();
         let _ = crossterm::execute!(io::stdout(), Show, LeaveAlternateScreen);
     }
 }
 
-/// Shows the cluster until somebody has seen enough.
+/// Runs `tepui top` until the user quits.
 pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let mut overview = ListSubscription::new(api.clone(), "overview", &[]);
@@ -79,7 +79,8 @@ pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCo
              --json` to stream updates";
         return Err(FailureKind::Usage.error(message));
     }
-    // The first answer may be an error, which belongs to the usual screen.
+    // Wait for the first event before entering the alternate screen, so that an error stays
+    // visible.
     let first = overview.next().await?;
     let mut state = TopState::new(
         options.view,
@@ -106,7 +107,7 @@ pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCo
                         rows.apply(event);
                         state.set_rows(rows.to_vec(), rows.matched);
                     }
-                    // A filter that the master does not understand, for one.
+                    // For example, the master rejected the filter.
                     Err(error) => state.show_error(format!("{error:#}")),
                 }
                 TopAction::None
@@ -164,7 +165,7 @@ fn draw(state: &TopState) -> Result<()> {
     Ok(stdout.flush()?)
 }
 
-/// The end of both streams of a task.
+/// Returns the last lines of a task's stderr and stdout.
 async fn read_log_tail(reader: &TaskLogReader) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for stream in [LogStream::Stderr, LogStream::Stdout] {
@@ -186,7 +187,7 @@ async fn read_log_tail(reader: &TaskLogReader) -> Result<Vec<String>> {
     Ok(lines)
 }
 
-/// Why a framework gets what it gets.
+/// Returns the allocator's explanation of a framework's offers, as in `tepui explain`.
 async fn explain_offers(api: &Api, framework: &str) -> Result<Vec<String>> {
     let explanation = api
         .master("/allocator/explain", &[("framework", framework)])
@@ -196,7 +197,7 @@ async fn explain_offers(api: &Api, framework: &str) -> Result<Vec<String>> {
     explain::format_explanation(&explanation, &names)
 }
 
-/// Something that a key has changed, after a question.
+/// An operation that modifies the cluster. It is triggered by a key and requires confirmation.
 #[derive(Debug, Clone, PartialEq)]
 enum ClusterOperation {
     Kill { framework: String, task: String },

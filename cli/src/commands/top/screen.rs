@@ -1,4 +1,4 @@
-//! Draws `tepui top`.
+//! Renders the screen of `tepui top`.
 
 use super::state::{Pager, TopState};
 use crate::{
@@ -10,12 +10,12 @@ use std::fmt::Write as _;
 const BOLD: &str = "\x1b[1m";
 const REVERSED: &str = "\x1b[7m";
 const RESET: &str = "\x1b[0m";
-/// Letters of a bar.
+/// Width of a usage bar, in characters.
 const BAR_WIDTH: usize = 24;
-/// Things that need attention and are named.
+/// Maximum number of alerts in the header.
 const MAX_ALERTS: usize = 3;
 
-/// The bytes that fill a terminal of this size.
+/// Renders one frame for a terminal of the given size.
 pub(super) fn render_frame(state: &TopState, width: usize, height: usize) -> String {
     let mut lines = render_header(state);
     let body_height = height.saturating_sub(lines.len() + 2);
@@ -29,13 +29,13 @@ pub(super) fn render_frame(state: &TopState, width: usize, height: usize) -> Str
     let mut frame = String::from("\x1b[H");
     for (index, line) in lines.iter().enumerate() {
         let end = if index + 1 < lines.len() { "\r\n" } else { "" };
-        // Writing into a string cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(frame, "{}{RESET}\x1b[K{end}", clip_to_width(line, width));
     }
     frame
 }
 
-/// How the cluster is.
+/// Renders the cluster summary, usage bars and alerts.
 fn render_header(state: &TopState) -> Vec<String> {
     let fields = status::summary_fields(&state.overview);
     let field = |name: &str| {
@@ -86,7 +86,7 @@ fn render_header(state: &TopState) -> Vec<String> {
     lines
 }
 
-/// The list, as much of it as there is room for, with the chosen row in it.
+/// Renders the rows that fit in `height` lines, scrolled so that the selected row is visible.
 fn render_table(state: &TopState, width: usize, height: usize) -> Vec<String> {
     let list = state.view.list_spec();
     let rows = height.saturating_sub(1);
@@ -118,7 +118,7 @@ fn render_table(state: &TopState, width: usize, height: usize) -> Vec<String> {
     let mut lines = output::render_table(&style(use_color), headings.clone(), cells());
     let at = state.selected - first_visible + 1;
     if !visible.is_empty() {
-        // Colours would end the mark.
+        // Render the selected row without colors, whose reset sequences would end the highlight.
         let plain = output::render_table(&style(false), headings, cells());
         if let (Some(line), Some(plain)) = (lines.get_mut(at), plain.get(at)) {
             *line = format!("{REVERSED}{plain:<width$}");
@@ -162,7 +162,7 @@ fn render_footer(state: &TopState) -> String {
     }
 }
 
-/// As much of a line as the terminal is wide; what steers it takes no room.
+/// Clips a line to `width` visible characters. Escape sequences are kept and do not count.
 fn clip_to_width(line: &str, width: usize) -> String {
     let mut clipped = String::new();
     let (mut visible_width, mut in_escape) = (0, false);

@@ -1,4 +1,4 @@
-//! What `tepui top` shows, and what keys do to it.
+//! UI state and key handling of `tepui top`.
 
 use super::{ClusterOperation, keys::KeyPress};
 use crate::lists::{
@@ -8,7 +8,7 @@ use crate::lists::{
 use serde_json::Value;
 use tepui_operator_api::text;
 
-/// A list that fills the screen.
+/// The list being displayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum TopView {
     /// Tasks
@@ -34,54 +34,55 @@ impl TopView {
     }
 }
 
-/// What a key asks of the program.
+/// The action that the event loop takes in response to a key.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum TopAction {
     None,
     Quit,
-    /// Another list, filter or order.
+    /// Subscribe again because the view, filter or sort order changed.
     ReloadList,
-    /// Show what this task writes.
+    /// Start showing the logs of this task.
     OpenLogs(Value),
-    /// Look at it again.
+    /// Read the open logs again.
     RefreshLogs,
-    /// Show why this framework gets what it gets.
+    /// Show the allocator's explanation for this framework.
     Explain(String),
-    /// A text was closed.
+    /// The pager was closed.
     ClosePager,
     Execute(ClusterOperation),
 }
 
-/// A text over the list.
+/// Scrollable text displayed in place of the list.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Pager {
     pub(super) title: String,
     pub(super) lines: Vec<String>,
-    /// Lines that are scrolled away at the end.
+    /// Number of lines scrolled: from the end if `follow_tail` is set, otherwise from the start.
     pub(super) scroll_offset: usize,
-    /// Whether its end is what matters.
+    /// Whether the view is anchored at the end, as for logs.
     pub(super) follow_tail: bool,
 }
 
-/// Everything that is seen.
+/// The complete UI state.
 #[derive(Debug)]
 pub(super) struct TopState {
     pub(super) view: TopView,
     pub(super) filter: String,
-    /// The filter while it is typed.
+    /// The filter being edited, while the filter prompt is open.
     pub(super) filter_input: Option<String>,
-    /// The column that rows are sorted by, and whether they fall; as the master has them when not chosen.
+    /// Index of the sort column and whether the order is descending. `None` keeps the master's
+    /// default order.
     pub(super) sort: Option<(usize, bool)>,
     pub(super) rows: Vec<Value>,
     pub(super) matched: usize,
     pub(super) selected: usize,
     pub(super) overview: Value,
     pub(super) pager: Option<Pager>,
-    /// A sentence for the last line.
+    /// Message for the footer.
     pub(super) status_message: String,
     pending_operation: Option<ClusterOperation>,
     allow_writes: bool,
-    /// `g` was typed, and waits for where to go.
+    /// Whether `g` was pressed, so that the next key selects a view.
     awaiting_view_key: bool,
 }
 
@@ -116,7 +117,7 @@ impl TopState {
         }
     }
 
-    /// What the master is asked for.
+    /// Returns the list query for the current view, filter and sort order.
     pub(super) fn list_query(&self) -> ListQuery {
         let list = self.view.list_spec();
         let filters_on_state = self.filter.contains("state");
@@ -138,7 +139,7 @@ impl TopState {
         }
     }
 
-    /// Takes a new page; the row that was chosen stays chosen.
+    /// Replaces the rows, keeping the selection on the same row if it still exists.
     pub(super) fn set_rows(&mut self, rows: Vec<Value>, matched: usize) {
         let key = self.selected_row().map(|it| text(it, "key").to_owned());
         let index = rows
@@ -157,7 +158,7 @@ impl TopState {
         self.status_message = message;
     }
 
-    /// Puts lines into the text that is open.
+    /// Replaces the contents of the pager, if it is open.
     pub(super) fn set_pager_lines(&mut self, lines: Vec<String>) {
         if let Some(pager) = &mut self.pager {
             pager.lines = lines;
@@ -177,7 +178,7 @@ impl TopState {
         });
     }
 
-    /// Does what a key stands for.
+    /// Handles a key press.
     pub(super) fn handle_key(&mut self, key: KeyPress) -> TopAction {
         if key == KeyPress::Interrupt {
             return TopAction::Quit;
@@ -203,7 +204,7 @@ impl TopState {
                 KeyPress::Char('r') => TopView::Roles,
                 _ => return TopAction::None,
             };
-            // A filter is about the fields of one list.
+            // The filter refers to fields of the previous list, so it is cleared.
             (self.view, self.sort, self.selected) = (view, None, 0);
             self.filter.clear();
             return TopAction::ReloadList;
@@ -236,7 +237,7 @@ impl TopState {
         TopAction::None
     }
 
-    /// Keys that are about the row that is chosen.
+    /// Handles the keys that act on the selected row.
     fn handle_row_key(&mut self, key: KeyPress) -> TopAction {
         let Some(row) = self.selected_row().cloned() else {
             return TopAction::None;
@@ -320,7 +321,7 @@ impl TopState {
             return TopAction::None;
         };
         let max_offset = pager.lines.len().saturating_sub(1);
-        // What follows its end is scrolled from there, the rest from its beginning.
+        // With `follow_tail` the offset counts from the end, so the directions are reversed.
         let (up, down) = match pager.follow_tail {
             true => (1, -1),
             false => (-1, 1),

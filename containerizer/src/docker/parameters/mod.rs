@@ -1,7 +1,7 @@
-//! `DockerInfo.parameters`: options of `docker run` by name, for the engine's API.
+//! Translates `DockerInfo.parameters`, which are `docker run` options, to Docker Engine API fields.
 //!
-//! The command line knows these names, the API does not, so each has its place here; the
-//! [`table`] lists them all. An option that is not listed is refused by name rather than dropped.
+//! Only the Docker CLI knows these option names, so each is implemented here; the [`table`] lists
+//! them all. An unlisted option is rejected, not silently dropped.
 
 mod mounts;
 mod networks;
@@ -20,20 +20,21 @@ use std::{cell::Cell, str::FromStr};
 use table::ParameterSupport;
 use tepui_model::wire;
 
-/// Bytes of all files that the parameters of a container name. What is in them is held in memory, several times.
+/// Maximum total size of the files that one container's parameters name. Several copies of their
+/// content are held in memory.
 const MAX_TOTAL_FILE_BYTES: usize = 4 << 20;
 
-/// What parameters may name on the agent's machine.
+/// Reads the files on the agent's host that parameters name, up to a total size limit.
 pub struct ParameterFiles<'a> {
-    /// The sandbox, for relative paths.
+    /// Resolves relative paths in the sandbox.
     resolver: &'a SandboxView,
     read: &'a dyn Fn(&ResolvedPath) -> Result<String, String>,
-    /// Bytes that were read.
     bytes_read: Cell<usize>,
 }
 
 impl<'a> ParameterFiles<'a> {
-    /// `read` reads a file of the machine, or one that is below the sandbox or a volume.
+    /// Creates a reader. `read` reads one file, either by absolute host path or beneath the sandbox
+    /// or a volume.
     pub fn new(
         resolver: &'a SandboxView,
         read: &'a dyn Fn(&ResolvedPath) -> Result<String, String>,
@@ -64,20 +65,21 @@ impl<'a> ParameterFiles<'a> {
     }
 }
 
-/// What becomes of the image before the container is made.
+/// When the image is pulled before the container is created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// It is pulled when the engine does not have it.
+    /// Pull only if the engine does not have the image.
     #[default]
     Missing,
-    /// It is pulled in any case.
+    /// Always pull.
     Always,
-    /// The engine has to have it.
+    /// Never pull; the engine must already have the image.
     Never,
 }
 
-/// Whether a parameter `rm` asks for the container's removal at its end. The engine is not told:
-/// the exit status and the last output would go with the container.
+/// Returns whether the last `rm` parameter requests removal of the container on exit. The option is
+/// not passed to the engine, because the exit status and last output would be lost with the
+/// container.
 pub fn removes_on_exit(container: Option<&wire::ContainerInfo>) -> bool {
     let parameters = container.and_then(|it| it.docker.as_ref());
     let mut reversed = parameters.into_iter().flat_map(|it| &it.parameters).rev();
@@ -86,10 +88,10 @@ pub fn removes_on_exit(container: Option<&wire::ContainerInfo>) -> bool {
         .is_some_and(|it| values::parse_bool(&it.value) == Some(true))
 }
 
-/// Applies one option.
+/// Applies one parameter to the create request.
 ///
 /// # Errors
-/// Names the parameter and what would be right.
+/// Names the parameter and what was expected.
 pub fn apply(
     request: &mut CreateRequest,
     key: &str,
@@ -143,7 +145,7 @@ fn apply_option(
     };
     let owned_value = || Some(value.to_owned());
     match name {
-        // Read by `Streams::of`.
+        // Only validated here; `AttachedStreams::from_container` applies it.
         "attach" => {
             let stream = value.to_ascii_lowercase();
             if !matches!(stream.as_str(), "stdin" | "stdout" | "stderr") {
@@ -160,14 +162,14 @@ fn apply_option(
             }
             match value.contains('=') {
                 true => request.environment.set(name.into(), content.into()),
-                // A name alone stands for what the task has of it, which is there; if that is
-                // nothing, the image's is taken away.
+                // A bare name keeps the task's value. If the task has none, it unsets the image's
+                // variable.
                 false => request.environment.declare(name.into()),
             }
         }
         "env-file" => {
             for (name, content) in values::parse_env_file(&files.read_file(value)?)? {
-                // Variables of files yield to all others.
+                // Variables from a file have the lowest precedence.
                 if let Some(content) = content {
                     request.environment.set_if_absent(name, content);
                 }
@@ -251,7 +253,7 @@ fn apply_option(
         "domainname" => request.body.domainname = owned_value(),
         "user" => request.body.user = owned_value(),
         "workdir" => request.body.working_dir = owned_value(),
-        // Empty, it takes the image's away.
+        // An empty value clears the image's entrypoint.
         "entrypoint" => request.body.entrypoint = Some(vec![value.to_owned()]),
         "stop-signal" => request.body.stop_signal = owned_value(),
         "stop-timeout" => request.body.stop_timeout = Some(number()?),
@@ -270,7 +272,8 @@ fn apply_option(
         "gpus" => {
             let device_request =
                 values::parse_gpus(value).ok_or("all, a number, or \"device=0,1\"")?;
-            // It replaces what the task's gpus come to, and no device of a `device`.
+            // Replaces the request derived from the task's `gpus` resource, but keeps CDI devices
+            // from `device` parameters.
             request.gpus = 0;
             let requests = request
                 .host_config()
@@ -279,7 +282,7 @@ fn apply_option(
             requests.retain(|it| it.driver.as_deref() == Some("cdi"));
             requests.push(device_request);
         }
-        // A name of the Container Device Interface: vendor.com/class=device.
+        // A Container Device Interface (CDI) name: `vendor.com/class=device`.
         "device" if !value.starts_with('/') && value.contains('=') => {
             let requests = request
                 .host_config()
@@ -334,7 +337,7 @@ fn apply_option(
     Ok(())
 }
 
-/// Options that are one field of the engine's `HostConfig`.
+/// Applies an option that maps directly to a field of the engine's `HostConfig`.
 fn apply_host_config_option(
     request: &mut CreateRequest,
     name: &str,
@@ -379,7 +382,7 @@ fn apply_host_config_option(
         "restart" => host.restart_policy = Some(parse_restart_policy(value)?),
         "cpu-shares" => host.cpu_shares = Some(number()?),
         "cpu-quota" | "cpu-period" => {
-            // The engine takes quota or whole processors, not both.
+            // The engine accepts either a CFS quota or `NanoCpus`, not both.
             host.nano_cpus = None;
             match name {
                 "cpu-quota" => host.cpu_quota = Some(number()?),
@@ -431,11 +434,11 @@ fn apply_host_config_option(
             let limit =
                 values::parse_ulimit(value).ok_or("name=soft[:hard], such as nofile=1024:2048")?;
             let entries = host.ulimits.get_or_insert_default();
-            // A later one replaces an earlier one, and the task's own rlimits.
+            // Replaces an earlier parameter, or the task's rlimit, of the same name.
             entries.retain(|it| it.name != limit.name);
             entries.push(limit);
         }
-        // A test applies every entry of the table, so this is never seen.
+        // Unreachable in practice: a test applies every entry of the table.
         other => return Err(format!("an implemented option; {other} is not implemented")),
     }
     Ok(())
@@ -463,7 +466,7 @@ fn health_config(request: &mut CreateRequest) -> &mut HealthConfig {
     request.body.healthcheck.get_or_insert_default()
 }
 
-/// `no`, `always`, `unless-stopped`, `on-failure[:times]`.
+/// Parses `no`, `always`, `unless-stopped` or `on-failure[:max-retries]`.
 fn parse_restart_policy(value: &str) -> Result<RestartPolicy, String> {
     let expected = "no, always, unless-stopped or on-failure[:max-retries]";
     let (name, max_retries) = value.split_once(':').unwrap_or((value, ""));
@@ -482,7 +485,8 @@ fn parse_restart_policy(value: &str) -> Result<RestartPolicy, String> {
     })
 }
 
-/// The command line reads profiles itself and knows one word that the engine does not.
+/// Applies `security-opt`. Like the Docker CLI, this reads seccomp profile files and handles
+/// `systempaths`, which the engine does not know.
 fn apply_security_opt(
     request: &mut CreateRequest,
     value: &str,

@@ -1,4 +1,4 @@
-//! `mount` and `volume`.
+//! The `mount`, `volume` and `tmpfs` parameters.
 
 use super::{CreateRequest, ParameterFiles, values};
 use crate::docker::volumes;
@@ -8,17 +8,17 @@ use bollard::models::{
 };
 use std::str::FromStr;
 
-/// `type=bind,source=/srv,target=/data,readonly`.
+/// Applies a `mount` parameter such as `type=bind,source=/srv,target=/data,readonly`.
 ///
 /// # Errors
-/// The field that is wrong, and what would be right.
+/// Names the invalid field and what was expected.
 pub(super) fn apply_mount(
     request: &mut CreateRequest,
     value: &str,
     files: &ParameterFiles<'_>,
 ) -> Result<(), String> {
     let fields = values::split_csv_fields(value).ok_or("comma-separated fields")?;
-    // As the command line: a volume unless it says otherwise.
+    // As in the Docker CLI, the type defaults to `volume`.
     let mut mount = Mount {
         typ: Some(MountType::VOLUME),
         ..Mount::default()
@@ -144,10 +144,10 @@ fn parse_propagation(text: &str) -> Option<Propagation> {
         .filter(|_| !text.is_empty())
 }
 
-/// `/srv:/data:ro`, `name:/data`, `/data`, `./folder:/data`.
+/// Applies a `volume` parameter: `/srv:/data:ro`, `name:/data`, `/data` or `./dir:/data`.
 ///
 /// # Errors
-/// What would be right.
+/// Describes the expected value.
 pub(super) fn apply_volume(
     request: &mut CreateRequest,
     value: &str,
@@ -162,7 +162,7 @@ pub(super) fn apply_volume(
         return Ok(());
     };
     if !source.starts_with('.') {
-        // The engine reads this text itself, with options that structures do not have.
+        // Pass the string on as is: it allows options that the `Mounts` API lacks.
         let host = request.body.host_config.get_or_insert_default();
         host.binds.get_or_insert_default().push(value.to_owned());
         return Ok(());
@@ -192,7 +192,7 @@ pub(super) fn apply_volume(
     volumes::mount_sandbox_path(request, files.resolver, source, mount)
 }
 
-/// `/run`, `/run:size=64m,mode=1777`.
+/// Applies a `tmpfs` parameter: `/run` or `/run:size=64m,mode=1777`.
 pub(super) fn apply_tmpfs(request: &mut CreateRequest, value: &str) -> Result<(), String> {
     let (path, options) = value.split_once(':').unwrap_or((value, ""));
     if !path.starts_with('/') {

@@ -1,18 +1,20 @@
-//! `network` and what belongs to the container's end of it.
+//! The `network` parameter and the endpoint settings (addresses, aliases) of a network.
 
 use super::{CreateRequest, values};
 use std::net::IpAddr;
 
-/// `host`, `overlay`, `container:other`, or `name=overlay,alias=web,ip=172.30.0.5`.
+/// Applies a `network` parameter: `host`, `overlay`, `container:other` or
+/// `name=overlay,alias=web,ip=172.30.0.5`.
 ///
 /// # Errors
-/// What would be right.
+/// Describes the expected value.
 pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<(), String> {
     let fields = match value.contains('=') {
         true => values::split_csv_fields(value).ok_or("comma-separated fields")?,
         false => vec![format!("name={value}")],
     };
-    // What other parameters say of the container's end is about the first network.
+    // Endpoint settings from other parameters belong to the first network, so set them aside while
+    // parsing a further one.
     let first_endpoint = request.has_network.then(|| request.endpoint.take());
     let mut name = None;
     for field in &fields {
@@ -52,10 +54,10 @@ pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<
     Ok(())
 }
 
-/// Parameters of the container's end of its network, by name.
+/// Applies one endpoint setting, such as `ip` or `network-alias`.
 ///
 /// # Errors
-/// What would be right.
+/// Describes the expected value.
 pub(super) fn apply_endpoint_option(
     request: &mut CreateRequest,
     key: &str,
@@ -101,12 +103,13 @@ pub(super) fn apply_endpoint_option(
     Ok(())
 }
 
-/// Whether the engine gives a network of this mode names and addresses.
+/// Returns whether `mode` names a user-defined network, which supports aliases and static
+/// addresses.
 pub(super) fn is_user_defined(mode: &str) -> bool {
     !matches!(mode, "" | "default" | "bridge" | "host" | "none") && !mode.starts_with("container:")
 }
 
-/// Puts the container's ends where the engine looks for them, once the network is known.
+/// Moves the endpoint settings into the body's `EndpointsConfig`, once the network mode is final.
 pub(in crate::docker) fn finish_endpoints(request: &mut CreateRequest) {
     let host = request.host_config();
     let mode = host.network_mode.clone().unwrap_or_default();

@@ -1,15 +1,17 @@
-//! `publish` and `expose`.
+//! The `publish` and `expose` parameters.
 
 use bollard::models::{ContainerCreateBody, PortBinding};
 use std::net::IpAddr;
 
-/// Ports that all options of a container expose together: all that there are, by each protocol, and some twice.
+/// Maximum number of ports exposed by all parameters of a container: enough for every port of all
+/// three protocols, plus some duplicates.
 pub const MAX_EXPOSED_PORTS: usize = 200_000;
 
-/// Ports that all options publish together: for each the engine may run a process, which is in nobody's limits.
+/// Maximum number of ports published by all parameters of a container. The engine may run a proxy
+/// process for each, outside any task's resource limits.
 pub const MAX_PUBLISHED_PORTS: usize = 1000;
 
-/// First and last port.
+/// An inclusive port range.
 type PortRange = (u16, u16);
 
 fn parse_range(text: &str) -> Option<PortRange> {
@@ -24,18 +26,19 @@ fn split_protocol(text: &str) -> Option<(&str, String)> {
     matches!(protocol.as_str(), "tcp" | "udp" | "sctp").then_some((port, protocol))
 }
 
-/// `80`, `8080-8090/udp`.
+/// Applies an `expose` parameter such as `80` or `8080-8090/udp`. Returns `None` if it is invalid.
 pub fn expose(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
     let (ports, protocol) = split_protocol(value)?;
     let (first, last) = parse_range(ports)?;
     let exposed = body.exposed_ports.get_or_insert_default();
-    // Some may be there already: `Creation::finish` sees to that once, for all.
+    // This may add duplicates; `CreateRequest::finish` removes them in one pass.
     exposed.extend((first..=last).map(|port| format!("{port}/{protocol}")));
     Some(())
 }
 
-/// `[address:][host port:]container port[/protocol]` with ranges for ports, or
-/// `published=8080,target=80`.
+/// Applies a `publish` parameter: `[address:][host port:]container
+/// port[/protocol]`, where ports may be ranges, or `published=8080,target=80`. Returns `None` if it
+/// is invalid.
 pub fn publish(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
     let short;
     let value = match value.contains('=') {
@@ -57,7 +60,7 @@ pub fn publish(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
     };
     let (first, last) = parse_range(container_ports)?;
     let host_range = match host_ports {
-        // Any that is free.
+        // The engine picks any free port.
         "" | "0" => None,
         other => Some(parse_range(other)?),
     };
@@ -65,7 +68,7 @@ pub fn publish(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
     let host_port = |offset: u16| match host_range {
         None => Some(String::new()),
         Some((first, last)) if last - first == count => Some((first + offset).to_string()),
-        // The engine takes a free one of them.
+        // The engine picks a free port from the range.
         Some(_) if count == 0 => Some(host_ports.to_owned()),
         Some(_) => None,
     };

@@ -1,24 +1,24 @@
-//! Every option of `docker run`, and what becomes of it in a task.
+//! Every option of `docker run`, and whether tasks support it.
 
-/// What is done with an option.
+/// How a parameter is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ParameterSupport {
-    /// It goes to the engine, or the agent does what it asks for.
+    /// Passed to the engine or implemented by the agent.
     Supported,
-    /// These values are taken (all, when there are none), and there is nothing to do.
+    /// Accepted without effect. Holds the accepted values (empty for any) and the reason.
     Ignored(&'static [&'static str], &'static str),
-    /// It fails the task, for this reason.
+    /// Fails the task with the given reason.
     Rejected(&'static str),
 }
 
 /// An option of `docker run`.
 #[derive(Clone, Copy, Debug)]
 pub struct ParameterSpec {
-    /// Its name, then others for the same.
+    /// The canonical name, followed by its aliases.
     pub names: &'static [&'static str],
-    /// A value that it takes.
+    /// A valid example value.
     pub example: &'static str,
-    /// What is done.
+    /// How the option is handled.
     pub support: ParameterSupport,
 }
 
@@ -51,7 +51,7 @@ const fn rejected(name: &'static [&'static str], reason: &'static str) -> Parame
     }
 }
 
-/// All of them, by name.
+/// All options, sorted by name.
 pub const TABLE: &[ParameterSpec] = &[
     supported(&["add-host"], "db:10.0.0.1"),
     supported(&["annotation"], "key=value"),
@@ -195,12 +195,12 @@ pub const TABLE: &[ParameterSpec] = &[
     supported(&["workdir", "w"], "/app"),
 ];
 
-/// The entry of an option.
+/// Returns the table entry for an option name or alias.
 pub fn find(name: &str) -> Option<&'static ParameterSpec> {
     TABLE.iter().find(|it| it.names.contains(&name))
 }
 
-/// The page of the documentation, which a test compares.
+/// Renders `docs/docker-parameters.md`. A test checks that the file is up to date.
 pub fn render_docs_page() -> String {
     let long_names = |it: &ParameterSpec| {
         let names = it.names.iter().filter(|it| it.len() > 1);

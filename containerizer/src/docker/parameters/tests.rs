@@ -1,4 +1,5 @@
-//! Each option of the table does something; values are read as on the command line.
+//! Tests that every option in the table has its declared effect and that values parse as in the
+//! Docker CLI.
 
 use super::*;
 use bollard::models::{ContainerCreateBody, HostConfig};
@@ -16,7 +17,7 @@ fn read_fake_file(location: &ResolvedPath) -> Result<String, String> {
     }
 }
 
-/// The create call after these parameters, for an engine of that version.
+/// Returns the create request body for these parameters and minor API version.
 fn build_body(parameters: &[(&str, &str)], minor: usize) -> Result<serde_json::Value, String> {
     let volumes = [("/volumes/v".into(), "data".to_owned(), false)];
     let resolver = SandboxView::new(Path::new("/sandbox"), &volumes)?;
@@ -66,7 +67,7 @@ fn every_table_entry_behaves_as_declared() {
             match parameter.support {
                 ParameterSupport::Supported => {
                     let body = body.expect(name);
-                    // The agent does what these ask for.
+                    // The agent implements these itself, so they do not change the body.
                     let agent_side = ["attach", "platform", "pull", "rm"];
                     assert_eq!(
                         body == baseline,

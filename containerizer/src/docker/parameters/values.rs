@@ -1,9 +1,9 @@
-//! Values as the command line of Docker reads them.
+//! Parsers for option values, compatible with the Docker CLI.
 
 use bollard::models::{DeviceMapping, DeviceRequest, ResourcesUlimits};
 use std::collections::HashMap;
 
-/// `64m`, `1.5g`, `1024`, `512 KiB`: powers of 1024.
+/// Parses a size such as `64m`, `1.5g`, `1024` or `512 KiB` into bytes. Units are powers of 1024.
 pub fn parse_size(text: &str) -> Option<i64> {
     let lower = text.to_ascii_lowercase();
     let rest = lower.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
@@ -28,7 +28,7 @@ pub fn parse_size(text: &str) -> Option<i64> {
     }
 }
 
-/// A switch: nothing means on.
+/// Parses a boolean option. An empty value means `true`.
 pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -37,7 +37,7 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// `1m30s`, `1.5s`, `300ms`: nanoseconds.
+/// Parses a duration such as `1m30s`, `1.5s` or `300ms` into nanoseconds.
 pub fn parse_duration(text: &str) -> Option<i64> {
     if text == "0" {
         return Some(0);
@@ -63,8 +63,8 @@ pub fn parse_duration(text: &str) -> Option<i64> {
     (!text.is_empty() && total < i64::MAX as f64).then_some(total as i64)
 }
 
-/// Fields between commas; one that holds a comma stands in double quotes, and a quote in it is
-/// doubled.
+/// Splits CSV fields. A field that contains a comma is enclosed in double quotes, and a quote
+/// inside it is doubled.
 pub fn split_csv_fields(text: &str) -> Option<Vec<String>> {
     let mut fields = vec![String::new()];
     let mut quoted = false;
@@ -87,7 +87,7 @@ pub fn split_csv_fields(text: &str) -> Option<Vec<String>> {
     (!quoted).then_some(fields)
 }
 
-/// `nofile=1024:2048`.
+/// Parses a ulimit such as `nofile=1024:2048`.
 pub fn parse_ulimit(text: &str) -> Option<ResourcesUlimits> {
     const NAMES: [&str; 15] = [
         "core",
@@ -117,7 +117,7 @@ pub fn parse_ulimit(text: &str) -> Option<ResourcesUlimits> {
     })
 }
 
-/// `/dev/x`, `/dev/x:rw`, `/dev/x:/dev/y`, `/dev/x:/dev/y:rwm`.
+/// Parses a device mapping: `/dev/x`, `/dev/x:rw`, `/dev/x:/dev/y` or `/dev/x:/dev/y:rwm`.
 pub fn parse_device(text: &str) -> Option<DeviceMapping> {
     let is_mode = |it: &str| {
         !it.is_empty() && it.len() <= 3 && it.chars().all(|it| matches!(it, 'r' | 'w' | 'm'))
@@ -137,7 +137,8 @@ pub fn parse_device(text: &str) -> Option<DeviceMapping> {
     })
 }
 
-/// `all`, `2`, `"device=0,1"`, `driver=nvidia,count=2,"capabilities=utility,compute"`.
+/// Parses a GPU request such as `all`, `2`, `"device=0,1"` or
+/// `driver=nvidia,count=2,"capabilities=utility,compute"`.
 pub fn parse_gpus(text: &str) -> Option<DeviceRequest> {
     let count = |text: &str| match text {
         "all" => Some(-1),
@@ -177,11 +178,11 @@ pub fn parse_gpus(text: &str) -> Option<DeviceRequest> {
     Some(request)
 }
 
-/// Lines `NAME=value` of a file; those that begin with `#` are comments. A name alone stands for
-/// the value that the reader has of it.
+/// Parses the `NAME=value` lines of an env or label file. Lines that start with `#` are comments. A
+/// bare name yields `None`, which leaves the value to the caller.
 ///
 /// # Errors
-/// The first line that is neither.
+/// Quotes the first malformed line.
 pub fn parse_env_file(text: &str) -> Result<Vec<(String, Option<String>)>, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = text.lines().map(str::trim_start);

@@ -1,7 +1,7 @@
-//! What clients ask the machine to change, and what they are answered.
+//! Client commands to the state machine, and their replies.
 //!
-//! What needs no more than the request is checked before (`api`); what rests on other jobs and on runs is
-//! decided here, in the order in which it arrives.
+//! Validation that needs only the request happens earlier, in `api`. Everything that depends on
+//! other jobs or on runs is decided by the state machine, in order of arrival.
 
 use crate::{
     graph::JobName,
@@ -14,108 +14,110 @@ use serde_json::Value;
 use std::sync::Arc;
 use tepui_driver_machine::Timestamp;
 
-/// A change that a client asks for.
+/// A state change requested by a client.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChronosCommand {
-    /// A job is to be this from now on. The body travels as JSON: what it means depends on what there is when
-    /// its turn comes.
+    /// Creates or replaces a job. The body stays unparsed JSON because its meaning depends on the
+    /// state when the command is applied.
     DefineJob(DefineOptions, Value),
-    /// A job is to be what it was from this time on, until somebody defined it anew.
+    /// Rolls a job back to an earlier version of its definition.
     RestoreVersion(VersionId),
-    /// A job is to go.
+    /// Deletes a job.
     DeleteJob(JobName, OrphanPolicy),
-    /// A job is not to run by itself any more (`true`), or is again.
+    /// Disables (`true`) or enables (`false`) the automatic runs of a job.
     SetDisabled(JobName, bool),
-    /// A job is to run now, perhaps with other arguments than its own.
+    /// Runs a job now, optionally with overridden arguments and environment variables.
     StartRun(JobName, RunOverrides),
-    /// A run that did not end well is to be tried again, in its workflow run.
+    /// Retries an unsuccessful run within the same workflow run.
     RetryRun(RunId),
-    /// A run is to end, or not to begin.
+    /// Kills a run, or cancels it if it has not started.
     StopRun(RunId),
-    /// A job counts as if it had run and succeeded.
+    /// Records a success for a job without running it.
     MarkSuccessful(JobName),
-    /// The tasks of a job are to end.
+    /// Kills the tasks of a job.
     KillTasks(JobName),
-    /// No run that waits is to begin.
+    /// Cancels all queued runs that have not started.
     CancelQueuedRuns,
-    /// What came of an `async` run is known.
+    /// Reports the result of an `async` run.
     ReportAsyncResult {
-        /// Names its task.
+        /// The ID of the run's task.
         task_id: String,
-        /// Whether it was good.
+        /// Whether the run succeeded.
         is_success: bool,
     },
-    /// A calendar has these days from now on; without any there is none.
+    /// Sets the days of a calendar; `None` deletes the calendar.
     SetCalendar(Arc<str>, Option<ExcludedDays>),
-    /// Owners have been told all news up to this one.
+    /// Marks all notifications up to and including this time as delivered.
     AcknowledgeNotifications(Timestamp),
-    /// A task has processed so many more elements.
+    /// Adds to the number of elements that a task has processed.
     ReportProgress {
-        /// Of this job.
+        /// The task's job.
         job: JobName,
-        /// Names it.
+        /// The ID of the task.
         task_id: String,
-        /// How many.
+        /// Elements processed since the last report.
         additional_elements: u64,
     },
 }
 
-/// How a job was sent.
+/// How a job definition was submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DefineOptions {
-    /// Where to.
+    /// The endpoint that received it.
     pub endpoint: JobEndpoint,
-    /// In whose words.
+    /// The API version of the request.
     pub api_version: ChronosApiVersion,
-    /// What is to be there already.
+    /// Whether the job may or must exist already.
     pub mode: WriteMode,
 }
 
-/// What a job that is sent may take the place of.
+/// How a submitted definition treats an existing job of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
-    /// Of a job of its name, if there is one.
+    /// Creates the job, or replaces it if it exists.
     CreateOrReplace,
-    /// There has to be one.
+    /// The job must exist.
     Replace,
-    /// There has to be one, and what it has done stays, whatever the body says.
+    /// The job must exist, and it keeps its counters regardless of the body.
     ReplaceKeepingCounters,
-    /// There must be none.
+    /// The job must not exist.
     Create,
 }
 
-/// What becomes of jobs whose parent goes.
+/// How the children of a deleted job are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OrphanPolicy {
-    /// They take over what it ran after: its schedule, or its parents. As in Chronos.
+    /// The children inherit the deleted job's schedule or parents, as in Chronos.
     #[default]
     Inherit,
-    /// They run after their other parents. Those that have none only run when they are started.
+    /// The children keep only their other parents. A child that has none left runs only when
+    /// started manually.
     Detach,
-    /// Nothing, and the parent stays as well.
+    /// The deletion is rejected if the job has children.
     Reject,
 }
 
-/// What came of an ask.
+/// The result of a [`ChronosCommand`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChronosReply {
-    /// Done, or there was nothing to do.
+    /// The command was applied, or there was nothing to do.
     Done,
-    /// This run waits from now on, or does already.
+    /// This run was queued, or was in the queue already.
     Queued(RunId),
-    /// There is no such job, and that is no mistake.
+    /// The job or task does not exist, which is not an error for this command.
     NotFound,
-    /// Nothing was done.
+    /// The command was rejected and changed nothing.
     Rejected(ChronosRejection),
 }
 
-/// Why nothing was done.
+/// Why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChronosRejection {
-    /// The request makes no sense, or names what is not there: both are 400 in Chronos.
+    /// 400: the request is invalid or names something that does not exist. Chronos uses this status
+    /// for both.
     Invalid(String),
-    /// 507: no more can be kept.
+    /// 507: the storage quota is exhausted.
     QuotaExceeded(String),
-    /// 409: others are in its way.
+    /// 409: the command conflicts with existing jobs or runs.
     Conflict(String),
 }

@@ -1,4 +1,4 @@
-//! What the fuzz targets and the test of their corpora do with an input. Not part of the interface.
+//! Entry points for the fuzz targets and the corpus regression test. Not part of the public API.
 
 use crate::{
     Job, Schedule,
@@ -10,8 +10,8 @@ use tepui_driver_machine::Timestamp;
 /// 2026-01-01T00:00:00Z
 const NOW: Timestamp = Timestamp(1_767_225_600_000);
 
-/// Reads the body of a request as a job, at each door. One that is taken reads back from its row, and from what
-/// clients are shown.
+/// Parses the input as a job definition for each endpoint and API version. An accepted job must
+/// round-trip through both its stored record and its API JSON.
 pub fn jobs(data: &[u8]) {
     let Ok(body) = job::parse_json(data) else {
         return;
@@ -49,7 +49,7 @@ pub fn jobs(data: &[u8]) {
             let resubmitted =
                 job::parse_job(&json, &context).expect("the API JSON is a valid definition");
             let resubmitted = Job {
-                // Clients of version 2 are always shown one.
+                // API version 2 always returns an `epsilon`, even if none was set.
                 epsilon: job.epsilon.clone(),
                 ..resubmitted.job.replacing(&job)
             };
@@ -58,7 +58,8 @@ pub fn jobs(data: &[u8]) {
     }
 }
 
-/// Reads a line as a schedule, and the next one as its zone. Due times come one after the other, whoever asks.
+/// Parses the first line as a schedule and the rest as its time zone. Checks that due times
+/// strictly increase and that the schedule round-trips.
 pub fn schedules(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (text, zone) = text.split_once('\n').unwrap_or((&text, ""));

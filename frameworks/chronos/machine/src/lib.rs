@@ -1,17 +1,19 @@
-//! What `tepui-chronos` decides: pure, synchronous, deterministic.
+//! The state machine of `tepui-chronos`: pure, synchronous and deterministic.
 //!
-//! [`job`] is what people define, as JSON and as [`Job`]. [`schedule`] says when a job is due: by the
-//! calendar of its zone, and what becomes of due times that passed while nobody could start anything.
+//! [`job`] holds job definitions, as JSON and as [`Job`]. [`schedule`] computes when a job is due
+//! in its time zone, and handles misfires: due times that passed while nothing could be started.
 //!
-//! [`Jobs`] is the machine: it makes a [run](runs::Run) of each due time, launches it where there is room,
-//! and knows who comes after it ([`graph`]). [`api`] turns requests into [asks](ask::Ask), and what is stored
-//! into answers, in Chronos' words.
+//! [`ChronosScheduler`] is the state machine. It creates a [run](runs::Run) for each due time,
+//! launches it on a matching offer, and starts dependent jobs ([`graph`]). [`api`] implements
+//! Chronos' REST API: it turns requests into [commands](command::ChronosCommand) and stored state
+//! into responses.
 //!
 //! # Invariants
-//! - A due time starts one run or is a recorded skip, and is behind the schedule from then on.
-//! - Only runs that the schedule starts move it.
-//! - Zones are data of this build, and time is an argument: the same schedule names the same moments
-//!   everywhere.
+//! - Each due time either starts one run or is recorded as skipped, and the schedule then advances
+//!   past it.
+//! - Only scheduled runs advance the schedule.
+//! - The time zone database is compiled in and the current time is an argument, so a schedule
+//!   yields the same due times on every host.
 
 pub mod api;
 pub mod command;

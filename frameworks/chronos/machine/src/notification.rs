@@ -1,7 +1,8 @@
-//! What owners of jobs are to be told.
+//! Pending notifications for job owners.
 //!
-//! News are stored with what they are about, and stay until whoever leads has told everybody: so a leader that dies takes
-//! none of them with it. Who was told just before that hears it twice.
+//! A notification is stored atomically with the change that it reports, and is kept until a leader
+//! has delivered it to all recipients. Delivery is at least once: a leader crash loses no
+//! notification, but may duplicate one that was just delivered.
 
 use crate::{
     Job,
@@ -11,50 +12,50 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use tepui_model::truncate::truncate_str;
 
-/// So many may wait. When nobody takes them, the oldest go.
+/// Maximum number of pending notifications. The oldest are dropped beyond it.
 pub const MAX_PENDING: usize = 1_000;
 
-/// Of each text about the job, and of each of its lists: mail is for people.
+/// Limits on each string and list copied from the job, which keep an email readable.
 const MAX_STRING_BYTES: usize = 4 << 10;
 const MAX_LIST_ITEMS: usize = 20;
-/// Bytes of a mail address. None is longer.
+/// Maximum length of an email address.
 const MAX_ADDRESS_BYTES: usize = 320;
 
-/// Something that has happened to a job.
+/// A notification about a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnerNotification {
-    /// What.
+    /// The event to report.
     pub event: NotificationEvent,
-    /// The job as it was then, without what runs need, and the beginning of what is long: a thousand of these are
-    /// kept.
+    /// The job at the time of the event. Launch-only fields are removed and long values truncated,
+    /// because up to 1,000 notifications are stored.
     pub job: Job,
 }
 
-/// What owners are told of.
+/// An event that owners are notified of.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum NotificationEvent {
-    /// It is gone.
+    /// The job was deleted.
     Removed,
-    /// It was disabled, and nobody had asked for that.
+    /// The job was disabled automatically.
     Disabled(DisableReason),
-    /// A run has used up its attempts.
+    /// A run failed after all retries.
     Failed(Box<Run>),
 }
 
-/// Why a job was disabled.
+/// Why a job was disabled automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum DisableReason {
-    /// Its schedule has ended.
+    /// The schedule has no more due times.
     Completed,
-    /// So many runs in a row have failed (`--disable_after_failures`).
+    /// This many consecutive runs failed (`--disable_after_failures`).
     Failures(i64),
 }
 
 impl OwnerNotification {
-    /// Something about a job.
+    /// Creates a notification with a reduced copy of the job.
     pub fn new(event: NotificationEvent, job: &Job) -> OwnerNotification {
         let truncate = |text: &str| truncate_str(text, MAX_STRING_BYTES).into_owned();
         let fetch = job.fetch.iter().take(MAX_LIST_ITEMS).map(|it| FetchUri {
@@ -103,7 +104,7 @@ impl OwnerNotification {
         OwnerNotification { event, job }
     }
 
-    /// A run of it has failed.
+    /// Creates the notification for a failed run.
     pub fn run_failed(job: &Job, run: &Run) -> OwnerNotification {
         let run = Run {
             given: RunOverrides::default(),

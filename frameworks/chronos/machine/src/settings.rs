@@ -1,9 +1,10 @@
-//! What a leadership is started with: the flags that decide something.
+//! Scheduler settings: the flag values that the state machine is started with in each leader term.
 
 use crate::job::JobDefaults;
 use std::time::Duration;
 
-/// See `--help` of `tepui-chronos` for each; names and defaults are Chronos'.
+/// Settings of the Chronos scheduler. Flag names and defaults match Chronos; see
+/// `tepui-chronos --help`.
 #[derive(Clone, Debug)]
 pub struct ChronosSettings {
     /// `--mesos_framework_name`
@@ -12,40 +13,43 @@ pub struct ChronosSettings {
     pub role: String,
     /// `--mesos_authentication_principal`
     pub principal: Option<String>,
-    /// `--webui_url`, or where this process is.
+    /// `--webui_url`, or the URL of this process by default.
     pub webui_url: String,
     /// `--failover_timeout`
     pub failover_timeout: Duration,
-    /// What jobs are that do not say themselves. Their user is also the framework's.
+    /// Defaults for fields that a job omits. The default user is also the framework's user.
     pub defaults: JobDefaults,
-    /// `--failure_retry`: the pause before another attempt.
+    /// `--failure_retry`: the delay before a failed attempt is retried.
     pub failure_retry_delay: Duration,
-    /// `--disable_after_failures`: a job is disabled when so many runs in a row have failed; 0: never.
+    /// `--disable_after_failures`: a job is disabled after this many consecutive failed runs; 0
+    /// means never.
     pub disable_after_failures: i64,
-    /// `--job_history_limit`: so many runs are shown in `job/stat`.
+    /// `--job_history_limit`: the number of runs shown in `job/stat`.
     pub history_limit: usize,
-    /// So many runs of a job that are over are kept, and more only while a workflow run needs them.
+    /// The number of finished runs retained per job. More are retained only while a workflow run
+    /// needs them.
     pub retained_runs: usize,
-    /// So many former definitions of a job are kept.
+    /// The number of previous definitions retained per job.
     pub retained_versions: usize,
-    /// Owners are told what happens to their jobs: there is a way to them.
+    /// Whether a notification channel is configured, so that job owners are notified.
     pub notifications_enabled: bool,
-    /// `--state_quota`: bytes that the masters keep for this scheduler.
+    /// `--state_quota`: the number of bytes that the masters store for this scheduler.
     pub state_quota: u64,
-    /// `--decline_offer_duration`: what was of no use is not offered again for so long.
+    /// `--decline_offer_duration`: the filter duration for declined offers.
     pub decline_duration: Duration,
-    /// `--min_revive_offers_interval`: after it offers are asked for once more, for what still waits.
+    /// `--min_revive_offers_interval`: the delay before another REVIVE if runs are still queued.
     pub revive_interval: Duration,
     /// `--reconciliation_interval`
     pub reconcile_interval: Duration,
-    /// A task whose agent is not reached for so long has failed. It is killed if it comes back.
+    /// A task counts as failed once its agent has been unreachable for this long. It is killed if
+    /// it comes back.
     pub unreachable_timeout: Duration,
-    /// A task that was told to end, and has not, is told again after this time.
+    /// KILL is resent at this interval until the task terminates.
     pub kill_retry_interval: Duration,
 }
 
 impl Default for ChronosSettings {
-    /// As without any flags.
+    /// Returns the settings that apply when no flags are given.
     fn default() -> ChronosSettings {
         let seconds = Duration::from_secs;
         ChronosSettings {

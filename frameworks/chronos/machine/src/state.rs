@@ -1,7 +1,7 @@
-//! Everything that is stored, and what readers see of a leadership beside it.
+//! The stored state of the scheduler, and the read view that adds the leader's volatile state.
 //!
-//! Maps share their nodes, and what is in them is behind `Arc`: a copy costs next to nothing and stays as
-//! it is.
+//! The maps are persistent data structures and their values are behind `Arc`, so a clone is a
+//! cheap, immutable snapshot.
 
 use crate::{
     Job,
@@ -15,34 +15,35 @@ use imbl::{OrdMap, OrdSet};
 use std::{fmt, ops::RangeInclusive, sync::Arc};
 use tepui_driver_machine::{Timestamp, offer_demand::RejectedRoles};
 
-/// Names a definition by its job and its time, as runs are named.
+/// Identifies a job definition by job name and creation time, in the same form as a run ID.
 pub type VersionId = RunId;
 
-/// What is stored.
+/// The state that is stored in the masters' state service.
 #[derive(Clone, Debug, Default)]
 pub struct ChronosState {
-    /// By name.
+    /// Jobs by name.
     pub jobs: OrdMap<JobName, Arc<Job>>,
-    /// Who runs after whom.
+    /// The dependency graph of the jobs.
     pub graph: DependencyGraph,
-    /// Days on which some jobs do not run.
+    /// Named calendars of excluded days.
     pub calendars: Calendars,
-    /// Former definitions, by when they were made.
+    /// Previous job definitions, by job and creation time.
     pub versions: OrdMap<VersionId, Arc<Job>>,
-    /// What owners are still to be told, by when it happened.
+    /// Pending notifications to job owners, by event time.
     pub notifications: OrdMap<Timestamp, Arc<OwnerNotification>>,
-    /// Runs that are not over, and the last ones that are; also of removed jobs, while a task is left.
+    /// Unfinished runs and the most recent finished ones. Includes runs of removed jobs while they
+    /// still have a task.
     pub runs: OrdMap<RunId, Arc<Run>>,
 }
 
 impl ChronosState {
-    /// Whether all parents of a job are there.
+    /// Returns whether all parents of `job` exist.
     pub fn has_all_parents(&self, job: &Job) -> bool {
         let mut parents = job.parents().iter();
         parents.all(|it| self.jobs.contains_key(it.as_str()))
     }
 
-    /// The runs of a job, the oldest first.
+    /// Returns the runs of a job, oldest first.
     pub fn runs_of<'a>(
         &'a self,
         job: &'a JobName,
@@ -50,7 +51,7 @@ impl ChronosState {
         self.runs.range(id_range(job)).map(|(_, run)| run)
     }
 
-    /// The former definitions of a job, the oldest first.
+    /// Returns the previous definitions of a job, oldest first.
     pub fn versions_of<'a>(
         &'a self,
         job: &'a JobName,
@@ -67,17 +68,17 @@ fn id_range(job: &JobName) -> RangeInclusive<RunId> {
     id(i64::MIN)..=id(i64::MAX)
 }
 
-/// What a job does right now.
+/// The number of queued and running runs of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JobActivity {
-    /// Runs that wait.
+    /// The number of runs waiting to launch.
     pub queued: u32,
-    /// Runs that have a task.
+    /// The number of runs that have a task.
     pub running: u32,
 }
 
 impl fmt::Display for JobActivity {
-    /// `idle`, `queued` or `2 running`.
+    /// Formats as `idle`, `queued` or `2 running`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.running, self.queued) {
             (0, 0) => f.write_str("idle"),
@@ -87,27 +88,28 @@ impl fmt::Display for JobActivity {
     }
 }
 
-/// What readers see: what is stored, and what this leadership knows beside it.
+/// The read view: the stored state plus the volatile state of the current leader term.
 #[derive(Clone, Debug, Default)]
 pub struct ChronosView {
-    /// What is stored.
+    /// The stored state.
     pub state: ChronosState,
-    /// Jobs with runs that are not over.
+    /// Run counts of the jobs that have unfinished runs.
     pub activity: OrdMap<JobName, JobActivity>,
-    /// What runs need, and why they do not get it.
+    /// The resources that queued runs need, and why offers did not match.
     pub demand: DemandCache,
-    /// Roles of jobs that the masters do not take, and why.
+    /// Job roles that the master has rejected, with the reason.
     pub rejected_roles: RejectedRoles,
-    /// Why nothing at all is started.
+    /// The reason why all launches are blocked, if the storage quota is nearly exhausted.
     pub launch_blocker: Option<&'static str>,
-    /// Jobs that are due, and there is no room for a run.
+    /// Jobs that are due but have no run yet because the storage quota is nearly exhausted.
     pub quota_blocked_jobs: OrdSet<JobName>,
-    /// As the masters named us.
+    /// The framework ID assigned by the master.
     pub framework_id: Option<String>,
 }
 
 impl ChronosView {
-    /// What the masters do not take of a job that waits for offers, and why: its role, or more rows.
+    /// Returns why a job that is waiting for offers cannot launch: the storage quota is exhausted,
+    /// or the master rejected its role.
     pub fn blocked_reason(&self, job: &JobName) -> Option<&str> {
         let role = || self.rejected_roles.get(self.demand.role(job)?);
         self.launch_blocker.or_else(|| role().map(String::as_str))

@@ -1,4 +1,4 @@
-//! Where people find runs and what they wrote, from `--webui_url` on.
+//! Builds the URLs of runs and their output, based on `--webui_url`.
 
 use crate::runs::{Attempt, RunId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -7,13 +7,14 @@ fn percent_encode(part: &str) -> impl std::fmt::Display {
     utf8_percent_encode(part, NON_ALPHANUMERIC)
 }
 
-/// The page of a run, with its logs and files.
+/// Returns the URL of a run's page in the web UI, which shows its logs and files.
 pub fn run_page(url: &str, run: &RunId) -> String {
     let (url, job) = (url.trim_end_matches('/'), percent_encode(&run.job));
     format!("{url}/ui/runs/{job}/{}", run.at.0)
 }
 
-/// A file of an attempt's sandbox, to be downloaded. `framework` is this scheduler's id.
+/// Returns the download URL of a file in an attempt's sandbox. `framework_id` is this scheduler's
+/// ID.
 pub fn sandbox_file(url: &str, framework_id: &str, attempt: &Attempt, name: &str) -> String {
     let (url, agent) = (url.trim_end_matches('/'), &attempt.agent_id);
     let task = &attempt.task_id;

@@ -1,4 +1,4 @@
-//! Requests and their answers, as Chronos gives them.
+//! Tests that REST API responses match those of Chronos.
 
 mod support;
 
@@ -43,7 +43,7 @@ fn status_codes_match_chronos() {
         ("PUT /v1/scheduler/job/success/none", 200),
         ("GET /v1/scheduler/task/kill/a", 405),
         ("DELETE /v1/scheduler/task/kill/none", 400),
-        // Only 2.4 had these.
+        // Only Chronos 2.4 has this endpoint.
         ("DELETE /v1/scheduler/task/all", 404),
         ("DELETE /scheduler/task/all", 204),
         ("GET /v1/scheduler/jobs/search?limit=x", 404),
@@ -141,7 +141,8 @@ fn children_inherit_trigger_of_deleted_parent() {
     assert_eq!(rejected.0, 409, "{}", rejected.1);
     assert_eq!(harness.request("DELETE /v1/scheduler/job/d", None).0, 204);
     assert_eq!(harness.get_json("job/e")["parents"], json!(["c"]));
-    // A schedule takes the place of all parents, but the job still runs after the others.
+    // The inherited schedule replaces all parents in the definition, but the job still runs after
+    // its other parents.
     assert_eq!(harness.request("DELETE /v1/scheduler/job/a", None).0, 204);
     let child = harness.get_json("job/c");
     assert_eq!(
@@ -151,7 +152,7 @@ fn children_inherit_trigger_of_deleted_parent() {
     let csv = get_text(&mut harness, "graph/csv");
     let links: Vec<&str> = csv.lines().filter(|it| it.starts_with("link")).collect();
     assert!(links.contains(&"link,b,c") && links.len() == 2, "{csv}");
-    // The next leader knows both.
+    // The schedule and the remaining link both survive a failover.
     harness.fail_over();
     assert_eq!(get_text(&mut harness, "graph/csv"), csv);
     let detached = harness.request("DELETE /v1/scheduler/job/c?children=detach", None);
@@ -188,7 +189,7 @@ fn dependency_cycle_is_rejected_without_side_effects() {
         get_text(&mut harness, "graph/csv"),
     );
     assert_eq!(after, before);
-    // 2.4 wants all parents to be there.
+    // The Chronos 2.4 API requires all parents to exist.
     let job = dependent_job("new", &["nobody"]);
     assert_eq!(
         harness.request("POST /scheduler/dependency", Some(&job)).0,
@@ -269,7 +270,7 @@ fn preview_lists_next_runs_without_creating_job() {
     let (status, text) = harness.request("POST /v1/scheduler/preview?count=3", Some(&job));
     assert_eq!(status, 200, "{text}");
     let preview: Value = serde_json::from_str(&text).unwrap();
-    // The first day of 2026 is a Thursday.
+    // January 1, 2026 is a Thursday.
     let expected = ["2026-01-01", "2026-01-02", "2026-01-05"];
     assert_eq!(
         preview["runs"],

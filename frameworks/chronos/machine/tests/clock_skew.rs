@@ -1,4 +1,4 @@
-//! A clock that was far ahead, and is right again.
+//! Tests recovery after a wall clock that ran far ahead is corrected.
 
 mod support;
 
@@ -19,14 +19,15 @@ fn job(schedule: &str, extra_fields: &Value) -> Value {
     job
 }
 
-/// Somebody sets the clock; it is seen within seconds.
+/// Sets the wall clock and waits ten seconds for the scheduler to notice.
 fn set_wall_clock(harness: &mut ChronosHarness, wall: Timestamp) {
     harness.now.wall = wall;
     harness.advance(Duration::from_secs(10));
     harness.launch_pending();
 }
 
-/// The hours after the start for which the schedule has begun runs, or written down that there is none.
+/// Returns the first and last due time of each scheduled run or recorded skip, in hours since
+/// `START`.
 fn scheduled_hours(harness: &ChronosHarness) -> Vec<(u64, u64)> {
     let runs = harness.runs("a");
     let due = runs.iter().filter_map(|it| match it.cause {
@@ -45,7 +46,7 @@ fn schedule_rewinds_after_clock_was_days_ahead() {
         harness.advance(HOUR);
         harness.launch_pending();
         assert_eq!(harness.end_tasks("a", TaskFinished), 1);
-        // For two and a half hours somebody believes in another day.
+        // The clock is 30 days ahead for two and a half hours.
         let correct_time = harness.now.wall;
         set_wall_clock(&mut harness, correct_time.after(30 * DAY));
         assert_eq!(
@@ -60,7 +61,7 @@ fn schedule_rewinds_after_clock_was_days_ahead() {
             harness.fail_over();
         }
         set_wall_clock(&mut harness, correct_time);
-        // What came meanwhile has one run, as after any pause.
+        // The due times missed in the meantime get one run, as after any downtime.
         assert_eq!(harness.end_tasks("a", TaskFinished), 1);
         for _ in 0..3 {
             harness.advance(HOUR);
@@ -95,7 +96,8 @@ fn job_created_under_wrong_clock_is_rewound() {
     for (schedule, extra_fields, first) in [
         ("30 7 * * *", json!({}), 7),
         ("R/T05:50Z/P1D", json!({}), 5),
-        // As in Chronos, from a second before that on: before the clock is seen to be right, seconds later.
+        // As in Chronos, the start is one second before the schedule is parsed. That is seconds
+        // after `START`, when the corrected clock is noticed.
         ("R//PT6H", json!({}), 6),
         (
             "R3/2026-01-01T03:00:00Z/P1D",
@@ -129,7 +131,7 @@ fn explicit_future_start_and_small_skew_do_not_rewind() {
     harness.post_job(job("R/2026-03-01T00:00:00Z/P1D", &Value::Null));
     harness.advance(10 * DAY);
     assert!(harness.runs("a").is_empty());
-    // A little too early is no reason to begin again.
+    // A run that started only slightly early is not repeated.
     let mut harness = ChronosHarness::new();
     harness.post_job(job("R/2026-01-01T01:00:00Z/PT1H", &Value::Null));
     set_wall_clock(&mut harness, START.after(HOUR));

@@ -1,5 +1,5 @@
-//! What rarely comes together: jobs that change while they run, agents that come back unseen, parents that are quicker than
-//! their children.
+//! Tests edge cases: jobs that change while they run, agents that return while there is no leader,
+//! and parents that are faster than their children.
 
 mod support;
 
@@ -28,7 +28,7 @@ fn run_results(harness: &ChronosHarness, job: &str) -> Vec<Option<RunOutcome>> {
     harness.runs(job).iter().map(|it| it.outcome()).collect()
 }
 
-/// The only task that there is.
+/// Returns the only task in the cluster.
 fn only_task(harness: &ChronosHarness) -> TaskInfo {
     let tasks: Vec<_> = harness.cluster.tasks.values().collect();
     assert_eq!(tasks.len(), 1);
@@ -167,7 +167,7 @@ fn task_survives_if_agent_returns_during_failover() {
         .is_reachable = false;
     harness.cluster.report_task(&task, None);
     harness.deliver_updates();
-    // Nobody leads while it comes back.
+    // The agent returns while there is no leader.
     harness.now.wall = harness.now.wall.after(10 * MINUTE);
     harness
         .cluster

@@ -1,4 +1,4 @@
-//! What a job was and did: its former definitions, and runs that are tried again or given something of their own.
+//! Tests job history: previous versions, retried runs, per-run overrides and calendars.
 
 mod support;
 
@@ -25,7 +25,7 @@ fn previous_version_can_be_restored() {
     harness.advance(HOUR);
     harness.launch_pending();
     harness.end_tasks("a", TaskFinished);
-    // Sent again as it is shown, it is the same.
+    // Resubmitting the job as it was returned creates no new version.
     let job = harness.get_json("job/a");
     harness.post_job(job.clone());
     assert_eq!(versions(&mut harness).len(), 1);
@@ -145,7 +145,7 @@ fn new_jobs_cannot_use_quota_reserved_for_runs() {
         accepted > 30 && rejection.starts_with("507") && rejection.contains("--state_quota"),
         "{rejection}"
     );
-    // The others go on, whoever leads.
+    // Existing jobs keep running, across failovers too.
     for _ in 0..30 {
         harness.fail_over();
         harness.advance(HOUR);
@@ -196,7 +196,7 @@ fn run_can_override_arguments_and_environment() {
     };
     harness.launch_pending();
     assert_overrides_applied(&harness);
-    // Whoever leads, and however often it is tried.
+    // The overrides survive a failover and a retry.
     harness.fail_over();
     harness.end_tasks("a", TaskFailed);
     harness.advance(Duration::from_secs(60));
@@ -233,7 +233,7 @@ fn retrying_old_failed_run_resumes_its_workflow() {
         harness.advance(HOUR);
         for (job, end) in [
             ("a", TaskFinished),
-            // From the second hour on it never comes to `c`.
+            // From the second hour on, `b` fails and the workflow never reaches `c`.
             ("b", if hour == 0 { TaskFinished } else { TaskFailed }),
             ("c", TaskFailed),
         ] {
@@ -242,7 +242,7 @@ fn retrying_old_failed_run_resumes_its_workflow() {
         }
     }
     let failed = harness.runs("c").remove(0).id;
-    // As the list of runs calls it.
+    // Use the full run ID, as the list of runs returns it.
     let retry_request = format!("PUT /v1/scheduler/job/c/runs/{failed}");
     assert_eq!(harness.request(&retry_request, None).0, 204);
     for job in ["c", "d"] {
@@ -284,7 +284,7 @@ fn calendars_exclude_days_for_jobs_that_use_them() {
         text
     };
     assert!(upcoming(&mut harness).contains("2026-01-02T12"));
-    // All that use it follow, whoever leads.
+    // A calendar update applies to the jobs that use it, and survives a failover.
     assert_eq!(
         harness
             .request(request_line, Some(&json!(["2026-01-01/2026-01-03", "SUN"])))
@@ -325,7 +325,7 @@ fn counters_in_legacy_record_format_are_read() {
         if record.name != "jobs/a" {
             continue;
         }
-        // Its counters were among its fields.
+        // The legacy format stores the counters as top-level fields.
         let mut job: Value = serde_json::from_slice(&record.value).expect("a valid job record");
         let job = job.as_object_mut().expect("fields");
         let counters = job.remove("tally").expect("the job has counters");

@@ -1,4 +1,4 @@
-//! What clients may ask for, and what is said to those who want more.
+//! Tests request limits and the errors returned when they are exceeded.
 
 mod support;
 
@@ -7,7 +7,7 @@ use support::ChronosHarness;
 use tepui_driver_machine::{RecordWrite, SchedulerOutput};
 use tepui_model::wire::TaskState::*;
 
-/// A refusal's text.
+/// Sends a request, asserts that it fails with status 400, and returns the response body.
 fn expect_bad_request(harness: &mut ChronosHarness, request_line: &str, body: &Value) -> String {
     let (status, text) = harness.request(request_line, Some(body));
     assert_eq!(status, 400, "{request_line}: {text}");
@@ -50,7 +50,7 @@ fn oversized_lists_are_rejected_before_processing() {
         );
         assert!(text.contains(expected), "{text}");
     }
-    // A day more in a calendar is one more for each job that uses it.
+    // A calendar's entries count against the limit of every job that uses it.
     harness.post_job(job(json!({ "excludedCalendars": ["x", "x"] })));
     let text = expect_bad_request(&mut harness, calendar, &json!(vec!["SAT"; 501]));
     assert!(text.contains("'a': more than 1000 days"), "{text}");

@@ -1,5 +1,6 @@
-//! Whatever masters, leaders, agents and clocks do: each due time has one run or one entry, no run has two
-//! tasks at a time, and a child runs once in each workflow run.
+//! Randomized test with leader crashes, unreachable agents and clock jumps. Checks that each due
+//! time has exactly one run or recorded skip, that no run has two tasks at once, and that a child
+//! runs once per workflow run.
 
 mod support;
 
@@ -10,7 +11,7 @@ use tepui_chronos_machine::runs::{RunCause, RunId};
 use tepui_driver_machine::{Scheduler, Timestamp};
 use tepui_model::{hash, wire::TaskState};
 
-/// Of the schedule of `a`.
+/// The period of job `a`.
 const PERIOD: Duration = Duration::from_secs(600);
 
 struct SeededRng(u64, u64);
@@ -41,7 +42,7 @@ fn diamond_harness() -> ChronosHarness {
     harness
 }
 
-/// Something happens.
+/// Applies one random fault or ordinary event.
 fn apply_random_event(harness: &mut ChronosHarness, rng: &mut SeededRng) {
     let (agent, tasks) = (
         ["one", "two", "three"][rng.below(3) as usize],
@@ -54,7 +55,7 @@ fn apply_random_event(harness: &mut ChronosHarness, rng: &mut SeededRng) {
             harness.crash = Some((rng.below(4) as u32, crash));
         }
         1 => {
-            // Somebody sets the clock.
+            // Shift the wall clock by up to an hour in either direction.
             let shift_millis = rng.below(7_200_000) as i64 - 3_600_000;
             harness.now.wall = Timestamp(harness.now.wall.0 + shift_millis);
         }
@@ -68,7 +69,7 @@ fn apply_random_event(harness: &mut ChronosHarness, rng: &mut SeededRng) {
         }
         3 => harness.subscribe(),
         4 => {
-            // Read, and sent back as it is.
+            // Read the job and write it back unchanged.
             let job = harness.get_json("job/a");
             harness.crash = None;
             harness.post_job(job);
@@ -86,7 +87,8 @@ fn apply_random_event(harness: &mut ChronosHarness, rng: &mut SeededRng) {
     }
 }
 
-/// Tasks that were told to end do; so does everything else when `all` do.
+/// Terminates the tasks that were sent a KILL. If `all` is set, also finishes all other tasks on
+/// reachable agents.
 fn end_tasks(harness: &mut ChronosHarness, all: bool) {
     for id in harness.tasks() {
         let task = &harness.cluster.tasks[&id];
@@ -158,7 +160,7 @@ fn every_due_time_has_a_run_or_a_recorded_skip() {
             end_tasks(&mut harness, false);
             assert_one_live_task_per_run(&harness, seed);
         }
-        // Then all is well, and comes to rest between two due times.
+        // Heal all faults and run until the scheduler is idle between two due times.
         harness.crash = None;
         let agents = harness.cluster.agents.values_mut();
         agents.for_each(|it| it.is_reachable = true);

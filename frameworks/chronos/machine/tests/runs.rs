@@ -1,4 +1,4 @@
-//! From when a run is due to its end, and whatever dies in between.
+//! Tests the lifecycle of a run from its due time to its end, including leader and agent failures.
 
 mod support;
 
@@ -61,7 +61,7 @@ fn due_time_starts_one_run_despite_crash_at_any_step() {
 fn missed_due_times_run_once_and_rest_is_recorded_as_skipped() {
     let mut harness = ChronosHarness::new();
     harness.post_job(hourly("a", json!({})));
-    // Nobody leads for hours.
+    // There is no leader for several hours.
     harness.now.wall = harness.now.wall.after(330 * MINUTE);
     harness.fail_over();
     harness.launch_pending();
@@ -83,7 +83,8 @@ fn skips_before_and_after_a_run_are_recorded_separately() {
     let mut harness = ChronosHarness::new();
     harness.post_job(hourly("a", json!({})));
     assert_eq!(harness.request("PUT /scheduler/job/a", None).0, 204);
-    // Nobody leads for hours. Then the run that waits becomes that of the last due time.
+    // There is no leader for several hours. The queued manual run then becomes the run for the
+    // latest due time.
     harness.now.wall = harness.now.wall.after(330 * MINUTE);
     harness.fail_over();
     harness.advance(60 * MINUTE);
@@ -166,7 +167,7 @@ fn last_scheduled_run_disables_job_and_manual_runs_do_not_count() {
         assert_eq!(harness.end_tasks("a", TaskFinished), 1);
         assert_eq!(harness.get_json("job/a")["disabled"], is_disabled);
     }
-    // Whoever leads next tells it.
+    // The notification survives a failover.
     harness.fail_over();
     let notifications = harness.scheduler.view().state.notifications;
     let notifications: Vec<_> = notifications
@@ -199,7 +200,7 @@ fn a_diamond_runs_once_in_each_workflow_run() {
     harness.end_tasks("b", TaskFailed);
     harness.launch_pending();
     assert!(harness.tasks().is_empty(), "d waits for b");
-    // Tried again from where it failed: the rest follows.
+    // Retrying the failed run resumes the rest of the workflow.
     let failed = harness.runs("b").remove(0).id;
     let request_line = format!("PUT /v1/scheduler/job/b/runs/{}", failed.at.0);
     assert_eq!(harness.request(&request_line, None).0, 204);
@@ -213,7 +214,7 @@ fn a_diamond_runs_once_in_each_workflow_run() {
     harness.end_tasks("b", TaskFinished);
     harness.launch_pending();
     assert_eq!(harness.end_tasks("d", TaskFinished), 1);
-    // In the next one both run well, one after the other.
+    // In the next workflow run, both parents succeed one after the other.
     harness.advance(60 * MINUTE);
     harness.launch_pending();
     for (job, next) in [("a", 0), ("b", 0), ("c", 1)] {
@@ -268,7 +269,7 @@ fn killed_run_is_not_retried() {
     );
     let tasks = harness.cluster.tasks.values();
     assert!(tasks.clone().count() == 2 && tasks.clone().all(|it| it.is_killed));
-    // The next leader goes on with it.
+    // The next leader resends the kills.
     harness
         .cluster
         .tasks
@@ -313,7 +314,7 @@ fn unreachable_task_is_replaced_only_after_timeout() {
     harness.advance(4 * MINUTE);
     harness.launch_pending();
     assert_eq!(harness.tasks().len(), 2, "nothing runs twice");
-    // One is back in time.
+    // One task is reported as reachable again before the timeout.
     harness
         .cluster
         .agents
@@ -343,7 +344,7 @@ fn run_exceeding_max_completion_time_fails() {
     harness.post_job(hourly("a", json!({ "maxCompletionTime": 90 })));
     harness.advance(60 * MINUTE);
     harness.launch_pending();
-    // It goes by no clock that somebody can set.
+    // The timeout uses the monotonic clock, so a wall clock jump has no effect.
     harness.now.wall = harness.now.wall.after(30 * MINUTE);
     harness.advance(MINUTE);
     assert!(harness.cluster.tasks.values().all(|it| !it.is_killed));
@@ -363,7 +364,7 @@ fn job_without_schedule_runs_once_immediately() {
     harness.launch_pending();
     assert!(harness.tasks().is_empty());
     assert_eq!(harness.get_json("job/now")["disabled"], true);
-    // By hand it still runs.
+    // The job can still be started manually.
     let request_line = "PUT /v1/scheduler/job/now?arguments=a/b%20c";
     assert_eq!(harness.request(request_line, None).0, 204);
     harness.launch_pending();
@@ -451,7 +452,7 @@ fn container_is_allocated_its_host_ports() {
     assert_eq!(allocated_ports, 2);
 }
 
-/// Jobs after one another: `a`, then `b` and `c`, then `d` after both.
+/// Returns a harness with a diamond of jobs: `a`, then `b` and `c`, then `d` after both.
 fn diamond_harness() -> ChronosHarness {
     let mut harness = ChronosHarness::new();
     harness.post_job(hourly("a", json!({})));
@@ -462,14 +463,15 @@ fn diamond_harness() -> ChronosHarness {
     harness
 }
 
-/// Whichever of the two ends first, one run of `b` is enough for both who want it, and `d` comes once.
+/// One run of `b` serves both the manual start and the parent's trigger, and `d` runs once whether
+/// `b` or `c` ends first.
 #[test]
 fn manual_run_merged_with_parent_trigger_counts_for_workflow() {
     for first in ["b", "c"] {
         let mut harness = diamond_harness();
         harness.advance(60 * MINUTE);
         harness.launch_pending();
-        // It waits for an offer when its parent has ended.
+        // The manual run is still waiting for an offer when its parent ends.
         assert_eq!(harness.request("PUT /scheduler/job/b", None).0, 204);
         harness.end_tasks("a", TaskFinished);
         harness.launch_pending();
@@ -484,7 +486,7 @@ fn manual_run_merged_with_parent_trigger_counts_for_workflow() {
     }
 }
 
-/// Both parents take so long that each runs in every other workflow run alone, and never in the same one.
+/// Both parents are so slow that they skip workflow runs and never take part in the same one.
 #[test]
 fn child_runs_when_parents_are_out_of_step() {
     let mut harness = diamond_harness();
@@ -492,7 +494,7 @@ fn child_runs_when_parents_are_out_of_step() {
     harness.launch_pending();
     harness.end_tasks("a", TaskFinished);
     harness.launch_pending();
-    // The next ones of both wait, until only one of them can go on.
+    // Both parents have queued runs, but only one of them proceeds in each round.
     for (ready, done) in [("b", 0), ("c", 1), ("b", 1), ("c", 2), ("b", 2), ("c", 3)] {
         for _ in 0..2 {
             harness.advance(60 * MINUTE);
@@ -511,7 +513,7 @@ fn queued_run_does_not_use_up_repetitions() {
     let mut harness = ChronosHarness::new();
     let schedule = "R3/2026-01-01T01:00:00Z/PT1H";
     harness.post_job(hourly("a", json!({ "schedule": schedule })));
-    // Nobody offers anything for hours.
+    // No offers arrive for several hours.
     for _ in 0..5 {
         harness.advance(60 * MINUTE);
     }
@@ -533,13 +535,13 @@ fn manual_run_does_not_prevent_schedule_completion() {
     let once = json!({ "schedule": "R1/2026-01-01T01:00:00Z/PT1H" });
     harness.post_job(hourly("a", once.clone()));
     harness.post_job(hourly("b", once));
-    // One waits when the last time comes, and is for both.
+    // The manual run of `a` is still queued at the last due time, and covers both.
     assert_eq!(harness.request("PUT /scheduler/job/a", None).0, 204);
     harness.advance(60 * MINUTE);
     harness.launch_pending();
     assert_eq!(harness.end_tasks("a", TaskFinished), 1);
     assert_eq!(harness.get_json("job/a")["disabled"], true);
-    // The other still waits when the last one ends.
+    // The manual run of `b` is still queued when the last scheduled run ends.
     assert_eq!(harness.request("PUT /scheduler/job/b", None).0, 204);
     assert_eq!(harness.end_tasks("b", TaskFinished), 1);
     assert_eq!(harness.get_json("job/b")["disabled"], true);

@@ -1,5 +1,5 @@
-//! One request may be about very many jobs or runs. These tests end within seconds, as long as none of them is looked at
-//! once for each other.
+//! Scale tests for requests that affect very many jobs or runs. They finish within seconds unless
+//! the work is quadratic.
 
 mod support;
 
@@ -10,14 +10,15 @@ use tepui_driver_machine::{Scheduler, StoredRecord};
 
 const MANY: usize = 10_000;
 
-/// A world in which time is not spent on looking whether all is well after each step.
+/// Returns a harness that skips the invariant checks after each step.
 fn unchecked_harness() -> ChronosHarness {
     let mut harness = ChronosHarness::new();
     harness.checks_invariants = false;
     harness
 }
 
-/// Stores rows like those with such a text in their names again, with others in its place. The next leader finds them.
+/// Copies the records whose name contains the first placeholder, once for each set of replacements.
+/// The next failover loads the copies.
 fn clone_records(
     harness: &mut ChronosHarness,
     placeholders: &[&str],

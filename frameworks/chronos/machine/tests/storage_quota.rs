@@ -1,4 +1,5 @@
-//! Whatever jobs do, what is stored of them has room: who leads has to store what happens.
+//! Tests that stored state stays within the storage quota whatever jobs do, because the leader must
+//! always be able to store what happens.
 
 mod support;
 
@@ -11,7 +12,7 @@ use tepui_model::wire::TaskState::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// As the masters count.
+/// Returns the quota usage as the masters compute it.
 fn used_bytes(harness: &ChronosHarness) -> u64 {
     let records = harness.records.iter();
     let cost = |(name, it): (&String, &StoredRecord)| (160 + name.len() + it.value.len()) as u64;
@@ -23,7 +24,7 @@ fn open_runs(harness: &ChronosHarness, job: &str) -> usize {
     runs.iter().filter(|it| !it.is_finished()).count()
 }
 
-/// Each run fails at once, and waits for a year.
+/// Returns a job whose runs all fail immediately and then wait a year for their retry.
 fn always_failing_job(name: &str) -> Value {
     json!({
         "name": name, "command": "false", "schedule": "R//PT1S", "concurrent": true,
@@ -51,7 +52,7 @@ fn job_has_at_most_1000_open_runs() {
     let (status, text) = harness.request("POST /v1/scheduler/job/a/runs", None);
     assert_eq!(status, 409, "{text}");
 
-    // Its children have a bound, too.
+    // The limit also applies to runs that a parent triggers.
     harness.post_job(json!({ "name": "b", "command": "true", "schedule": "R0//PT1S" }));
     let mut child = always_failing_job("a");
     child["parents"] = json!(["b"]);
@@ -82,7 +83,7 @@ fn endlessly_failing_jobs_stay_within_quota() {
         assert!(used_bytes(&harness) < 300_000);
     }
     assert!(used_bytes(&harness) > 250_000);
-    // Whoever leads next is no worse off, and what is in the way can go.
+    // A new leader can still recover, and the offending jobs can be deleted.
     harness.fail_over();
     for name in &names {
         let request_line = format!("DELETE /v1/scheduler/job/{name}");
@@ -100,14 +101,14 @@ fn simultaneously_due_jobs_all_run_within_quota() {
     harness.checks_invariants = false;
     let quota = 300_000;
     harness.settings.state_quota = quota;
-    // They have a bound of their own, which is for larger quotas.
+    // Notifications have their own limit, which is sized for larger quotas.
     harness.settings.notifications_enabled = false;
     harness.fail_over();
     let request_line = "POST /v1/scheduler/iso8601";
     let daily = |it: usize| json!({ "name": format!("j{it}"), "command": "true", "retries": 0, "schedule": "R/2026-01-01T01:00:00Z/P1D" });
     let count = (0..).find(|it| harness.request(request_line, Some(&daily(*it))).0 == 507);
     let count = count.expect("a full store");
-    // What is said of each in the end makes them larger, too.
+    // Recording the result of a run also makes the job's record larger.
     for end in [TaskFinished, TaskFailed, TaskFinished, TaskFailed] {
         harness.advance(24 * 3_600 * SECOND);
         for _ in 0..count {
@@ -184,7 +185,7 @@ fn run_completion_waits_for_quota_for_its_children() {
             .apply_writes(&[RecordWrite::Put(filler)]);
         assert_eq!(harness.end_tasks("a", TaskFinished), 1);
         if is_changed {
-            // From now on somebody reports what comes of its runs, but not of this one.
+            // Later runs are `async` and need a report, but this one does not.
             harness.post_job(
                 json!({ "name": "a", "command": "true", "schedule": "R0//PT1S", "async": true }),
             );

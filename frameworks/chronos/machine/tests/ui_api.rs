@@ -1,4 +1,4 @@
-//! What pages are told of jobs, beside Chronos' API.
+//! Tests the Tepui-specific endpoints that the web UI uses in addition to the Chronos API.
 
 mod support;
 
@@ -128,7 +128,7 @@ fn timeline_has_past_and_upcoming_runs() {
         "{}",
         upcoming_count(0)
     );
-    // Its three runs are in one place, and nothing comes after them.
+    // The three runs fall into one timeline bucket, and no more follow.
     assert_eq!(upcoming_count(1), 1);
 
     for query in ["from=0", "from=1&to=x", "from=2&to=1"] {
@@ -140,7 +140,7 @@ fn timeline_has_past_and_upcoming_runs() {
 #[test]
 fn timeline_is_fast_for_rarely_due_jobs() {
     let mut harness = ChronosHarness::new();
-    // One day of the year is left.
+    // Exclude every day of the year but one.
     let months = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
     let days = (1..=12).zip(months).flat_map(|(month, days)| {
         let days = (1..=days).map(move |day| format!("{month:02}-{day:02}"));
@@ -182,7 +182,7 @@ fn preview_returns_next_runs_and_validation_errors() {
         "colour": "red",
     });
     let response = request_json(&mut harness, request_line, Some(&job));
-    // The first day of 2026 is a Thursday.
+    // January 1, 2026 is a Thursday.
     let runs = [
         "2026-01-01T07:30:00.000+01:00",
         "2026-01-02T07:30:00.000+01:00",
@@ -279,7 +279,7 @@ fn running_and_queued_runs_can_be_stopped() {
     assert_eq!(harness.request(request_line, None).0, 400);
 }
 
-/// A job on its timeline.
+/// Returns the timeline lane of a job.
 fn timeline_lane(harness: &mut ChronosHarness, job: &str) -> Value {
     let request_line = format!(
         "GET /tepui/v1/timeline?job={job}&from={START}&to={}",

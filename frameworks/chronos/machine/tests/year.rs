@@ -1,4 +1,5 @@
-//! Many jobs, which are due by the calendars of several zones for a long time: each as often as its schedule says.
+//! Long-running test with many jobs in several time zones: each job must run exactly as often as
+//! its schedule specifies.
 
 mod support;
 
@@ -12,7 +13,7 @@ use tepui_model::wire::TaskState;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const ZONES: [&str; 4] = ["", "Europe/Rome", "America/New_York", "Australia/Lord_Howe"];
 
-/// Most are daily, some run each week, each month, or each hour of the working days.
+/// Returns a schedule from a mix: mostly daily, some weekly, monthly, or hourly on working days.
 fn schedule(number: usize) -> String {
     let (minute, hour, day) = (number * 7 % 60, number * 5 % 24, 1 + number % 28);
     match number % 20 {
@@ -35,7 +36,7 @@ fn simulate(jobs: usize, days: u32) {
         let zone = ZONES[number % ZONES.len()];
         let job = json!({ "name": name, "command": "true", "schedule": schedule, "scheduleTimeZone": zone });
         harness.post_job(job);
-        // Of a start that has passed the last due time counts.
+        // If the start is in the past, only the latest due time counts.
         let schedule = Schedule::parse(&schedule, zone, START).expect("a schedule");
         let due_times = schedule.upcoming_runs(START).take_while(|it| *it < end);
         expected.insert(name, due_times.count());
@@ -62,7 +63,7 @@ fn run_counts_match_schedules() {
     simulate(100, 20);
 }
 
-/// `cargo test --release -p tepui-chronos-machine --test year -- --ignored`
+/// Run with `cargo test --release -p tepui-chronos-machine --test year -- --ignored`.
 #[test]
 #[ignore = "takes about a minute in a release build"]
 fn run_counts_match_schedules_for_1000_jobs_over_a_year() {

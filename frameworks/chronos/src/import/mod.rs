@@ -1,14 +1,15 @@
-//! `tepui-chronos import`: takes jobs over from a Chronos that runs.
+//! `tepui-chronos import`: imports jobs from a running Chronos.
 //!
 //! ```text
-//!  GET jobs of the old one ──┬─ each asked about here (preview) ──▶ plan ──▶ shown, agreed ──▶ POST here
-//!  GET jobs of this one ─────┘                                                   --hand-over: disabled there before
+//!  GET source jobs ──┬─ validate each on the target (preview) ──▶ plan ──▶ print, confirm ──▶ POST to the target
+//!  GET target jobs ──┘                                            (--hand-over: disable on the source first)
 //! ```
 //!
 //! # Invariants
-//! - The old one is only read, unless somebody says `--hand-over`.
-//! - What is here already is not replaced unasked: to repeat it does no harm.
-//! - A job that cannot be taken keeps no other back.
+//! - The source is only read, unless `--hand-over` is given.
+//! - Existing jobs on the target are replaced only with `--replace`, so the import is safe to
+//!   repeat.
+//! - A job that cannot be imported does not block the others.
 
 mod plan;
 mod source;
@@ -30,17 +31,18 @@ use tepui_driver::{
 use tepui_operator_api::text;
 use tepui_server::system;
 
-/// A job that is due so soon may be under way to its run: it is handed over after that.
+/// A job that is due within this margin may be about to start, so it is handed over after that run
+/// has started.
 const HANDOVER_MARGIN: Duration = Duration::from_secs(3);
-/// How long that may take.
+/// Maximum time to wait for a job to leave the margin.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// Interval between polls of the source while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Takes jobs over from a Chronos that runs.
+/// Imports jobs from a running Chronos.
 ///
-/// Shows first what it will do, and may be repeated at any time. Jobs come disabled, so that none runs twice; --hand-over
-/// then disables each there and enables it here.
+/// Prints the plan first, and is safe to repeat. Jobs are imported disabled, so that none runs
+/// twice; --hand-over then disables each job on the source and enables it on the target.
 #[derive(Debug, Parser)]
 #[command(name = "tepui-chronos import", bin_name = "tepui-chronos import")]
 struct JobImportArgs {
@@ -70,12 +72,13 @@ struct JobImportArgs {
     accounts: ImportAuthArgs,
 }
 
-/// Runs it with what follows `import` on the command line. It fails when something could not be taken.
+/// Runs the command with the arguments that follow `import`. Exits with a failure if any job could
+/// not be imported.
 pub(crate) async fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
     tepui_driver::import::run("tepui-chronos import", arguments, import).await
 }
 
-/// Whether everything could be taken.
+/// Plans and applies the import. Returns whether all jobs could be imported.
 async fn import(args: JobImportArgs) -> Result<bool> {
     let (source, target) = args.accounts.create_clients(&args.from, &args.to)?;
     let session = ImportSession::connect(source, target).await?;
@@ -103,7 +106,7 @@ async fn import(args: JobImportArgs) -> Result<bool> {
     if plan.is_up_to_date() {
         print_stdout("\nnothing to do\n");
     } else if confirm(args.yes)? {
-        // Parents first: older ones want them to be there.
+        // Import parents first, because the Chronos 2 API requires them to exist.
         let order = source_jobs.dependency_order();
         let changed = order.iter().filter(|it| plan.0[**it].is_change());
         let mut count = 0;
@@ -113,7 +116,8 @@ async fn import(args: JobImportArgs) -> Result<bool> {
                 Err(error) => {
                     print_stdout(&format!("  cannot  {name}  {error:#}\n"));
                     is_complete = false;
-                    // Without an answer from there nothing more is taken away here.
+                    // Abort if the target has stopped responding, so that no more jobs are disabled
+                    // on the source.
                     session.list_jobs(&session.target).await?;
                 }
             }
@@ -125,7 +129,7 @@ async fn import(args: JobImportArgs) -> Result<bool> {
     Ok(is_complete)
 }
 
-/// Takes one.
+/// Imports one job, and hands it over if requested.
 async fn import_job(
     session: &ImportSession,
     args: &JobImportArgs,
@@ -152,7 +156,8 @@ async fn import_job(
         return Ok(());
     };
     if error.downcast_ref::<RequestRejected>().is_none() {
-        // The answer may be all that was lost, and it must not run on both sides.
+        // The request may have succeeded with only the response lost, and the job must not run on
+        // both sides.
         let disable_result = session
             .put_job(&session.target, &body.with_disabled(true))
             .await;
@@ -164,23 +169,24 @@ async fn import_job(
             return Err(error.context(message));
         }
     }
-    // It goes on where it was.
+    // Roll back: enable the job on the source again.
     session
         .put_job(&session.source, &body.with_disabled(false))
         .await?;
     Err(error)
 }
 
-/// Both sides, and the words that both understand.
+/// Clients for the source and the target, and the API version that both support.
 struct ImportSession {
     source: ImportClient,
     target: ImportClient,
-    /// `/v1/scheduler`, or `/scheduler` as before Chronos 3.
+    /// `/v1/scheduler`, or `/scheduler` for versions before Chronos 3.
     prefix: &'static str,
 }
 
 impl ImportSession {
-    /// Looks whether these two are what they should be.
+    /// Checks that the target is a `tepui-chronos` and differs from the source, and detects the
+    /// source's API version.
     async fn connect(source: ImportClient, target: ImportClient) -> Result<ImportSession> {
         let probe = target.get("/tepui/v1/timeline?from=0&to=1").await;
         if let Err(error) = probe {
@@ -224,7 +230,7 @@ impl ImportSession {
         client.get(&format!("{}/jobs", self.prefix)).await
     }
 
-    /// Why a job cannot be here; `None`: it can.
+    /// Validates a job with the target's preview endpoint. Returns the error message if that fails.
     async fn validate_on_target(&self, body: &JobBody) -> Option<String> {
         let path = format!("{}/preview?count=1", self.prefix);
         let response = self
@@ -243,9 +249,11 @@ impl ImportSession {
         client.request("POST", &path, body).await.map(drop)
     }
 
-    /// A job as it is there now, with its next run some time ahead.
+    /// Waits until the job's next run is at least [`HANDOVER_MARGIN`] away, or for
+    /// [`HANDOVER_TIMEOUT`], and returns its current definition from the source.
     ///
-    /// Chronos moves a schedule when it starts a run: whoever writes it back just before would have that run once more.
+    /// Chronos advances a schedule when it starts a run. Writing back a definition that was read
+    /// just before would repeat that run.
     async fn wait_for_safe_handover(&self, body: &JobBody) -> Result<JobBody> {
         let started = Instant::now();
         loop {

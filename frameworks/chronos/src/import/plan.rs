@@ -1,39 +1,39 @@
-//! What becomes of each job that is found, and the plan as people read it.
+//! The import plan: chooses an action for each source job and formats the plan for the user.
 
 use super::source::JobBody;
 use std::{collections::BTreeMap, fmt};
 
-/// What is done with a job.
+/// The action to take for one job.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum JobImportAction {
-    /// It runs here from now on.
+    /// Create or enable the job, so that it runs on the target.
     Start,
-    /// It is here from now on, and does not run, for this reason.
+    /// Create the job disabled, for the given reason.
     Define(&'static str),
-    /// It takes the place of the one that is here.
+    /// Replace the existing job on the target.
     Replace {
-        /// And runs.
+        /// Whether the job is enabled afterwards.
         enabled: bool,
     },
-    /// It is here already.
+    /// The target already has the same job.
     Unchanged,
-    /// Nothing, for this reason.
+    /// Leave the target's job unchanged, for the given reason.
     Skip(&'static str),
-    /// It cannot be taken, for this reason.
+    /// The job cannot be imported, for the given reason.
     Reject(String),
 }
 
-/// What somebody wants of all jobs.
+/// The import options that apply to all jobs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct JobImportPolicy {
-    /// Those that run there run here.
+    /// Whether jobs that are enabled on the source are enabled on the target.
     pub enable_on_target: bool,
-    /// Jobs that are different here are replaced.
+    /// Whether jobs that differ on the target are replaced.
     pub replace: bool,
 }
 
 impl JobImportPolicy {
-    /// Decides about a job. `refusal`: why it cannot be here.
+    /// Chooses the action for a job. `rejection` is the target's validation error, if any.
     pub fn choose_action(
         self,
         source: &JobBody,
@@ -54,7 +54,7 @@ impl JobImportPolicy {
                     false => JobImportAction::Unchanged,
                 }
             }
-            // One that runs here goes on.
+            // A job that is enabled on the target stays enabled.
             Some(target) if self.replace => JobImportAction::Replace {
                 enabled: enabled || !target.is_disabled(),
             },
@@ -66,7 +66,7 @@ impl JobImportPolicy {
 }
 
 impl JobImportAction {
-    /// Whether something is done.
+    /// Returns whether the action modifies the target.
     pub fn is_change(&self) -> bool {
         matches!(
             self,
@@ -74,7 +74,7 @@ impl JobImportAction {
         )
     }
 
-    /// A word, and the rest.
+    /// Returns the action and detail columns of the printed plan.
     fn columns(&self) -> (&'static str, &str) {
         match self {
             JobImportAction::Start => ("start", ""),
@@ -88,11 +88,11 @@ impl JobImportAction {
     }
 }
 
-/// What becomes of all of them, by name.
+/// The action for each job, by name.
 pub(super) struct JobImportPlan(pub BTreeMap<String, JobImportAction>);
 
 impl JobImportPlan {
-    /// Whether everything can be taken.
+    /// Returns whether every job can be imported.
     pub fn is_complete(&self) -> bool {
         !self
             .0
@@ -100,14 +100,14 @@ impl JobImportPlan {
             .any(|it| matches!(it, JobImportAction::Reject(_)))
     }
 
-    /// Whether nothing is to be done.
+    /// Returns whether there is nothing to change.
     pub fn is_up_to_date(&self) -> bool {
         !self.0.values().any(JobImportAction::is_change)
     }
 }
 
 impl fmt::Display for JobImportPlan {
-    /// A line for each job with which something is done or cannot be.
+    /// Writes one line per job, except for unchanged jobs, which are only counted.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let listed = self
             .0

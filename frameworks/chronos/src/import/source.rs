@@ -1,10 +1,10 @@
-//! Jobs of a Chronos, out of its answers.
+//! Parses and compares the jobs that a Chronos API returns.
 
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_driver::machine::Timestamp;
 
-/// What a job has done, and not what it is.
+/// Fields that describe a job's status rather than its definition.
 const STATUS_FIELDS: [&str; 6] = [
     "disabled",
     "errorCount",
@@ -14,18 +14,18 @@ const STATUS_FIELDS: [&str; 6] = [
     "successCount",
 ];
 
-/// All that are meant, by name.
+/// The selected jobs of one scheduler, by name.
 #[derive(Debug, Default)]
 pub(super) struct JobInventory {
     pub jobs: BTreeMap<String, JobBody>,
 }
 
-/// A job as it can be sent.
+/// A job definition in a form that can be posted.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct JobBody(Map<String, Value>);
 
 impl JobInventory {
-    /// Out of the answer to `GET jobs`; only these, if some are named.
+    /// Parses the response to `GET jobs`. If `only` is not empty, keeps only the named jobs.
     pub fn new(response: &Value, only: &[String]) -> JobInventory {
         let jobs = response.as_array().into_iter().flatten().map(JobBody::new);
         let jobs = jobs.map(|it| (it.name().to_owned(), it));
@@ -35,7 +35,7 @@ impl JobInventory {
         }
     }
 
-    /// Their names, parents before their children.
+    /// Returns the job names in topological order, parents first.
     pub fn dependency_order(&self) -> Vec<&str> {
         let mut order = Vec::new();
         let mut remaining: BTreeSet<&str> = self.jobs.keys().map(String::as_str).collect();
@@ -48,7 +48,7 @@ impl JobInventory {
                 .filter(|it| !has_pending_parent(it))
                 .collect();
             if ready.is_empty() {
-                // They wait for one another: whoever takes them says so.
+                // The remaining jobs contain a cycle. The target rejects it with its own error.
                 order.extend(&remaining);
                 break;
             }
@@ -60,7 +60,8 @@ impl JobInventory {
 }
 
 impl JobBody {
-    /// Without what would be refused when it is sent: lists show files in both ways, and parents that are none.
+    /// Removes the fields that a POST would reject. Job lists return both `uris` and `fetch`, and
+    /// may include an empty `parents`.
     pub fn new(listed_job: &Value) -> JobBody {
         let mut body = listed_job.as_object().cloned().unwrap_or_default();
         body.retain(|_, value| !value.is_null());
@@ -95,27 +96,28 @@ impl JobBody {
         parents.into_iter().flatten().filter_map(Value::as_str)
     }
 
-    /// What is sent.
+    /// Returns the request body with `disabled` set to `is_disabled`.
     pub fn with_disabled(&self, is_disabled: bool) -> Value {
         let mut body = self.0.clone();
         body.insert("disabled".to_owned(), is_disabled.into());
         Value::Object(body)
     }
 
-    /// The parts of its schedule: how often, from when on, and the step.
+    /// Splits the schedule into repeat count, start and period.
     fn schedule_parts(&self) -> Option<(&str, &str, &str)> {
         let (count, rest) = self.string_field("schedule").split_once('/')?;
         let (start, period) = rest.rsplit_once('/')?;
         Some((count, start, period))
     }
 
-    /// When it is due next, if it is.
+    /// Returns the next due time, if there is one.
     pub fn next_start(&self) -> Option<Timestamp> {
         let (count, start, _) = self.schedule_parts()?;
         start.parse().ok().filter(|_| count != "R0")
     }
 
-    /// Whether both are the same job. Schedules move on by themselves, and say less then.
+    /// Returns whether both jobs have the same definition. Only the period of the schedule is
+    /// compared, because its count and start change with each run.
     pub fn has_same_definition(&self, other: &JobBody) -> bool {
         let period_of = |it: &JobBody| it.schedule_parts().map(|(_, _, period)| period.to_owned());
         if period_of(self) != period_of(other) {
@@ -129,7 +131,8 @@ impl JobBody {
     }
 }
 
-/// Whether two values mean the same: 128 is 128.0, and who has nothing need not say so.
+/// Returns whether two JSON values are equivalent: 128 equals 128.0, and an absent value equals an
+/// empty, false or zero one.
 fn is_equivalent(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Number(one), Value::Number(other)) => one.as_f64() == other.as_f64(),
@@ -183,7 +186,7 @@ mod tests {
         assert_eq!(one.dependency_order(), ["b"]);
     }
 
-    /// As the list of 3.0 shows a job and as it is after some runs.
+    /// Compares a job as Chronos 3.0 lists it, before and after some runs.
     #[test]
     fn definition_comparison_ignores_progress() {
         let job = |schedule: &str, cpus: Value, count: u32| {

@@ -1,5 +1,5 @@
-//! Whose news are told next: those of each job one after the other, so that an owner whom no letter reaches keeps nobody
-//! waiting but himself.
+//! Fair queue for notifications. Those of one job are sent in order and different jobs proceed
+//! concurrently, so an unreachable owner delays only that job's notifications.
 
 use imbl::OrdMap;
 use std::{
@@ -10,17 +10,17 @@ use std::{
 use tepui_chronos_machine::notification::OwnerNotification;
 use tepui_driver::machine::Timestamp;
 
-/// Jobs whose owners are told something at a time.
+/// Maximum number of jobs with a notification in flight.
 const MAX_CONCURRENT_JOBS: usize = 32;
 
-/// How far one way to owners has come.
+/// The delivery progress of one notification channel.
 #[derive(Debug)]
 pub(super) struct NotificationQueue {
-    /// All up to this are told.
+    /// All notifications up to this time have been processed.
     delivered_until: Timestamp,
-    /// Later ones that are told already.
+    /// Later notifications that were processed out of order.
     delivered_ahead: BTreeSet<Timestamp>,
-    /// What is being told, by job.
+    /// The notification in flight for each job.
     in_flight: BTreeMap<String, Timestamp>,
 }
 
@@ -33,7 +33,7 @@ impl NotificationQueue {
         }
     }
 
-    /// What can be told from now on beside that which is under way.
+    /// Returns the notifications that can be sent now, and marks them as in flight.
     pub fn start_ready(
         &mut self,
         pending: &OrdMap<Timestamp, Arc<OwnerNotification>>,
@@ -55,7 +55,8 @@ impl NotificationQueue {
         started
     }
 
-    /// This is told. Answers up to where all are, if that is further than before.
+    /// Marks the notification `at` as processed. Returns the time up to which all are processed, if
+    /// it has advanced.
     pub fn complete(
         &mut self,
         at: Timestamp,
@@ -71,7 +72,8 @@ impl NotificationQueue {
             .last()
         {
             self.delivered_until = last;
-            // Those that nobody waited for are gone from the news, and from here.
+            // This also drops entries whose notifications were discarded from the state in the
+            // meantime.
             self.delivered_ahead.retain(|it| *it > last);
         }
         (self.delivered_until > before).then_some(self.delivered_until)

@@ -1,4 +1,4 @@
-//! Mail to owners.
+//! Email notifications.
 
 use super::{DeliveryError, Envelope};
 use crate::flags::Flags;
@@ -13,20 +13,20 @@ use lettre::{
 };
 use std::{net::IpAddr, time::Duration};
 
-/// For each answer of the mail server.
+/// Timeout for each response from the SMTP server.
 const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The way to a mail server.
+/// An SMTP client and the sender address.
 pub(super) struct Mailer {
     transport: SmtpTransport,
     from: Mailbox,
 }
 
 impl Mailer {
-    /// As flags say it; `None`: they name no server.
+    /// Builds the mailer from the flags. Returns `None` if `--mail_server` is not set.
     ///
     /// # Errors
-    /// The one that cannot be used.
+    /// A mail flag is invalid or missing. The error names the flag.
     pub fn from_flags(flags: &Flags) -> Result<Option<Mailer>> {
         let Some(server) = flags.mail_server.as_deref() else {
             return Ok(None);
@@ -46,7 +46,7 @@ impl Mailer {
                 Some(Credentials::new(user.clone(), password.0.clone()))
             }
             (None, Some(_)) => bail!("--mail_password needs --mail_user"),
-            // As in Chronos, where both make an account.
+            // As in Chronos, authenticate only if both the user and the password are set.
             (_, None) => None,
         };
         let tls = tls_config(host, flags.mail_ssl, credentials.is_some())?;
@@ -62,10 +62,10 @@ impl Mailer {
         }))
     }
 
-    /// Sends one, and waits for the server.
+    /// Sends an email. Blocks until the server responds.
     ///
     /// # Errors
-    /// It was not taken.
+    /// The recipient is invalid, or the server is unreachable or rejects the message.
     pub fn send(&self, envelope: &Envelope) -> Result<(), DeliveryError> {
         let failure = |reason, is_permanent| DeliveryError {
             reason,
@@ -93,10 +93,11 @@ impl Mailer {
     }
 }
 
-/// How a mail server is spoken to.
+/// Chooses the TLS mode for the SMTP connection.
 ///
-/// A password leaves this machine over TLS alone, to a server whose certificate is good. Where there is none, any TLS is
-/// better than clear text: many servers within a network have signed their certificates themselves.
+/// A password is sent to a remote host only over TLS with a verified certificate. Without a
+/// password or `--mail_ssl`, opportunistic TLS without verification is used: it is better than
+/// plain text, and many internal mail servers have self-signed certificates.
 fn tls_config(host: &str, is_implicit_tls: bool, has_password: bool) -> Result<Tls> {
     let address = host.parse::<IpAddr>();
     let is_loopback = host == "localhost" || address.is_ok_and(|it| it.is_loopback());

@@ -1,6 +1,7 @@
-//! What a message says.
+//! The subject, body and webhook payloads of a notification.
 //!
-//! Its subject is that of Chronos, by which people sort their mail, and so are the fields of its JSON.
+//! The subject matches that of Chronos, because users filter their mail by it. The JSON fields
+//! match too.
 
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -12,19 +13,20 @@ use tepui_chronos_machine::{
 };
 use tepui_driver::machine::Timestamp;
 
-/// Something that owners are told.
+/// A notification rendered for job owners.
 #[derive(Clone, Debug)]
 pub(super) struct NotificationMessage {
-    /// A line.
+    /// The subject line.
     pub subject: String,
-    /// The rest of it.
+    /// The plain-text body.
     pub body: String,
-    /// What it is about.
+    /// The job that the notification is about.
     pub job: Job,
 }
 
 impl NotificationMessage {
-    /// What owners are told of news. `cluster` stands before the subject; `url` is where people find this scheduler.
+    /// Renders a notification. `cluster` is prefixed to the subject, and `url` is the URL of this
+    /// scheduler's web UI.
     pub fn new(
         at: Timestamp,
         notification: &OwnerNotification,
@@ -55,7 +57,7 @@ impl NotificationMessage {
         }
     }
 
-    /// With a field for everything, as Chronos has it: all of them texts.
+    /// Returns the webhook payload in the Chronos format, in which all values are strings.
     pub fn to_chronos_json(&self, to: Option<&str>) -> Value {
         let job = &self.job;
         let fetched = job.fetch.iter().map(|it| it.uri.as_str());
@@ -65,7 +67,7 @@ impl NotificationMessage {
             "message": self.body,
             "job": job.name,
             "command": job.command,
-            // As Java writes them: `128.0`.
+            // Format floats as Java does: `128.0`.
             "cpus": format!("{:?}", job.cpus),
             "mem": format!("{:?}", job.mem),
             "softError": job.soft_error.to_string(),
@@ -85,7 +87,7 @@ impl NotificationMessage {
         fields
     }
 
-    /// As chats take it.
+    /// Returns the webhook payload for Slack and Mattermost.
     pub fn to_chat_json(&self) -> Value {
         json!({ "text": format!("{}\n{}", self.subject, self.body) })
     }
@@ -110,7 +112,7 @@ fn failed_body(job: &Job, run: &Run, url: &str) -> String {
         Why::Parent(parent) => format!("The run triggered by '{}'", parent.job),
         Why::Manual | Why::Marked | Why::Repeat(_) => "A manually started run".to_owned(),
     };
-    // Nothing fails that writes into a text.
+    // Writing to a `String` cannot fail.
     let _ = match (run.stop, job.max_completion_time) {
         (Some(StopReason::TimedOut), Some(limit)) => {
             writeln!(text, " took longer than {limit} s (maxCompletionTime).")

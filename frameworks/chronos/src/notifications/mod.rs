@@ -1,13 +1,15 @@
-//! What owners are told of their jobs: that one was removed or disabled, and that a run has used up its attempts.
+//! Notifies job owners when a job is removed or disabled, or when a run has exhausted its retries.
 //!
 //! ```text
-//!  news that are stored ──▶ Message ──┬─ a letter for each owner ──▶ mail server
-//!                                     ├─ the same ─────────────────▶ --http_notification_url
-//!                                     └─ one for all ──────────────▶ Slack, Mattermost
+//!  stored notifications ──▶ NotificationMessage ──┬─ one per owner ──▶ SMTP server
+//!                                                 ├─ one per owner ──▶ --http_notification_url
+//!                                                 └─ one in total ───▶ Slack, Mattermost
 //! ```
 //!
-//! Each way goes through the news at its own pace, and those of each job have their own turn ([`Turns`]), so that one which
-//! stands still delays no other. What all of them have told is forgotten; the rest is told by whoever leads next.
+//! Each channel works through the notifications at its own pace, with a separate queue per job
+//! ([`NotificationQueue`]), so a stalled delivery delays neither other channels nor other jobs. A
+//! notification is deleted once all channels have processed it. After a failover, the next leader
+//! sends the remaining ones.
 
 mod fair_queue;
 mod mail;
@@ -31,46 +33,46 @@ use tepui_server::startup_errors::StartupErrors;
 use tokio::task::JoinSet;
 use webhook::{PayloadFormat, Webhook};
 
-/// Before a letter is sent again.
+/// The delays before each retry of a failed delivery.
 const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_secs(1),
     Duration::from_secs(10),
     Duration::from_secs(60),
 ];
 
-/// Owners of a job who are told something. Whoever names more has a list at his mail server.
+/// Maximum number of owners notified per job. Larger groups should use a mailing list.
 const MAX_RECIPIENTS: usize = 20;
 
-/// A message for somebody.
+/// A message and its recipient.
 #[derive(Clone, Debug)]
 struct Envelope {
     message: Arc<NotificationMessage>,
-    /// One of the job's owners; nobody in particular without.
+    /// One of the job's owners, or `None` if the message has no specific recipient.
     to: Option<String>,
 }
 
-/// Why a letter was not taken.
+/// A failed delivery.
 #[derive(Debug)]
 struct DeliveryError {
     reason: String,
-    /// The same letter will never be taken.
+    /// Whether a retry would fail in the same way.
     is_permanent: bool,
 }
 
-/// A way to owners.
+/// A channel through which owners are notified.
 enum NotificationChannel {
     Mail(Arc<Mailer>),
     Webhook(Webhook),
 }
 
-/// All ways that there are, and how messages are put.
+/// The configured notification channels, and the cluster name for message subjects.
 pub(crate) struct Notifier {
     channels: Vec<NotificationChannel>,
     cluster_name: Option<String>,
 }
 
 impl Notifier {
-    /// What cannot be used is written down.
+    /// Builds the channels from the flags. Invalid flags are added to `errors`.
     pub(crate) fn from_flags(flags: &Flags, errors: &mut StartupErrors) -> Notifier {
         let mail = errors.unwrap_or(Mailer::from_flags(flags), None);
         let credentials = flags.http_notification_credentials.as_ref();
@@ -100,21 +102,21 @@ impl Notifier {
         }
     }
 
-    /// Whether owners hear of anything.
+    /// Returns whether any channel is configured.
     pub(crate) fn has_channels(&self) -> bool {
         !self.channels.is_empty()
     }
 
-    /// Whether owners get mail.
+    /// Returns whether email is configured.
     pub(crate) fn has_mail(&self) -> bool {
         self.channels
             .iter()
             .any(|it| matches!(it, NotificationChannel::Mail(_)))
     }
 
-    /// Tells owners what happens while this process leads. Never ends.
+    /// Sends notifications whenever this process is the leader. Never returns.
     ///
-    /// `url` is where people find this scheduler.
+    /// `url` is the URL of this scheduler's web UI.
     pub(crate) async fn run(self, scheduler: SchedulerHandle<ChronosScheduler>, url: String) {
         if self.channels.is_empty() {
             return std::future::pending().await;
@@ -141,23 +143,23 @@ impl Notifier {
                         .run_channel(channel_index, channel.clone()),
                 );
             }
-            // They end with the leadership.
+            // The tasks are aborted when the leader changes, because `tasks` is dropped.
             scheduler.wait_for_leader_change(&leader).await;
         }
     }
 }
 
-/// What is told in one leadership.
+/// Dispatches notifications during one leader term.
 struct TermDispatcher {
     scheduler: SchedulerHandle<ChronosScheduler>,
     cluster_name: Option<String>,
     url: String,
-    /// Up to where each way has come.
+    /// For each channel, the time up to which it has processed all notifications.
     delivered_until: Mutex<Vec<Timestamp>>,
 }
 
 impl TermDispatcher {
-    /// Tells everything that there is, and then what comes, by one way.
+    /// Sends all pending and future notifications through one channel.
     async fn run_channel(self: Arc<Self>, channel_index: usize, channel: Arc<NotificationChannel>) {
         let mut views = self.scheduler.watch_view();
         let (mut queue, mut in_flight) = (NotificationQueue::new(), FuturesUnordered::new());
@@ -177,7 +179,8 @@ impl TermDispatcher {
         }
     }
 
-    /// Tells all owners of a job by one way. Answers which news it was.
+    /// Sends a notification to the job's owners through one channel. Returns `at`, which identifies
+    /// it.
     async fn notify(
         &self,
         channel: &Arc<NotificationChannel>,
@@ -194,7 +197,8 @@ impl TermDispatcher {
         at
     }
 
-    /// One way has told everything up to this. What all have told need not be kept.
+    /// Records that a channel has processed all notifications up to `at`, and deletes those that
+    /// every channel has processed.
     async fn acknowledge(&self, channel_index: usize, at: Timestamp) {
         let low_watermark = {
             let mut delivered_until = self
@@ -208,7 +212,7 @@ impl TermDispatcher {
             low_watermark(&delivered_until).filter(|it| Some(*it) != before)
         };
         if let Some(low_watermark) = low_watermark {
-            // Whoever leads next tells it again, should this get lost.
+            // If this command is lost, the next leader sends the notifications again.
             let _ = self
                 .scheduler
                 .execute(ChronosCommand::AcknowledgeNotifications(low_watermark))
@@ -217,7 +221,7 @@ impl TermDispatcher {
     }
 }
 
-/// Sends a letter, some times if need be.
+/// Sends a message, retrying transient failures after [`RETRY_DELAYS`].
 async fn deliver(channel: &Arc<NotificationChannel>, envelope: Envelope) {
     let (name, subject) = (channel.name(), &envelope.message.subject);
     let mut delays = RETRY_DELAYS.iter();
@@ -260,7 +264,8 @@ impl NotificationChannel {
         }
     }
 
-    /// For whom there is a letter each.
+    /// Returns the recipient of each message to send. `None` stands for a message without a
+    /// specific recipient.
     fn recipients(&self, job: &Job) -> Vec<Option<String>> {
         let owners = job.owner.split(',').map(str::trim);
         let owners = owners.filter(|it| !it.is_empty()).take(MAX_RECIPIENTS);

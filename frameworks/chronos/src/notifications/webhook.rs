@@ -1,4 +1,4 @@
-//! Messages to addresses of the web.
+//! Webhook notifications.
 
 use super::{DeliveryError, Envelope};
 use reqwest::{Client, StatusCode, redirect::Policy};
@@ -6,32 +6,32 @@ use std::{sync::LazyLock, time::Duration};
 use tepui_driver::process::flag_values::BasicCredentials;
 use url::Url;
 
-/// For an answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The client of all messages.
+/// The HTTP client shared by all webhooks.
 static CLIENT: LazyLock<Result<Client, String>> = LazyLock::new(|| {
     let builder = || {
         Client::builder()
             .redirect(Policy::none())
             .timeout(REQUEST_TIMEOUT)
     };
-    // A machine without certificates cannot make the first one, and still has plain HTTP.
+    // On a host without CA certificates, building the default client fails. Plain HTTP can still
+    // work there.
     let client = builder().build();
     let client = client.or_else(|_| builder().tls_certs_only([]).build());
     client.map_err(|error| tepui_errors::chain(&error))
 });
 
-/// How a message is written.
+/// The JSON format of a webhook request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PayloadFormat {
-    /// With a field for everything, to each owner.
+    /// The Chronos format with separate job fields, sent once per owner.
     Chronos,
-    /// As chats take it: once, for all who read there.
+    /// The Slack and Mattermost format, sent once for all owners.
     Chat,
 }
 
-/// An address that is told.
+/// A webhook endpoint.
 pub(super) struct Webhook {
     url: Url,
     format: PayloadFormat,
@@ -47,7 +47,7 @@ impl Webhook {
         }
     }
 
-    /// As the log calls it.
+    /// Returns the channel name used in log messages.
     pub fn name(&self) -> &'static str {
         match self.format {
             PayloadFormat::Chronos => "http",
@@ -55,13 +55,15 @@ impl Webhook {
         }
     }
 
-    /// Whether each owner has a message of his own.
+    /// Returns whether each owner gets a separate message.
     pub fn is_per_recipient(&self) -> bool {
         self.format == PayloadFormat::Chronos
     }
 
+    /// Posts a message to the webhook.
+    ///
     /// # Errors
-    /// It was not taken.
+    /// The request failed, or the response status was not 2xx.
     pub async fn send(&self, envelope: &Envelope) -> Result<(), DeliveryError> {
         let failure = |reason, is_permanent| {
             Err(DeliveryError {
@@ -86,7 +88,7 @@ impl Webhook {
         };
         let request = request.header("content-type", "application/json");
         match request.body(body.to_string()).send().await {
-            // The address may be a secret.
+            // Omit the URL, which may be a secret.
             Err(error) => failure(tepui_errors::chain(&error.without_url()), false),
             Ok(response) if response.status().is_success() => Ok(()),
             Ok(response) => {

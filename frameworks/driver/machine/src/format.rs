@@ -1,7 +1,7 @@
 //! The format version of a scheduler's stored records.
 //!
 //! The version is a decimal number in the state variable `NAME/format`. It is outside `NAME/rows/`
-//! because release 343276d refuses to lead if it finds an unknown row there.
+//! because release 343276d refuses to lead if it finds an unknown record there.
 
 /// The version of records that have no format marker.
 const DEFAULT_VERSION: u32 = 1;

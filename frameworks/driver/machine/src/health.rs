@@ -1,27 +1,27 @@
-//! How the answers of checks add up.
+//! Health check results and their aggregation per instance.
 
 use crate::Timestamp;
 use std::time::Duration;
 
-/// What one check says of an instance.
+/// The results of one health check for one instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthCheckState {
-    /// Whether the last counted one was a success; `None` before the first.
+    /// Whether the last counted result was a success; `None` before the first.
     pub alive: Option<bool>,
-    /// Failures since the last success.
+    /// The number of failures since the last success.
     pub consecutive_failures: u32,
-    /// The first success.
+    /// The time of the first success.
     pub first_success: Option<Timestamp>,
-    /// The last success.
+    /// The time of the last success.
     pub last_success: Option<Timestamp>,
-    /// The last failure.
+    /// The time of the last failure.
     pub last_failure: Option<Timestamp>,
-    /// And why.
+    /// The cause of the last failure.
     pub last_failure_cause: Option<String>,
 }
 
 impl HealthCheckState {
-    /// The check succeeded.
+    /// Records a successful check.
     pub fn record_success(&mut self, now: Timestamp) {
         self.alive = Some(true);
         self.consecutive_failures = 0;
@@ -29,7 +29,8 @@ impl HealthCheckState {
         self.last_success = Some(now);
     }
 
-    /// The check failed for the `failures`th time since its last success.
+    /// Records a failed check. `failures` is the number of consecutive failures, including this
+    /// one.
     pub fn record_failure(&mut self, now: Timestamp, failures: u32, cause: impl Into<String>) {
         self.alive = Some(false);
         self.consecutive_failures = failures;
@@ -37,8 +38,8 @@ impl HealthCheckState {
         self.last_failure_cause = Some(cause.into());
     }
 
-    /// Whether a failure does not count yet: there was no success, and the task is younger than the
-    /// grace period. `started_at` is `None` for a task that does not run yet.
+    /// Returns whether failures are still ignored: the check has never succeeded, and the task is
+    /// younger than the grace period. `started_at` is `None` if the task is not running yet.
     pub fn is_in_grace_period(
         &self,
         now: Timestamp,
@@ -50,8 +51,8 @@ impl HealthCheckState {
     }
 }
 
-/// Whether an instance is healthy by all of its checks: nobody knows before each of them has said
-/// something. Without checks nobody knows, either.
+/// Returns whether all of an instance's checks pass. Returns `None` if there are no checks, or if
+/// any check has no result yet.
 pub fn aggregate<'a>(checks: impl IntoIterator<Item = &'a HealthCheckState>) -> Option<bool> {
     let mut checks = checks.into_iter().peekable();
     checks.peek()?;

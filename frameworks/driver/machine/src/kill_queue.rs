@@ -1,4 +1,4 @@
-//! Killing until it is confirmed.
+//! Rate-limited queue of KILL calls, each retried until its task terminates.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -10,19 +10,20 @@ use tepui_model::{
 };
 use tepui_scheduler_machine::call;
 
-/// Tasks that are to end, each told so again until it has.
+/// The tasks that are being killed.
 ///
-/// What is here is not stored: a new leader finds out from its instances who is to end.
+/// The queue is not persisted: a new leader rebuilds it from its instances.
 #[derive(Clone, Debug)]
 pub struct KillQueue {
     max_in_flight: usize,
     retry_interval: Duration,
     tasks: BTreeMap<String, PendingKill>,
-    /// Those that were not told yet, in order.
+    /// Tasks whose KILL has not been sent yet, in order.
     unsent: VecDeque<String>,
-    /// When those that were told are told again.
+    /// Tasks whose KILL has been sent, ordered by the time of the next retry.
     retries: BTreeSet<(Instant, String)>,
-    /// So many of them were told once. Who does not end for long keeps nobody else from it.
+    /// The number of tasks whose KILL has been sent exactly once. Only these count toward
+    /// `max_in_flight`, so a task that is slow to terminate does not block the others.
     first_attempts: usize,
 }
 
@@ -35,7 +36,8 @@ struct PendingKill {
 }
 
 impl KillQueue {
-    /// At most so many are on their way at a time, and are repeated after this time.
+    /// Creates a queue that has at most `max_in_flight` first attempts outstanding and resends each
+    /// KILL after `retry_interval`.
     pub fn new(max_in_flight: usize, retry_interval: Duration) -> KillQueue {
         KillQueue {
             max_in_flight: max_in_flight.max(1),
@@ -47,7 +49,7 @@ impl KillQueue {
         }
     }
 
-    /// A task is to end, by its own kill policy or by this one. Once is enough.
+    /// Queues a KILL for a task. `policy` overrides the task's own kill policy. Idempotent.
     pub fn kill(&mut self, task_id: &str, agent_id: Option<&str>, policy: Option<KillPolicy>) {
         if self.contains(task_id) {
             return;
@@ -64,12 +66,12 @@ impl KillQueue {
         self.unsent.push_back(task_id.to_owned());
     }
 
-    /// Whether a task is to end.
+    /// Returns whether a task is being killed.
     pub fn contains(&self, task_id: &str) -> bool {
         self.tasks.contains_key(task_id)
     }
 
-    /// A task has ended, or is not to end any more.
+    /// Removes a task that has terminated or whose kill was canceled.
     pub fn remove(&mut self, task_id: &str) {
         let Some(kill) = self.tasks.remove(task_id) else {
             return;
@@ -80,7 +82,7 @@ impl KillQueue {
         }
     }
 
-    /// The masters are reached again: what was said lately may not have arrived.
+    /// Requeues all sent kills after a new subscription, since recent calls may have been lost.
     pub fn handle_subscribed(&mut self) {
         for (_, task_id) in std::mem::take(&mut self.retries) {
             if let Some(kill) = self.tasks.get_mut(&task_id) {
@@ -92,7 +94,7 @@ impl KillQueue {
         self.first_attempts = 0;
     }
 
-    /// What is to be said now. To be asked while the masters are reached.
+    /// Returns the KILL calls that are due. Call it only while subscribed.
     pub fn take_due_calls(&mut self, now: Instant) -> Vec<Call> {
         let mut due = Vec::new();
         while let Some((retry_at, task_id)) = self.retries.pop_first() {
@@ -111,7 +113,7 @@ impl KillQueue {
         while self.first_attempts + due.len() - retry_count < self.max_in_flight
             && let Some(task_id) = self.unsent.pop_front()
         {
-            // It may have ended meanwhile.
+            // The task may have terminated while it was queued.
             if self
                 .tasks
                 .get(&task_id)
@@ -123,7 +125,7 @@ impl KillQueue {
         let retry_at = now + self.retry_interval;
         let mut calls = Vec::with_capacity(due.len());
         for (index, task_id) in due.into_iter().enumerate() {
-            // One that was forgotten and named again waits twice.
+            // A task that was removed and added again is queued twice; send only one KILL.
             let kill = self.tasks.get_mut(&task_id);
             let Some(kill) = kill.filter(|it| it.retry_at != Some(retry_at)) else {
                 continue;
@@ -142,7 +144,7 @@ impl KillQueue {
         calls
     }
 
-    /// When something is due, if nothing ends before.
+    /// Returns when the next retry is due, unless its task terminates first.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.retries.first().map(|(retry_at, _)| *retry_at)
     }

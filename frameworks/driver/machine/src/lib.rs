@@ -1,19 +1,29 @@
-//! What our schedulers share and decide: pure, synchronous, deterministic.
+//! The pure core of the framework runtime, shared by the built-in schedulers (Marathon and
+//! Chronos). It is synchronous and deterministic.
 //!
-//! A scheduler of ours is a [`Scheduler`]: it takes an [`Input`] and a [`Moment`], and returns an
-//! [`Output`] with what is to be stored and what may be said once that is durable. The [`Journal`]
-//! around it keeps that order, in production (`tepui-driver`) as in the simulator.
+//! A built-in scheduler implements [`Scheduler`]: it takes a [`SchedulerInput`] and the current
+//! time ([`Now`]), and returns a [`SchedulerOutput`] with the records to store and the messages to
+//! send once they are durable. The [`Journal`] that wraps it enforces this order, both in
+//! production (`tepui-driver`) and in the simulator.
 //!
-//! The rest are the parts that every such scheduler needs: what an offer has room for
-//! ([`matching`]), where an instance may run ([`constraint`]), when offers are wanted at all
-//! ([`appetite`]), how much may be stored ([`room`]), what a status says of its task ([`fate`]), how checks add up ([`health`]), and killing
-//! until it is confirmed ([`kills`]).
+//! The other modules are building blocks that every scheduler needs:
+//!
+//! - [`offer_matching`]: offer matching, which fits instances into resource offers;
+//! - [`constraint`]: placement constraints;
+//! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
+//! - [`storage_quota`]: limits on the size of the stored records;
+//! - [`task_outcome`]: classification of task statuses;
+//! - [`health`]: aggregation of health check results;
+//! - [`kill_queue`]: KILL calls, retried until the task terminates.
 //!
 //! # Invariants
-//! - Nothing leaves before what it rests on is stored, and all of a step is stored or nothing.
-//! - What cannot be stored is not begun: nothing is sealed that the masters would refuse.
-//! - One commit is under way at a time, and carries the token of the leadership that decided it.
-//! - No clock, no randomness, no I/O: time and seeds are arguments.
+//! - No output is sent before the records it depends on are durable, and each step is stored
+//!   atomically.
+//! - A step that cannot be stored is never partly written: no redo log is sealed that the masters
+//!   would reject.
+//! - At most one commit is in flight, and it carries the fencing token of the leader term that
+//!   produced it.
+//! - There is no clock, randomness or I/O: time and seeds are arguments.
 
 pub mod constraint;
 pub mod format;
@@ -33,7 +43,7 @@ pub use scheduler::{
     InvalidRecord, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
 };
 pub use storage_quota::{StorageLimitError, StorageQuota};
-/// What is said to the masters and heard from them, ids, and the time that timers go by.
+/// Protobuf messages exchanged with the masters, UUIDs, and the monotonic time that timers use.
 pub use tepui_model::{Uuid, time::Instant, wire};
-/// The calls of the scheduler API as messages.
+/// Constructors for scheduler API calls.
 pub use tepui_scheduler_machine::call;

@@ -1,32 +1,33 @@
-//! Time as a scheduler is given it: for timers, and for people.
+//! The time that is passed to a scheduler: monotonic for timers, wall-clock for records and
+//! display.
 
 use std::{fmt, str::FromStr, time::Duration};
 use tepui_model::time::Instant;
 
-/// One moment by both clocks.
+/// The current time on both the monotonic and the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// Of the process' monotone clock: what timers go by.
+    /// The process's monotonic time, used for timers.
     pub monotonic: Instant,
-    /// Of the calendar: what is stored and shown. It may jump, also back.
+    /// The wall-clock time, used in records and shown to users. It may jump, even backward.
     pub wall: Timestamp,
 }
 
-/// Milliseconds since the Unix epoch, in UTC: the precision of Marathon's and Chronos' times.
+/// Milliseconds since the Unix epoch, in UTC. Marathon and Chronos use the same precision.
 ///
-/// Its text is `2026-12-17T17:28:48.518Z`, always with three decimals.
+/// It is formatted as `2026-12-17T17:28:48.518Z`, always with three decimals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// So much later; saturating.
+    /// Returns this time plus `duration`, saturating on overflow.
     #[must_use]
     pub fn after(self, duration: Duration) -> Timestamp {
         let duration = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         Timestamp(self.0.saturating_add(duration))
     }
 
-    /// The time since an earlier one; zero when that one is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
@@ -39,7 +40,7 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// A text that is no moment.
+/// A string that is not a valid timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid timestamp '{0}': expected a format like 2026-12-17T17:28:48.518Z")]
 pub struct InvalidTimestamp(pub String);
@@ -47,7 +48,8 @@ pub struct InvalidTimestamp(pub String);
 impl FromStr for Timestamp {
     type Err = InvalidTimestamp;
 
-    /// With any offset, with or without a fraction; what is finer than a millisecond is cut off.
+    /// Parses a timestamp with any UTC offset and an optional fraction, which is truncated to
+    /// milliseconds.
     fn from_str(text: &str) -> Result<Timestamp, InvalidTimestamp> {
         match text.parse::<jiff::Timestamp>() {
             Ok(time) => Ok(Timestamp(time.as_millisecond())),

@@ -1,12 +1,13 @@
-//! When a framework wants offers: SUPPRESS, REVIVE, and roles that come and go.
+//! Tracks each role's demand for offers and sends SUPPRESS, REVIVE and UPDATE_FRAMEWORK.
 //!
-//! Each role wants offers as long as something of it waits for one. An offer that was of no use is
-//! refused for long, since the same will be of no use again; whatever new is wanted makes REVIVE forget
-//! all that was refused. REVIVE is said at once, then at most each [`GAP`], and once more after
-//! a while for what still waits then: something may have changed that no offer tells.
+//! A role stays unsuppressed while it has pending launches. An offer that matches nothing is
+//! declined with a long filter, since it would not match next time either. New demand sends REVIVE,
+//! which clears all filters. The first REVIVE is immediate and later ones are at least
+//! [`MIN_REVIVE_INTERVAL`] apart. One more follows after a delay if launches are still pending, in
+//! case something changed that no offer reflects.
 //!
-//! Masters refuse a framework as a whole for one role that it may not have. So such roles are left out, and named again
-//! after a while: what is of them waits, and everything else goes on.
+//! The master rejects the whole framework if one role is unauthorized. Such roles are dropped from
+//! the subscription and retried later. Their launches wait; other roles continue.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tepui_model::{
@@ -16,58 +17,59 @@ use tepui_model::{
 };
 use tepui_scheduler_machine::call;
 
-/// Between two REVIVEs, however much is newly wanted.
+/// Minimum time between two REVIVE calls, however much new demand there is.
 const MIN_REVIVE_INTERVAL: Duration = Duration::from_millis(50);
-/// Nothing is wanted for so long before SUPPRESS says so: something new may come at once. Until then whatever a task
-/// leaves behind is offered, for nothing.
+/// How long a role must be idle before SUPPRESS is sent, since new demand often follows
+/// immediately. Until then, resources that tasks free are offered needlessly.
 const SUPPRESS_DELAY: Duration = Duration::from_millis(100);
 
-/// Roles that were refused are named again after this time: rules of masters change.
+/// Delay before rejected roles are tried again, since the masters' ACLs and role list may change.
 const REJECTED_ROLE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Roles that the masters do not take, and why.
+/// Roles that the masters reject, with the reason for each.
 pub type RejectedRoles = Arc<BTreeMap<String, String>>;
 
-/// Whether the reason of a refusal names a role.
+/// Returns whether a rejection message mentions `role`.
 pub fn mentions_role(role: &str, reason: &str) -> bool {
     reason.contains(&format!("'{role}'"))
 }
 
-/// What the roles of a framework want.
+/// The demand for offers of all of a framework's roles.
 #[derive(Clone, Debug)]
 pub struct OfferDemand {
     revive_repeat_delay: Duration,
     decline_duration: Duration,
     roles: BTreeMap<String, RoleDemand>,
     rejected: RejectedRoles,
-    /// When these are told again.
+    /// When the rejected roles are next added to the subscription.
     retry_rejected_at: Option<Instant>,
-    /// How many the others are, and the levels of their names together: masters take so many of one framework.
+    /// The number of subscribed roles and the sum of their depths. The masters limit both per
+    /// framework.
     subscribed_size: (usize, usize),
-    /// The masters are to be told which roles there are.
+    /// Whether an UPDATE_FRAMEWORK with the current roles is pending.
     roles_changed: bool,
-    /// When REVIVE was last said.
     last_revive_at: Option<Instant>,
-    /// Nothing is due before: so that nobody looks at every role each time.
+    /// No call is due before this time. Avoids scanning every role on each step.
     next_due_at: Option<Instant>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct RoleDemand {
-    /// Something waits for offers.
+    /// Whether the role has pending launches.
     wants_offers: bool,
-    /// What the masters believe, if they were told.
+    /// Whether the master has the role as unsuppressed; `None` if its state there is unknown.
     master_sends_offers: Option<bool>,
-    /// REVIVE is due then.
+    /// When the next REVIVE is due.
     revive_at: Option<Instant>,
-    /// SUPPRESS is due then.
+    /// When the next SUPPRESS is due.
     suppress_at: Option<Instant>,
-    /// The next REVIVE is the last one until something new is wanted.
+    /// Whether the next REVIVE is the repeat, and thus the last until there is new demand.
     is_repeat_revive: bool,
 }
 
 impl OfferDemand {
-    /// REVIVE is repeated after `repeat`; offers are refused for `refusal`.
+    /// Creates a tracker that repeats REVIVE after `revive_repeat_delay` and declines offers for
+    /// `decline_duration`.
     pub fn new(revive_repeat_delay: Duration, decline_duration: Duration) -> OfferDemand {
         OfferDemand {
             revive_repeat_delay,
@@ -82,24 +84,24 @@ impl OfferDemand {
         }
     }
 
-    /// How long not to be offered the same again, for DECLINE and for what an ACCEPT leaves.
+    /// Returns the filters for DECLINE and for the resources that an ACCEPT leaves unused.
     pub fn filters(&self) -> Filters {
         Filters {
             refuse_seconds: Some(self.decline_duration.as_secs_f64()),
         }
     }
 
-    /// The framework's roles, in order.
+    /// Returns all of the framework's roles, sorted.
     pub fn roles(&self) -> impl Iterator<Item = &String> {
         self.roles.keys()
     }
 
-    /// Those of them that the masters are told.
+    /// Returns the roles to subscribe with: all except the rejected ones.
     pub fn subscribed_roles(&self) -> impl Iterator<Item = &String> {
         self.roles.keys().filter(|it| !self.is_rejected(it))
     }
 
-    /// The others, and why.
+    /// Returns the rejected roles, with the reason for each.
     pub fn rejected_roles(&self) -> &RejectedRoles {
         &self.rejected
     }
@@ -108,7 +110,7 @@ impl OfferDemand {
         self.rejected.contains_key(role)
     }
 
-    /// The framework has this role. New ones want nothing.
+    /// Adds a role to the framework. A new role has no demand.
     pub fn add_role(&mut self, role: &str) {
         if !self.roles.contains_key(role) {
             self.roles.insert(role.to_owned(), RoleDemand::default());
@@ -116,7 +118,7 @@ impl OfferDemand {
         }
     }
 
-    /// Nothing of the framework is of this role any more.
+    /// Removes a role that the framework has stopped using.
     pub fn remove_role(&mut self, role: &str) {
         if self.roles.remove(role).is_none() {
             return;
@@ -127,7 +129,8 @@ impl OfferDemand {
         }
     }
 
-    /// The masters are to be told a role, if there is room for it.
+    /// Adds a role to the subscription, or marks it as rejected if it would exceed the masters'
+    /// limits.
     fn subscribe_role(&mut self, role: &str) {
         let size = (
             self.subscribed_size.0 + 1,
@@ -144,7 +147,7 @@ impl OfferDemand {
         self.roles_changed = true;
     }
 
-    /// They are not to be told it any more.
+    /// Removes a role from the subscription.
     fn unsubscribe_role(&mut self, role: &str) {
         self.subscribed_size = (
             self.subscribed_size.0 - 1,
@@ -153,8 +156,8 @@ impl OfferDemand {
         self.roles_changed = true;
     }
 
-    /// The masters refuse the framework, or another description of it. They are not told the roles any more that the
-    /// reason names.
+    /// Handles the master's rejection of a SUBSCRIBE or UPDATE_FRAMEWORK by dropping the roles that
+    /// `reason` mentions from the subscription.
     pub fn handle_rejection(&mut self, reason: &str, now: Instant) {
         let mentioned = self
             .subscribed_roles()
@@ -167,11 +170,11 @@ impl OfferDemand {
             self.unsubscribe_role(&role);
             Arc::make_mut(&mut self.rejected).insert(role, reason.to_owned());
         }
-        // Whatever was said since with such a role in it was void.
+        // Calls that included a rejected role had no effect, so resend the state of all roles.
         self.handle_subscribed(now);
     }
 
-    /// Tells refused roles again when their time has come.
+    /// Adds rejected roles back to the subscription once their retry delay has passed.
     fn retry_rejected_roles(&mut self, now: Instant) {
         if self.retry_rejected_at.is_some_and(|it| it <= now) {
             self.retry_rejected_at = None;
@@ -185,7 +188,8 @@ impl OfferDemand {
         }
     }
 
-    /// Something new waits for offers: what was refused before may do now.
+    /// Records new demand for a role and schedules a REVIVE, since offers declined earlier may
+    /// match now.
     pub fn request_offers(&mut self, role: &str, now: Instant) {
         self.add_role(role);
         let due = self
@@ -201,7 +205,7 @@ impl OfferDemand {
         }
     }
 
-    /// Nothing waits for offers any more.
+    /// Records that a role has no pending launches and schedules a SUPPRESS.
     pub fn stop_requesting_offers(&mut self, role: &str, now: Instant) {
         if let Some(demand) = self.roles.get_mut(role)
             && demand.wants_offers
@@ -217,7 +221,8 @@ impl OfferDemand {
         self.next_due_at = Some(self.next_due_at.map_or(at, |it| it.min(at)));
     }
 
-    /// The masters are reached, and may know of nothing.
+    /// Handles a new subscription. The master may have lost the roles' state, so all of it is
+    /// resent.
     pub fn handle_subscribed(&mut self, now: Instant) {
         self.roles_changed = true;
         self.last_revive_at = None;
@@ -231,8 +236,8 @@ impl OfferDemand {
         self.schedule_wakeup(now);
     }
 
-    /// What is to be said now. To be asked while the masters are reached. `info` is who the framework is;
-    /// its roles are filled in.
+    /// Returns the calls that are due. Call it only while subscribed. `info` provides the
+    /// `FrameworkInfo`, whose roles are filled in here.
     pub fn take_due_calls(
         &mut self,
         now: Instant,
@@ -286,7 +291,7 @@ impl OfferDemand {
         calls
     }
 
-    /// When something is due, or a little before.
+    /// Returns when the next call is due. The result may be early, but is never late.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.next_due_at
             .into_iter()
@@ -304,7 +309,7 @@ mod tests {
     use super::*;
     use std::fmt::Write as _;
 
-    /// What is said at a time, in milliseconds.
+    /// Formats the calls that are due at `ms` milliseconds.
     fn due_calls(demand: &mut OfferDemand, ms: u64) -> String {
         let mut text = String::new();
         for it in demand.take_due_calls(at(ms), FrameworkInfo::default) {
@@ -345,7 +350,7 @@ mod tests {
         demand.stop_requesting_offers("b", at(61));
         assert_eq!(due_calls(&mut demand, 160), "");
         assert_eq!(due_calls(&mut demand, 161), "suppress[b]");
-        // Once more, and then the masters are left alone.
+        // REVIVE is repeated once, and then no more calls follow.
         assert_eq!(due_calls(&mut demand, 5060), "revive[a]");
         assert_eq!(demand.next_deadline(), None);
         demand.remove_role("b");
@@ -371,7 +376,7 @@ mod tests {
         assert!(demand.rejected_roles()["b"].contains("--roles"));
         demand.handle_rejection("something else is wrong", at(10));
         assert_eq!(demand.rejected_roles().len(), 1);
-        // Somebody may have changed the rules.
+        // The role is retried, since an operator may have permitted it.
         assert_eq!(demand.next_deadline(), Some(at(60_000)));
         assert_eq!(
             due_calls(&mut demand, 60_000),

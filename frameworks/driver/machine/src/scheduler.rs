@@ -1,40 +1,43 @@
-//! What a scheduler of ours is: a machine whose state is rows of the masters' state service.
+//! The [`Scheduler`] trait: a state machine that persists its state as records in the masters'
+//! state service.
 
 use crate::{Now, StorageQuota};
 use bytes::Bytes;
 use std::fmt;
 use tepui_model::{time::Instant, wire};
 
-/// A pure machine that decides for a framework.
+/// The pure state machine of a built-in scheduler.
 ///
-/// A step applies its changes at once. What it wants to be told to others waits until the rows of
-/// the step are stored; when they cannot be, since somebody else leads by now, the machine is
-/// thrown away and nobody has heard of them.
+/// A step changes the in-memory state immediately, but its calls, replies and events are held until
+/// the step's records are durable. If the commit fails because another process has become leader,
+/// the state machine is dropped, and none of the changes were ever visible.
 pub trait Scheduler: Sized {
-    /// What it is started with: flags, in their final form.
+    /// The validated configuration, derived from flags.
     type Settings: Clone;
-    /// A change that a client asks for.
+    /// A client's request to change the state.
     type Command: fmt::Debug;
-    /// What the client is answered.
+    /// The reply to a command.
     type Reply: fmt::Debug;
-    /// What happened, for those who follow the events.
+    /// An event for subscribers of the event stream.
     type Event: fmt::Debug;
-    /// What readers see: a copy that costs next to nothing and never changes.
+    /// An immutable snapshot for readers. It must be cheap to create and clone.
     type View: Clone + fmt::Debug;
 
-    /// The [format version](crate::format) of the rows that it writes, and the newest that it reads.
+    /// The [format version](crate::format) of the records that it writes, and the newest that it
+    /// reads.
     ///
-    /// Raise it when an older release would misread the rows or lose data by rewriting them. A leader
-    /// stores it before its first row, and older releases stop leading from then on. Release 343276d
-    /// ignores the version but refuses rows of an unknown kind, so version 2 must also store one.
+    /// Raise it when an older release would misread the records or lose data by rewriting them. A
+    /// leader stores it before its first record, and older releases stop leading from then on.
+    /// Release 343276d ignores the version but rejects records of an unknown kind, so version 2
+    /// must also store one.
     const FORMAT_VERSION: u32 = 1;
 
-    /// The machine of a new leadership, from all rows that are stored. `seed` makes its random
-    /// choices and ids; no other leadership has the same.
+    /// Recovers the state machine from all stored records at the start of a leader term. `seed`
+    /// drives its random choices and IDs, and is different in every term.
     ///
     /// # Errors
-    /// A row that this version cannot read: it names the row and what is wrong. Nothing is decided
-    /// from half of a state.
+    /// Returns the name of a record that this release cannot decode, and the reason. A scheduler
+    /// never runs on partial state.
     fn recover(
         settings: Self::Settings,
         records: Vec<StoredRecord>,
@@ -42,34 +45,35 @@ pub trait Scheduler: Sized {
         seed: u64,
     ) -> Result<Self, InvalidRecord>;
 
-    /// Takes what happened. Total: a refusal is a reply, and nothing here panics.
+    /// Processes one input. Must not panic: a rejected command is an ordinary reply.
     fn step(
         &mut self,
         now: Now,
         input: SchedulerInput<Self::Command>,
     ) -> SchedulerOutput<Self::Reply, Self::Event>;
 
-    /// When it wants an [`Input::Tick`], if nothing happens before.
+    /// Returns when the next [`SchedulerInput::Tick`] is due, unless another input arrives first.
     fn next_deadline(&self) -> Option<Instant>;
 
-    /// Who the framework is. Asked when a leadership subscribes; later changes are told by
-    /// UPDATE_FRAMEWORK. The id is filled in from outside.
+    /// Returns the `FrameworkInfo` to subscribe with. Later changes are sent by UPDATE_FRAMEWORK.
+    /// The caller fills in the framework ID.
     fn framework_info(&self) -> wire::FrameworkInfo;
 
-    /// As it is now.
+    /// Returns a snapshot of the current state.
     fn view(&self) -> Self::View;
 
-    /// What is stored, in bytes: made at the birth, and kept by the [`Journal`](crate::Journal). By this it refuses
-    /// what clients want and nobody can store.
+    /// Returns the storage accounting, which [`Scheduler::recover`] creates and the
+    /// [`Journal`](crate::Journal) keeps up to date. The scheduler uses it to reject commands whose
+    /// records would not fit.
     fn storage_quota(&mut self) -> &mut StorageQuota;
 }
 
-/// Something that is stored under a name.
+/// A named value in the state service.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoredRecord {
-    /// Unique within the scheduler: `apps/shop/web/2026-12-17T17:28:48.518Z`.
+    /// The key, unique within the scheduler, such as `apps/shop/web/2026-12-17T17:28:48.518Z`.
     pub name: String,
-    /// At most 1 MiB.
+    /// The value, at most 1 MiB.
     pub value: Bytes,
 }
 
@@ -79,69 +83,70 @@ impl fmt::Debug for StoredRecord {
     }
 }
 
-/// A row that cannot be read.
+/// A stored record that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot decode the stored record '{name}': {reason}")]
 pub struct InvalidRecord {
-    /// Which one.
+    /// The name of the record.
     pub name: String,
-    /// What is wrong.
+    /// Why decoding failed.
     pub reason: String,
 }
 
-/// One change of what is stored.
+/// A change to one stored record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordWrite {
-    /// The row is this from now on.
+    /// Creates or replaces the record.
     Put(StoredRecord),
-    /// There is none of this name any more.
+    /// Removes the record with this name.
     Remove(String),
 }
 
-/// Names a client that waits for a reply.
+/// Identifies a client request that is waiting for its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// What happens to a scheduler.
+/// An input to [`Scheduler::step`].
 #[derive(Debug)]
 pub enum SchedulerInput<Command> {
     /// Time has passed.
     Tick,
-    /// The masters know the framework. Offers of before are void: what was to be launched on them and
-    /// is not heard of never will be. Tasks that are not heard of are to be reconciled.
+    /// The framework has subscribed. Earlier offers are invalid, so a launch on one of them that
+    /// the master has not received will never happen. Tasks without a status update must be
+    /// reconciled.
     Subscribed {
-        /// As they named it.
+        /// The framework ID that the master confirmed.
         framework_id: wire::FrameworkId,
-        /// Where the leading master is, if it says so.
+        /// The leading master's region, if it reports one.
         region: Option<String>,
     },
-    /// The masters are not reached. What was said lately may or may not have arrived.
+    /// The connection to the master was lost. Recent calls may or may not have arrived.
     Disconnected,
-    /// The masters refuse who the framework is, or a change of it, for this reason.
+    /// The master rejected the `FrameworkInfo` or an update to it, with this reason.
     FrameworkRejected(String),
-    /// Resources that may be used.
+    /// New resource offers.
     Offers(Vec<wire::Offer>),
-    /// An offer that is void from now on.
+    /// The master rescinded an offer.
     Rescind(wire::OfferId),
-    /// An agent is gone, or is not reached; which of them is not said. It may be back.
+    /// An agent is gone or unreachable; the master does not say which. It may return.
     AgentLost(wire::AgentId),
-    /// What became of a task. It is acknowledged when the step is stored.
+    /// A task status update. It is acknowledged once the step is stored.
     StatusUpdate(Box<wire::TaskStatus>),
-    /// A client wants something.
+    /// A client command.
     Command(RequestId, Command),
 }
 
-/// What follows from a step. All of it waits until the rows are stored.
+/// The output of one step. Calls, replies and events are held until the writes are durable.
 #[derive(Debug)]
 #[must_use]
 pub struct SchedulerOutput<Reply, Event> {
-    /// To be stored, in this order, whole or not at all.
+    /// Changes to store, in order and atomically.
     pub writes: Vec<RecordWrite>,
-    /// Calls to the masters, in this order. The framework's id is filled in from outside.
+    /// Calls to the master, in order. The caller fills in the framework ID.
     pub calls: Vec<wire::scheduler::Call>,
-    /// Answers to clients.
+    /// Replies to clients.
     pub replies: Vec<(RequestId, Reply)>,
-    /// For those who follow the events, in this order.
+    /// Events for subscribers, in order.
     pub events: Vec<Event>,
 }
 
@@ -157,7 +162,7 @@ impl<Reply, Event> Default for SchedulerOutput<Reply, Event> {
 }
 
 impl<Reply, Event> SchedulerOutput<Reply, Event> {
-    /// Appends what a later step wants.
+    /// Appends the output of a later step.
     pub fn append(&mut self, mut later: Self) {
         self.writes.append(&mut later.writes);
         self.calls.append(&mut later.calls);

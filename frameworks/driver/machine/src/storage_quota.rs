@@ -1,72 +1,79 @@
-//! What the masters keep of a scheduler: each row has its bounds, and all of them together a quota.
+//! Storage quota: accounts for a scheduler's records against the size limit per record and the
+//! total quota.
 //!
-//! One whose rows are not taken cannot lead. So clients are refused before anything is changed
-//! ([`Room::admit`]), as long as there is room for what happens to that which is defined; and what slips
-//! through is found by the [`Journal`](crate::Journal), before the first byte of it is stored.
+//! A scheduler whose writes the masters reject cannot lead. Client commands are therefore rejected
+//! before they change anything ([`StorageQuota::check_writes`]), while there is still headroom for
+//! the runtime state of existing definitions. The [`Journal`](crate::Journal) catches whatever that
+//! check misses before any of it is stored.
 
 use crate::{RecordWrite, StoredRecord, journal};
 use std::collections::BTreeMap;
 
-/// Bytes of a value that the state service takes.
+/// The state service's limit on the size of a value.
 const MAX_VALUE_BYTES: usize = 1 << 20;
-/// Bytes of a name. It takes 512, and has the scheduler's folder before them.
+/// Maximum length of a record's name. The state service allows 512 bytes, including the scheduler's
+/// key prefix.
 const MAX_NAME_BYTES: usize = 400;
-/// What a row costs beside its name and its value: 128 bytes, and a folder.
+/// Bytes charged per record in addition to its name and value: 128 bytes, plus the key prefix.
 const RECORD_OVERHEAD_BYTES: u64 = 128 + 32;
-/// Of a name that is told.
+/// Error messages truncate a record's name to this many characters.
 const MAX_NAME_CHARS_IN_ERROR: usize = 80;
-/// Bytes of a commit: the state service takes 4 MiB, and the condition is in it, too. A step beyond this is stored
-/// twice for a while, in parts and then row by row ([`journal::parts`]).
+/// Maximum size of a commit's writes. The state service allows 4 MiB, including the commit's
+/// condition. A larger step is temporarily stored twice: as a redo log and then as records
+/// ([`journal::redo_commits_if_oversized`]).
 pub(crate) const MAX_COMMIT_BYTES: usize = (4 << 20) - (16 << 10);
 
-/// Of each hundred bytes so many are for what clients define; the others for what happens to it. Definitions themselves grow by
-/// that: small jobs, by what is said of their last runs, by 8 %.
+/// Share of the quota that clients may fill with definitions. The rest is headroom for runtime
+/// state, which also makes definitions grow: a small job grows by 8 % from the results of its last
+/// runs.
 const CLIENT_LIMIT_PERCENT: u64 = 80;
-/// Who removes something may first need a little more.
+/// Share of the quota available to a removal, which may need extra space before it frees any.
 const REMOVAL_LIMIT_PERCENT: u64 = 95;
-/// From here on nothing is launched: what runs needs the rest to end, and clients to remove something.
+/// Share of the quota above which launches are paused. Running tasks need the rest to terminate,
+/// and clients need it for removals.
 const LAUNCH_LIMIT_PERCENT: u64 = 95;
-/// What those hear who wait for that.
+/// The reason shown for launches that are paused by the quota.
 pub const QUOTA_FULL_MESSAGE: &str = "launches are paused because this scheduler's storage quota is full: delete definitions, or \
      raise --state_quota on both the scheduler and the masters";
-/// Of all that a client causes in a step.
+/// Share of the quota available to all writes of a step that a client caused.
 const STEP_LIMIT_PERCENT: u64 = 98;
-/// So much more is stored as long as the masters take it: a run, a task that is to end.
+/// Growth up to this size, such as a job run or a task marked for killing, may exceed its share as
+/// long as it fits the full quota.
 const SMALL_WRITE_BYTES: u64 = 16 << 10;
 
-/// Why something cannot be stored.
+/// Why a write cannot be stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageLimitError {
-    /// A value that no row can have.
+    /// A record's value exceeds the size limit.
     #[error("record {name} would be {bytes} bytes: expected at most {MAX_VALUE_BYTES}")]
     ValueTooLarge {
-        /// The beginning of its name.
+        /// The record's name, truncated.
         name: String,
-        /// Its value's length.
+        /// The length of the value.
         bytes: usize,
     },
-    /// A name that no row can have.
+    /// A record's name is too long or contains control characters.
     #[error("{name}: expected a name of at most {MAX_NAME_BYTES} bytes without control characters")]
     InvalidName {
-        /// Its beginning.
+        /// The name, truncated.
         name: String,
     },
-    /// The masters keep no more.
+    /// The writes would exceed the scheduler's quota.
     #[error(
         "storage quota exceeded: {needed} more bytes are needed, but {used} of {quota} are in \
          use; delete definitions, or raise --state_quota on both the scheduler and the masters"
     )]
     QuotaExceeded {
-        /// What it needs.
+        /// The additional bytes needed.
         needed: u64,
-        /// What there is.
+        /// The quota in bytes.
         quota: u64,
-        /// What of it is used.
+        /// The bytes in use.
         used: u64,
     },
 }
 
-/// The rows of a scheduler, as lengths.
+/// Tracks the size of each of a scheduler's records against its quota.
 #[derive(Debug)]
 pub struct StorageQuota {
     quota: u64,
@@ -74,12 +81,12 @@ pub struct StorageQuota {
     record_sizes: BTreeMap<Box<str>, u64>,
 }
 
-/// What a row costs.
+/// Returns the bytes that a record is charged.
 fn record_size(record: &StoredRecord) -> u64 {
     RECORD_OVERHEAD_BYTES + (record.name.len() + record.value.len()) as u64
 }
 
-/// What a step of so many bytes needs beside them, for a while.
+/// Returns the extra bytes that a step of this size temporarily needs for its redo log.
 fn redo_log_overhead(step_bytes: u64) -> u64 {
     if step_bytes > MAX_COMMIT_BYTES as u64 {
         step_bytes
@@ -89,7 +96,7 @@ fn redo_log_overhead(step_bytes: u64) -> u64 {
 }
 
 impl StorageQuota {
-    /// `quota` is the bytes that the masters keep; `rows` are there.
+    /// Creates the accounting for the existing `records`, with a quota of `quota` bytes.
     pub fn new(quota: u64, records: &[StoredRecord]) -> StorageQuota {
         let records: BTreeMap<Box<str>, u64> = records
             .iter()
@@ -102,58 +109,61 @@ impl StorageQuota {
         }
     }
 
-    /// Whether more than so many of a hundred bytes are used.
+    /// Returns whether usage exceeds `percent` of the quota.
     pub fn exceeds_percent(&self, percent: u64) -> bool {
         self.would_exceed_percent(percent, 0)
     }
 
-    /// The same with so many more bytes, which are still to be stored.
+    /// Returns whether usage would exceed `percent` of the quota with `added` more bytes.
     pub fn would_exceed_percent(&self, percent: u64, added: u64) -> bool {
         self.used + added > self.quota / 100 * percent
     }
 
-    /// Why nothing is to be launched, if there is no room for it with so many more bytes.
+    /// Returns why launches must pause, if usage with `added` more bytes is over the launch limit.
     ///
-    /// What happens by itself is not looked at before it is stored, and a scheduler whose rows are not taken cannot lead.
+    /// Writes that no client caused are not checked against the quota, and a scheduler whose writes
+    /// are rejected cannot lead. Launches therefore have to stop early.
     pub fn launch_blocker(&self, added: u64) -> Option<&'static str> {
         self.would_exceed_percent(LAUNCH_LIMIT_PERCENT, added + redo_log_overhead(added))
             .then_some(QUOTA_FULL_MESSAGE)
     }
 
-    /// What a row costs; 0: there is none.
+    /// Returns the bytes charged for the record `name`, or 0 if it does not exist.
     pub fn stored_size(&self, name: &str) -> u64 {
         self.record_sizes.get(name).copied().unwrap_or_default()
     }
 
-    /// Whether a client may have this stored. To be asked before anything is changed.
+    /// Checks whether a client's writes fit. Call it before changing any state.
     ///
     /// # Errors
-    /// What does not fit, for the client.
+    /// Returns the limit that would be exceeded, worded for the client.
     pub fn check_writes(&self, writes: &[RecordWrite]) -> Result<(), StorageLimitError> {
         self.check(writes, CLIENT_LIMIT_PERCENT, 0)
     }
 
-    /// The same for who removes something: rows about that come before those of it go.
+    /// Like [`StorageQuota::check_writes`], but with the higher limit for removals, which add
+    /// records before they remove any.
     ///
     /// # Errors
-    /// As for [`Room::admit`].
+    /// See [`StorageQuota::check_writes`].
     pub fn check_removal(&self, writes: &[RecordWrite]) -> Result<(), StorageLimitError> {
         self.check(writes, REMOVAL_LIMIT_PERCENT, SMALL_WRITE_BYTES)
     }
 
-    /// Whether who removes something may have what stays written anew, with `more` bytes than before and `all` of them in
-    /// one step. One that is long is there twice for a while.
+    /// Returns whether a removal may rewrite the records that remain, growing them by `added` bytes
+    /// in a step of `step_bytes` in total. An oversized step is temporarily stored twice.
     pub fn allows_rewrite(&self, added: u64, step_bytes: u64) -> bool {
         let added = added + redo_log_overhead(step_bytes);
         added <= SMALL_WRITE_BYTES || !self.would_exceed_percent(REMOVAL_LIMIT_PERCENT, added)
     }
 
-    /// Whether all of a step that a client has caused can be stored.
+    /// Checks whether all writes of a step that a client caused can be stored.
     pub(crate) fn check_step(&self, writes: &[RecordWrite]) -> Result<(), StorageLimitError> {
         self.check(writes, STEP_LIMIT_PERCENT, SMALL_WRITE_BYTES)
     }
 
-    /// `little` more bytes may be in the rest, too.
+    /// Checks writes against `percent` of the quota. Growth of up to `allowance` bytes may exceed
+    /// that share, but never the full quota.
     fn check(
         &self,
         writes: &[RecordWrite],
@@ -163,7 +173,7 @@ impl StorageQuota {
         writes.iter().try_for_each(validate_write)?;
         let (added, freed) = self.added_and_freed(writes);
         let after = (self.used + added).saturating_sub(freed);
-        // What is there may always become another of its size.
+        // Replacing a record by one of the same size is always allowed.
         let is_full = after > self.quota / 100 * percent && added.saturating_sub(freed) > allowance;
         let peak = match journal::redo_commits_if_oversized(writes) {
             Some(commits) => self.peak_usage(commits.iter().map(Vec::as_slice)),
@@ -179,7 +189,7 @@ impl StorageQuota {
         }
     }
 
-    /// What comes, and what goes.
+    /// Returns the bytes that the writes add and the bytes that they free.
     fn added_and_freed(&self, writes: &[RecordWrite]) -> (u64, u64) {
         let (mut added, mut freed) = (0, 0);
         for write in writes {
@@ -195,8 +205,8 @@ impl StorageQuota {
         (added, freed)
     }
 
-    /// The most that is used after one of these commits, of those that use more than there was before: the masters take any
-    /// other.
+    /// Returns the peak usage after any of the commits that increase usage. The masters always
+    /// accept the other commits.
     fn peak_usage<'a>(&self, commits: impl IntoIterator<Item = &'a [RecordWrite]>) -> u64 {
         let (mut used, mut peak) = (self.used, 0);
         for commit in commits {
@@ -209,7 +219,8 @@ impl StorageQuota {
         peak
     }
 
-    /// This is stored from now on. The [`Journal`](crate::Journal) says so after each step.
+    /// Updates the accounting with `writes`. The [`Journal`](crate::Journal) calls this after every
+    /// step.
     pub fn apply_writes(&mut self, writes: &[RecordWrite]) {
         for write in writes {
             let previous = match write {
@@ -225,10 +236,10 @@ impl StorageQuota {
     }
 }
 
-/// Whether the state service takes a row, however much room there is.
+/// Checks a write against the state service's limits on names and values, regardless of the quota.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The name is invalid, or the value is too large.
 pub(crate) fn validate_write(write: &RecordWrite) -> Result<(), StorageLimitError> {
     let (name, bytes) = match write {
         RecordWrite::Put(record) => (&record.name, record.value.len()),
@@ -294,7 +305,7 @@ mod tests {
             count += 1;
         }
         assert!((65..80).contains(&count), "{count}");
-        // One of the same size, a smaller one, none; and what nobody asks for.
+        // Still allowed: a replacement of equal size, a removal, and a step's other writes.
         assert_eq!(quota.check_writes(&[put("jobs/0", 1000)]), Ok(()));
         assert_eq!(
             quota.check_writes(&[RecordWrite::Remove("jobs/0".to_owned())]),
@@ -314,7 +325,7 @@ mod tests {
         assert_eq!(quota.check_writes(&records(9)), Ok(()));
         let error = quota.check_writes(&records(11)).unwrap_err().to_string();
         assert!(error.contains("--state_quota"), "{error}");
-        // Also when it changes what is there.
+        // The redo log also needs space when the step only replaces existing records.
         let mut quota = quota;
         (0..16).for_each(|it| quota.apply_writes(&records(it + 1)[it..]));
         assert_eq!(quota.check_writes(&records(3)), Ok(()));

@@ -1,42 +1,44 @@
-//! What a status says of its task.
+//! Classifies task status updates and extracts a task's IP addresses.
 
 use std::{collections::BTreeSet, net::IpAddr};
 use tepui_model::wire::{self, TaskState, task_status::Reason};
 
-/// What became of a task, as far as its last status tells. Answers of reconciliation mean the same.
+/// A task's state according to its latest status update. Reconciliation replies are classified the
+/// same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TaskOutcome {
-    /// It is being prepared.
+    /// The agent is preparing the task.
     Staging,
-    /// Its executor starts it.
+    /// The executor is starting the task.
     Starting,
-    /// It runs.
+    /// The task is running.
     Running,
-    /// It was told to end, and has not yet.
+    /// The task is being killed and has not terminated yet.
     Killing,
-    /// Its agent is not reached. It may run on, and come back.
+    /// The task's agent is unreachable. The task may still be running and may return.
     Unreachable,
-    /// It ended by itself, and well.
+    /// The task exited successfully.
     Finished,
-    /// It ended by itself, and badly.
+    /// The task failed.
     Failed,
-    /// It was ended.
+    /// The task was killed.
     Killed,
-    /// It could not be launched as it was described.
+    /// The task's description was invalid, so it was not launched.
     Error,
-    /// Its agent is gone for good, and it with it.
+    /// The task is permanently gone, along with its agent.
     Gone,
-    /// It never reached its agent.
+    /// The launch never reached the agent.
     Dropped,
-    /// Nobody knows of it.
+    /// The task is unknown to the cluster.
     Unknown,
 }
 
-/// Mesos says so in the message, and not in the reason, to frameworks of before 1.3.
+/// For frameworks older than 1.3, Mesos reports an unknown task in the message instead of the
+/// reason.
 const UNKNOWN_TASK_MESSAGE_PREFIX: &str = "Reconciliation: Task is unknown to the";
 
 impl TaskOutcome {
-    /// What a status says.
+    /// Classifies a status update.
     pub fn from_status(status: &wire::TaskStatus) -> TaskOutcome {
         match status.state() {
             TaskState::TaskStaging => TaskOutcome::Staging,
@@ -55,14 +57,15 @@ impl TaskOutcome {
         }
     }
 
-    /// TASK_LOST is what frameworks hear that do not know partitions; the reason tells them apart.
+    /// Classifies TASK_LOST, which frameworks that are not partition-aware receive for several
+    /// states. The reason tells them apart.
     fn from_task_lost(status: &wire::TaskStatus) -> TaskOutcome {
         if status.message().starts_with(UNKNOWN_TASK_MESSAGE_PREFIX) {
             return TaskOutcome::Unknown;
         }
         match status.reason() {
             Reason::TaskUnknown => TaskOutcome::Unknown,
-            // Whatever happened while nobody listened: the task may come back.
+            // The master has lost contact with the task, which may still return.
             Reason::Reconciliation | Reason::AgentDisconnected | Reason::AgentRemoved => {
                 TaskOutcome::Unreachable
             }
@@ -70,21 +73,22 @@ impl TaskOutcome {
         }
     }
 
-    /// Whether there is no task any more, and never will be.
+    /// Returns whether the task has terminated and can never return.
     pub fn is_terminal(self) -> bool {
         self >= TaskOutcome::Finished
     }
 
-    /// Whether there is a task on an agent that is reached, which can be told to end.
+    /// Returns whether the task is active on a reachable agent, and so can be killed.
     pub fn is_alive(self) -> bool {
         self < TaskOutcome::Unreachable
     }
 }
 
-/// Addresses of a task: more than its networks have.
+/// Maximum number of IP addresses kept per task; more than its networks assign in practice.
 const MAX_IP_ADDRESSES: usize = 16;
 
-/// The addresses of a task, in the order in which its agent names them. What is none is left out.
+/// Returns a task's IP addresses in the order that the agent reports them, skipping duplicates and
+/// invalid ones.
 pub fn ip_addresses(status: &wire::TaskStatus) -> Vec<String> {
     let networks = status
         .container_status

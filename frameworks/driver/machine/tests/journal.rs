@@ -1,4 +1,5 @@
-//! Nothing is said before it is stored, whatever dies in between.
+//! Tests that the journal releases no effect before its writes are durable, even if the leader
+//! crashes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -13,7 +14,8 @@ use tepui_model::{
     wire::{self, TaskState, scheduler::call::Type},
 };
 
-/// Counts its asks in rows: each one writes its number, `width` rows wide, and removes the last one.
+/// A scheduler that counts commands. Each command writes the new count to `width` records and
+/// removes the others.
 #[derive(Debug)]
 struct Counter {
     count: u64,
@@ -21,8 +23,8 @@ struct Counter {
     quota: StorageQuota,
 }
 
-/// How many rows an ask writes, large ones from 5 on, and such as no row can be from [`TOO_LONG`] on; 0: it only
-/// asks. Those that are left over are removed.
+/// The number of records that a command writes; 0 makes it read-only. From 5 on the records are
+/// large, and from [`OVERSIZED_WIDTH`] on they exceed the size limit. Surplus records are removed.
 type Width = usize;
 const OVERSIZED_WIDTH: Width = 20;
 const QUOTA: u64 = 30 << 20;
@@ -45,7 +47,7 @@ impl Scheduler for Counter {
         _: u64,
     ) -> Result<Counter, InvalidRecord> {
         let values: Vec<&Bytes> = records.iter().map(|it| &it.value).collect();
-        // All rows of a step, and none of another one.
+        // All records must come from the same step.
         assert!(
             values.windows(2).all(|it| it[0][..8] == it[1][..8]),
             "a step was only partly stored"
@@ -84,7 +86,7 @@ impl Scheduler for Counter {
         {
             output.calls.push(call::revive(Vec::new()));
         }
-        // What is said of a task is stored, unless there is nothing to say.
+        // A status update causes a write only if it has a message.
         let width = match &input {
             SchedulerInput::Command(_, width) => *width,
             SchedulerInput::StatusUpdate(status) => usize::from(status.message.is_some()),
@@ -135,7 +137,7 @@ impl Scheduler for Counter {
     }
 }
 
-/// A state service, and what the world has heard.
+/// A fake state service, and everything that clients have observed.
 #[derive(Default)]
 struct Harness {
     records: BTreeMap<String, Bytes>,
@@ -200,7 +202,8 @@ impl Harness {
         }
     }
 
-    /// The commit under way is done, whoever hears of it.
+    /// Makes the in-flight commit durable without notifying the journal. Returns whether there was
+    /// one.
     fn complete_commit(&mut self) -> bool {
         let commit = self.in_flight.take();
         let size: usize = commit
@@ -241,7 +244,7 @@ impl Harness {
     }
 }
 
-/// So much later.
+/// Returns the time `ms` milliseconds after [`NOW`].
 fn after_ms(ms: u64) -> Now {
     Now {
         monotonic: NOW.monotonic + Duration::from_millis(ms),
@@ -264,7 +267,7 @@ fn status(state: TaskState, task: &str, message: Option<&str>) -> SchedulerInput
     }))
 }
 
-/// The tasks of which something is acknowledged.
+/// Returns the IDs of the tasks whose updates are acknowledged.
 fn acknowledged_tasks(output: &JournalOutput<Counter>) -> Vec<&str> {
     let calls = output.effects.calls.iter();
     let acknowledged = calls.filter_map(|it| it.acknowledge.as_ref());
@@ -282,22 +285,22 @@ proptest! {
         let (mut command_count, mut now) = (0, NOW);
         for step in steps {
             match step {
-                // It is stored, and the leader hears of it.
+                // The commit succeeds, and the leader is notified.
                 0..=3 => if harness.complete_commit() {
                     let output = journal.handle_committed(now.monotonic);
                     harness.apply_output(output);
                 },
-                // The leader dies: its last commit was done, or not.
+                // The leader crashes, after or before its last commit is applied.
                 4 => { harness.complete_commit(); journal = harness.recover(); }
                 5 => journal = harness.recover(),
-                // Small steps, one that no commit can hold, and questions.
+                // A read-only command, small commands, and one that exceeds a commit.
                 6..=11 => {
                     command_count += 1;
                     let command = SchedulerInput::Command(RequestId(command_count), [0, 1, 1, 2, 3, 9][step - 6]);
                     let output = journal.step(now, command);
                     harness.apply_output(output);
                 }
-                // What nobody waits for.
+                // Steps that no client waits on.
                 _ => {
                     now.monotonic = now.monotonic + Duration::from_millis(4);
                     let input = match step {
@@ -309,7 +312,7 @@ proptest! {
                 }
             }
         }
-        // Whoever is alive gets an answer.
+        // A leader that stays up eventually replies.
         journal = harness.recover();
         let output = journal.step(NOW, SchedulerInput::Command(RequestId(0), 7));
         harness.apply_output(output);
@@ -395,7 +398,7 @@ fn background_steps_wait_for_group_commit() {
     assert_eq!(journal.next_deadline(), None);
     let output = journal.handle_committed(after_ms(112).monotonic);
     assert_eq!(acknowledged_tasks(&output), ["b", "c", "d"]);
-    // Somebody wants an answer.
+    // A client command flushes the batch immediately.
     let held = journal.step(after_ms(113), running("e"));
     assert!(held.commit.is_none());
     let output = journal.step(after_ms(114), SchedulerInput::Command(RequestId(1), 1));
@@ -413,7 +416,7 @@ fn task_starting_without_writes_is_acknowledged_immediately() {
     assert!(first.commit.is_some());
     let output = journal.step(NOW, starting("a", None));
     assert_eq!(acknowledged_tasks(&output), ["a"]);
-    // What is stored of it comes first, also when it is said again.
+    // If the update causes a write, it is acknowledged after the commit, and so is its retry.
     for message in [Some("new"), None] {
         let output = journal.step(NOW, starting("b", message));
         assert!(output.effects.is_empty());
@@ -426,7 +429,7 @@ fn task_starting_without_writes_is_acknowledged_immediately() {
 
 #[test]
 fn command_over_storage_limits_is_rejected_without_partial_writes() {
-    // Rows that are too long, in one commit or in many; and more than the masters keep.
+    // Two steps with oversized records, and one that exceeds the quota.
     for width in [OVERSIZED_WIDTH, 2 * OVERSIZED_WIDTH, OVERSIZED_WIDTH - 1] {
         let mut harness = Harness::default();
         let mut journal = harness.recover();
@@ -451,7 +454,7 @@ fn command_over_storage_limits_is_rejected_without_partial_writes() {
         assert_eq!(is_full, width < OVERSIZED_WIDTH, "{error}");
         let names: Vec<&String> = harness.records.keys().collect();
         assert_eq!(names, ["rows/0", "rows/1", "rows/2"]);
-        // The next one goes on.
+        // The next leader term works normally.
         let mut journal = harness.recover();
         let output = journal.step(NOW, SchedulerInput::Command(RequestId(4), 1));
         harness.apply_output(output);
@@ -476,7 +479,7 @@ fn large_removal_succeeds_when_quota_is_nearly_full() {
     let mut journal = harness.recover();
     let output = journal.step(NOW, SchedulerInput::Command(RequestId(1), 1));
     harness.apply_output(output);
-    // Whoever leads next goes on with it.
+    // The next leader finishes the step.
     assert!(harness.complete_commit());
     let mut journal = harness.recover();
     assert_eq!((journal.machine().count, journal.machine().width), (2, 1));
@@ -495,7 +498,7 @@ fn oversized_write_without_a_client_is_dropped() {
         panic!("{output:?}");
     };
     assert_eq!(*bytes, (1 << 20) + 8);
-    // It goes on.
+    // The journal keeps running.
     assert!(output.commit.is_none() && output.poisoned.is_none() && !journal.is_full());
 }
 

@@ -1,4 +1,4 @@
-//! Offers, what has room on them, and why something has none.
+//! Tests for offer matching: resources, ports, reservations and mismatch reasons.
 
 use proptest::prelude::*;
 use std::{collections::BTreeSet, time::Duration};
@@ -68,7 +68,7 @@ fn reserved_resources_are_used_first() {
     let expected = Resources::parse("cpus(web):1;cpus:1;mem:10", "*").unwrap();
     assert!(resources(&placement).unallocate().is_equivalent(&expected));
     assert_eq!(remaining_offer.remaining("cpus"), Scalar::from_units(3));
-    // Only what is nobody's, or only what is theirs.
+    // `accepted_roles` restricts which reservations may be used.
     let mut restricted = requirements(1, 0, &[]);
     restricted.accepted_roles = [Role::from("web")].into();
     assert_eq!(
@@ -218,7 +218,7 @@ fn remote_region_requires_a_region_constraint() {
     assert!(remaining_offer.place(&required, &in_far_region).is_ok());
 }
 
-/// What an agent has after the operations, by the masters' own rules.
+/// Returns an agent's resources after the operations, applied by the master's own rules.
 fn apply_operations(mut resources: Resources, operations: &[wire::offer::Operation]) -> Resources {
     for operation in operations {
         let operation = OfferOperation::from_wire(operation.clone(), None);
@@ -285,10 +285,10 @@ fn reservation_is_created_reused_and_released() {
     let reserved = apply_operations(all.clone(), &placement.operations);
     assert!(reserved.contains(&resources(&placement)));
     let volumes = resources(&placement).persistent_volumes();
-    // The smallest whole disk that is large enough.
+    // The MOUNT volume takes the smallest disk that is large enough.
     assert_eq!(volumes.disk(), Some(Scalar::from_units(50 + 200 + 60)));
 
-    // The task has ended. Others find less, the instance finds what is its own.
+    // After the task terminates, only its instance can use the reserved resources.
     let mut reoffered = remainder(&offer_with(reserved.clone()));
     let greedy = requirements(2, 0, &[]);
     assert_eq!(
@@ -321,7 +321,7 @@ fn reservation_is_created_reused_and_released() {
 }
 
 proptest! {
-    /// Whatever is placed was there, and nothing of it twice.
+    /// Every assigned resource was in the offer, and none is assigned twice.
     #[test]
     fn no_resource_is_assigned_twice(
         seed in any::<u64>(),

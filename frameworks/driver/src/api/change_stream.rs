@@ -1,7 +1,8 @@
-//! Everything there is, and then what changes of it, for as long as somebody looks.
+//! Streams a scheduler's state to the web UI as server-sent events: a snapshot, followed by deltas.
 //!
-//! One reader costs as much as has changed, and not more often than [`EVERY`]. Who takes nothing is not told
-//! more: the next frame is made when there is room for it, out of what there is then.
+//! The cost of a subscriber is proportional to what changed, and deltas are at least
+//! [`MIN_CHANGE_INTERVAL`] apart. A slow client causes no buffering: the next frame is built from
+//! the current view only when the connection can take it.
 
 use crate::{LeaderLocation, SchedulerHandle, SendScheduler};
 use axum::{body::Body, response::Response};
@@ -18,23 +19,26 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// Between two changes.
+/// Minimum time between two deltas.
 const MIN_CHANGE_INTERVAL: Duration = Duration::from_millis(500);
-/// A sign of life after so long without one: pages say after five seconds how old they are.
+/// A heartbeat is sent after this long without a frame. The UI shows the age of its data after five
+/// seconds of silence.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 const EVENT_STREAM_TYPE: &str = "text/event-stream";
 
-/// What is told of a scheduler, as JSON. May take long.
+/// Renders a scheduler's view as JSON. The methods may be slow, so they run on a blocking thread.
 pub trait ViewRenderer<V>: Clone + Send + 'static {
-    /// Everything. `is_past`: nobody leads here, and this is what was seen last.
+    /// Renders the whole view. `is_stale` means that this process is not the leader and `view` is
+    /// the last one it had.
     fn snapshot(&self, view: &V, is_stale: bool) -> Vec<u8>;
 
-    /// What is different from `before`; `None` when nothing is.
+    /// Renders the difference from `previous`, or returns `None` if nothing changed.
     fn delta(&self, previous: &V, view: &V) -> Option<Vec<u8>>;
 }
 
-/// A stream for who wants one, while this process leads; one answer for all others.
+/// Responds with an event stream if the client accepts one and this process is the leader, or else
+/// with a single snapshot.
 pub async fn serve_change_stream<S, T>(
     handle: &SchedulerHandle<S>,
     stop: &ShutdownSignal,
@@ -71,7 +75,7 @@ where
     let content_type = HeaderValue::from_static(EVENT_STREAM_TYPE);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, content_type);
-    // Proxies would otherwise wait for more.
+    // Disable response buffering in reverse proxies.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }
@@ -81,17 +85,17 @@ fn frame(event: &str, data: &[u8]) -> Bytes {
     [head.as_bytes(), data, b"\n\n"].concat().into()
 }
 
-/// Somebody who looks at a page.
+/// One client of the change stream.
 struct ChangeSubscriber<S: SendScheduler, T> {
     handle: SchedulerHandle<S>,
     stop: ShutdownSignal,
     renderer: T,
     views: watch::Receiver<Option<S::View>>,
-    /// What it knows.
+    /// The view that the client already has.
     last_view: S::View,
-    /// When it was told something last.
+    /// When the last frame was sent.
     last_sent_at: Instant,
-    /// When what has changed was looked for last.
+    /// When the last delta was computed.
     last_diffed_at: Instant,
 }
 
@@ -113,7 +117,7 @@ fn frame_stream<S: SendScheduler, T: ViewRenderer<S::View>>(
 }
 
 impl<S: SendScheduler, T: ViewRenderer<S::View>> ChangeSubscriber<S, T> {
-    /// What is different, or a sign of life; nothing when the leadership or the process ends.
+    /// Returns the next delta or heartbeat, or `None` when the leader term or the process ends.
     async fn next_frame(&mut self) -> Option<Bytes> {
         let stop = self.stop.clone();
         loop {
@@ -126,7 +130,7 @@ impl<S: SendScheduler, T: ViewRenderer<S::View>> ChangeSubscriber<S, T> {
                 return None;
             }
             if is_changed {
-                // More may come at once.
+                // Wait, so that a burst of changes becomes one delta.
                 sleep_until(self.last_diffed_at + MIN_CHANGE_INTERVAL).await;
                 self.last_diffed_at = Instant::now();
                 let view = self.views.borrow_and_update().clone()?;

@@ -1,7 +1,9 @@
-//! What masters and agents tell the pages of a scheduler, which may reach nobody but its process.
+//! Proxies the web UI's reads to masters and agents, which the browser may be unable to reach
+//! directly.
 //!
-//! It is asked as who this scheduler is to the masters. So that a reader learns no more than what the scheduler is about, files
-//! and output are those of its own tasks, and of agents there is their list alone.
+//! Requests use the scheduler's own credentials. To keep a client from seeing more than the
+//! scheduler's own data, the proxy allows only the agent list and the files and output of the
+//! scheduler's tasks.
 
 use crate::{SchedulerHandle, SendScheduler};
 use axum::{body::Body, response::Response};
@@ -13,7 +15,7 @@ use tepui_server::{
     routing::parse_urlencoded,
 };
 
-/// What is read of an agent.
+/// The agent endpoints that may be read through the proxy.
 const ALLOWED_AGENT_PATHS: [&str; 7] = [
     "files/browse",
     "files/download",
@@ -23,23 +25,23 @@ const ALLOWED_AGENT_PATHS: [&str; 7] = [
     "tepui/v1/output/search",
     "tepui/v1/runs",
 ];
-/// The masters' list of them.
+/// The master endpoint that lists agents.
 const AGENT_LIST_PATH: &str = "list/agents";
-/// What the reader gets to see of an answer; all that begin with `tepui-` besides.
+/// Response headers that are relayed to the client, in addition to those that start with `tepui-`.
 const RELAYED_HEADERS: [HeaderName; 3] = [
     header::CONTENT_TYPE,
     header::CONTENT_LENGTH,
     header::CONTENT_DISPOSITION,
 ];
-/// A large file may take so long.
+/// Timeout of a proxied request, long enough to download a large file.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Whether a path below `/tepui/v1/` is answered by others.
+/// Returns whether a path under `/tepui/v1/` is served by this proxy.
 pub fn is_proxied_path(path: &str) -> bool {
     path == AGENT_LIST_PATH || path.starts_with("agents/")
 }
 
-/// Their answer, to a reader who was let in. `framework` is this scheduler's id.
+/// Proxies an authenticated client's request. `framework_id` is this scheduler's framework ID.
 pub async fn proxy_request<S: SendScheduler>(
     cluster: &Api,
     handle: &SchedulerHandle<S>,
@@ -60,18 +62,19 @@ pub async fn proxy_request<S: SendScheduler>(
     let accept = parts.headers.get(header::ACCEPT);
     let accept = accept.and_then(|it| it.to_str().ok()).unwrap_or("*/*");
     let path = format!("/tepui/v1/{path}");
-    // Who leads may be one that nobody knew at the start.
+    // Try the current leading master first: it may not be among those configured at startup.
     let leader = handle.master();
     let leader = leader.and_then(|it| Some(format!("{}:{}", it.hostname?, it.port)));
     let cluster = leader.map_or_else(|| cluster.clone(), |it| cluster.first(it));
     match cluster.read(&path, &query, accept, REQUEST_TIMEOUT).await {
         Ok(upstream) => relay_response(upstream),
-        // That this scheduler is not admitted is nothing that its reader could log in for.
+        // Always 502, even if the scheduler's credentials were rejected: the client cannot fix that
+        // by logging in.
         Err(error) => text(StatusCode::BAD_GATEWAY, error.to_string()),
     }
 }
 
-/// Whether it is the list of agents, or something of a task of this framework.
+/// Returns whether a request is for the agent list or for a task of this framework.
 fn is_allowed(path: &str, query: &[(String, String)], framework_id: &str) -> bool {
     if path == AGENT_LIST_PATH {
         return true;
@@ -89,7 +92,7 @@ fn is_allowed(path: &str, query: &[(String, String)], framework_id: &str) -> boo
     {
         return false;
     }
-    // Whoever reads it may take the first or the last of several.
+    // Check every value of a repeated parameter, since the agent may use the first or the last.
     let all_values_match = |name: &str, is_valid: &dyn Fn(&str) -> bool| {
         let mut values = query.iter().filter(|(it, _)| it == name).peekable();
         values.peek().is_some() && values.all(|(_, value)| is_valid(value))

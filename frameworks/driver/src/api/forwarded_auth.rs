@@ -1,21 +1,22 @@
-//! Whose a request is that one process of a scheduler passes on to the one that leads.
+//! Passes a client's identity along with a request that a follower forwards to the leader.
 //!
 //! ```text
-//!  client ──▶ follower: lets it in ──(word, address, account)──▶ leader: believes it
+//!  client ──▶ follower: authenticates ──(secret, address, principal)──▶ leader: trusts it
 //! ```
 //!
-//! The connection between the two proves who the follower is, and says nothing of the client: a certificate that
-//! is shown on it counts for nobody.
+//! The connection between the two identifies the follower, not the client, so a certificate
+//! presented on it is ignored.
 
 use crate::leader_record::LeaderRecord;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tepui_server::{access::ClientIdentity, accounts::VERIFIED_PRINCIPAL};
 
-/// `WORD ADDRESS` of a client without an account, `WORD ADDRESS ACCOUNT` of others.
+/// Holds `SECRET ADDRESS` for an anonymous client, or `SECRET ADDRESS PRINCIPAL` for an
+/// authenticated one.
 const FORWARDED_AUTH_HEADER: HeaderName = HeaderName::from_static("tepui-passed");
 
-/// Says to the leader who was let in.
+/// Adds the header that identifies `client` to the leader.
 pub(super) fn set_forwarded_client(
     leader: &LeaderRecord,
     client: &ClientIdentity,
@@ -27,21 +28,22 @@ pub(super) fn set_forwarded_client(
         value.push(' ');
         value.extend(utf8_percent_encode(principal.as_str(), NON_ALPHANUMERIC));
     }
-    // Letters, digits and a few marks.
+    // Cannot fail: the value has only letters, digits and some punctuation.
     if let Ok(mut value) = HeaderValue::try_from(value) {
         value.set_sensitive(true);
         headers.insert(FORWARDED_AUTH_HEADER, value);
     }
 }
 
-/// Who did not send a request itself, and is none of this scheduler.
+/// A request claims to be forwarded, but does not carry this process's leader secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct WrongLeaderSecret;
 
-/// Whom another process of `own`'s scheduler has let in, if it has passed this on.
+/// Removes the forwarding header and returns the client that the follower authenticated, or `None`
+/// if the request was not forwarded.
 ///
 /// # Errors
-/// Somebody says so who does not know the word.
+/// The header does not contain the secret of `own_record`.
 pub(super) fn take_forwarded_client(
     own_record: &LeaderRecord,
     headers: &mut HeaderMap,

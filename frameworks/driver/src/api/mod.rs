@@ -1,19 +1,21 @@
-//! Doors that every scheduler of ours has: whoever is asked, the leader answers.
+//! The HTTP API layer shared by the built-in schedulers: authenticates requests and forwards them
+//! to the leader.
 //!
 //! ```text
-//!  client ──▶ listener ──▶ Doors: ──┬─ this process leads ──▶ the scheduler's own pages
-//!             (tepui-server:   who  ├─ another one does: the request is passed on, with whose it is
-//!              pages of others is   └─ nobody does: it waits for one; reads are answered out of what
-//!              are refused)    it?     was seen last, all others with 502
+//!  client ──▶ listener ──▶ authenticate ──┬─ this process is leader: the scheduler's handlers respond
+//!             (CSRF check                 ├─ another process is leader: forward, with the client's identity
+//!             in tepui-server)            └─ no leader: wait for one; then serve reads from the last
+//!                                            known view and reject other requests with 502
 //! ```
 //!
-//! Who is not let in costs no more than the look at his headers, whichever process he asks.
+//! Every process rejects an unauthenticated client based on the headers alone, without reading the
+//! body.
 //!
-//! While the leadership changes, requests wait for the next leader. One that was under way to the last
-//! one is sent again when it reads, or when it certainly has not arrived.
+//! During a failover, requests wait for the next leader. A request that was in flight to the old
+//! leader is retried if it is a read, or if it certainly did not arrive.
 //!
-//! What pages need beside that is here, too: they themselves ([`face`]), what changes ([`live`]), and what masters
-//! and agents tell of a scheduler's tasks ([`afar`]).
+//! The submodules support the web UI: its pages ([`web_ui`]), live updates ([`change_stream`]), and
+//! task data from masters and agents ([`cluster_proxy`]).
 
 pub mod change_stream;
 pub mod cluster_proxy;
@@ -40,15 +42,15 @@ use tepui_server::{
 };
 use tepui_tls::Client as Tls;
 
-/// A client waits so long for a leader: more than a change of it takes.
+/// How long a request waits for a leader. A failover takes less than this.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_millis(2500);
-/// The last words of a leader that is none any more have this long.
+/// How long a deposed leader still has to respond to a forwarded request.
 const OLD_LEADER_GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// For a connection to the leader.
+/// Timeout for connecting to the leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is said of a connection, and of the page that a request came from: checked here, and not the
-/// leader's concern.
+/// Headers that describe the client's connection or the request's origin. They are checked by this
+/// process and not forwarded to the leader.
 const UNFORWARDED_HEADERS: [HeaderName; 12] = [
     header::CONNECTION,
     header::CONTENT_LENGTH,
@@ -64,22 +66,22 @@ const UNFORWARDED_HEADERS: [HeaderName; 12] = [
     VERIFIED_PRINCIPAL,
 ];
 
-/// How doors are made.
+/// Settings for [`SchedulerApi`].
 #[derive(Debug, Clone)]
 pub struct ApiSettings {
-    /// The header in which those who pass a request on name themselves, so that none goes in circles.
+    /// The header to which each forwarding process adds its name, to detect forwarding loops.
     pub via_header: HeaderName,
-    /// Who this process is among them: its `host:port`.
+    /// This process's name in that header: its `host:port`.
     pub node: String,
-    /// Who is admitted; everybody, where no realm asks.
+    /// Authenticates clients. A realm that does not require authentication accepts all of them.
     pub authority: Reloadable<BasicAuthenticator>,
-    /// What a browser calls the place, when it asks for a password.
+    /// The HTTP Basic realm, which browsers show in their password prompt.
     pub realm: String,
-    /// How to know a leader that speaks TLS.
+    /// TLS settings for connections to the leader.
     pub tls: Option<Tls>,
 }
 
-/// The doors of one process.
+/// Authenticates one process's HTTP requests and routes them to the leader.
 #[derive(Debug)]
 pub struct SchedulerApi<S: SendScheduler> {
     handle: SchedulerHandle<S>,
@@ -88,25 +90,26 @@ pub struct SchedulerApi<S: SendScheduler> {
     leader_wait_timeout: Duration,
 }
 
-/// A request of a client that was let in. Nothing else is answered, or passed on.
+/// A request that has passed authentication. Only these can be handled or forwarded.
 #[derive(Debug)]
 pub struct AuthenticatedRequest {
     client: ClientIdentity,
     request: Request,
 }
 
-/// Why there are no doors.
+/// Why a [`SchedulerApi`] cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiSetupError {
-    /// Files of certificates.
+    /// The certificate files cannot be loaded.
     #[error("cannot set up TLS for connections to the leader")]
     Tls(#[source] tepui_tls::Error),
-    /// The system.
+    /// The HTTP client cannot be built.
     #[error("cannot create the HTTP client for forwarding to the leader")]
     Http(#[source] reqwest::Error),
 }
 
-/// Where to listen: without accounts this machine alone comes in, unless somebody means it otherwise.
+/// Returns the address to listen on: the configured one, or else all interfaces if accounts exist
+/// and loopback if none do.
 pub fn listen_address(configured: Option<IpAddr>, authority: &BasicAuthenticator) -> IpAddr {
     configured.unwrap_or(match authority.is_enabled() {
         true => Ipv4Addr::UNSPECIFIED.into(),
@@ -115,10 +118,10 @@ pub fn listen_address(configured: Option<IpAddr>, authority: &BasicAuthenticator
 }
 
 impl<S: SendScheduler> SchedulerApi<S> {
-    /// Doors to a scheduler.
+    /// Creates the API layer for a scheduler.
     ///
     /// # Errors
-    /// No connection to a leader could ever be made.
+    /// The HTTP client for forwarding to the leader cannot be created.
     pub fn new(
         handle: SchedulerHandle<S>,
         settings: ApiSettings,
@@ -127,17 +130,17 @@ impl<S: SendScheduler> SchedulerApi<S> {
         let http = reqwest::Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            // Requests of others, with their passwords, are for the leader alone.
+            // Forwarded requests carry clients' passwords, so they must go only to the leader.
             .no_proxy()
-            // On a connection of before, nobody could tell whether a request has arrived at a leader that
-            // died.
+            // Do not reuse connections: if a pooled one fails, it is unknown whether the request
+            // reached the leader before it died.
             .pool_max_idle_per_host(0)
             .redirect(reqwest::redirect::Policy::none());
         let http = match &settings.tls {
             Some(tls) => http.tls_backend_preconfigured(
                 tls.settings(&["http/1.1"]).map_err(ApiSetupError::Tls)?,
             ),
-            // A bare machine has no certificates that could be read.
+            // Skip the system's root certificates, which a minimal host may not have.
             None => http.tls_certs_only([]),
         };
         Ok(SchedulerApi {
@@ -148,15 +151,16 @@ impl<S: SendScheduler> SchedulerApi<S> {
         })
     }
 
-    /// Who leads, and what there is.
+    /// Returns the scheduler's handle.
     pub fn handle(&self) -> &SchedulerHandle<S> {
         &self.handle
     }
 
-    /// Lets a request in, before anything of its body is read.
+    /// Authenticates a request without reading its body.
     ///
     /// # Errors
-    /// 401 for strangers.
+    /// Returns 401 for an unauthenticated client, or 421 for a forwarded request with the wrong
+    /// leader secret.
     pub fn authenticate(
         &self,
         mut request: Request,
@@ -187,7 +191,8 @@ impl<S: SendScheduler> SchedulerApi<S> {
         Ok(AuthenticatedRequest { client, request })
     }
 
-    /// Has the leader answer; `here` answers in this process.
+    /// Routes a request to the leader. If this process serves it, calls `local_handler` and writes
+    /// an audit record for anything but a read.
     pub async fn dispatch<F>(
         &self,
         authenticated: AuthenticatedRequest,
@@ -220,10 +225,11 @@ impl<S: SendScheduler> SchedulerApi<S> {
         response
     }
 
-    /// Finds who answers. The request comes back when that is this process.
+    /// Forwards a request to the leader. Returns the request if this process must serve it after
+    /// all.
     ///
     /// # Errors
-    /// The answer of another one, or why there is none.
+    /// Returns the leader's response, or an error response if there is none.
     async fn forward_to_leader(
         &self,
         client: &ClientIdentity,
@@ -231,7 +237,7 @@ impl<S: SendScheduler> SchedulerApi<S> {
     ) -> Result<Request, HttpRejection> {
         let (mut parts, body) = request.into_parts();
         let body = body::read(&parts.headers, body).await?;
-        // It is unpacked and whole now, for whoever reads it.
+        // The body is now buffered and decompressed, so make the headers match.
         parts.headers.remove(header::CONTENT_ENCODING);
         parts.headers.remove(header::TRANSFER_ENCODING);
         let length = HeaderValue::from(body.len());
@@ -249,10 +255,11 @@ impl<S: SendScheduler> SchedulerApi<S> {
             let forwarded = self.build_forwarded_request(leader, client, &parts, &body)?;
             let failure = tokio::select! {
                 response = forwarded.send() => match response {
-                    // Another process is there by now, and has not looked at it.
+                    // A different process now has the leader's address, and did not handle the
+                    // request.
                     Ok(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => None,
                     Ok(response) => return Err(Box::new(relay_response(response))),
-                    // It has not arrived.
+                    // The request did not arrive, so it is safe to retry.
                     Err(error) if error.is_connect() => None,
                     Err(error) => Some(error.without_url().to_string()),
                 },
@@ -264,7 +271,8 @@ impl<S: SendScheduler> SchedulerApi<S> {
                     return Err(bad_gateway(&format!("{reason}: {failure}")));
                 }
                 _ => {
-                    // Its end is known soon, or it was only slow.
+                    // Wait for the leader to change. If it does not, it was only slow or
+                    // unreachable.
                     let changed = self.handle.wait_for_leader_change(&location);
                     if tokio::time::timeout(self.leader_wait_timeout, changed)
                         .await
@@ -282,7 +290,7 @@ impl<S: SendScheduler> SchedulerApi<S> {
         tokio::time::sleep(OLD_LEADER_GRACE_PERIOD).await;
     }
 
-    /// The request as the leader gets it.
+    /// Builds the request that is sent to the leader.
     fn build_forwarded_request(
         &self,
         leader: &LeaderRecord,
@@ -323,7 +331,7 @@ fn bad_gateway(reason: &str) -> HttpRejection {
     ))
 }
 
-/// What the leader said, as it comes.
+/// Converts the leader's response into one that streams to the client.
 fn relay_response(response: reqwest::Response) -> Response {
     let response: http::Response<reqwest::Body> = response.into();
     let (mut parts, body) = response.into_parts();

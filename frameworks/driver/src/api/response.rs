@@ -1,4 +1,4 @@
-//! Answers on their way out.
+//! Helpers for building HTTP responses.
 
 use axum::{
     body::{Body, HttpBody as _},
@@ -9,10 +9,12 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 use tepui_server::respond::ResponseOptions;
 
-/// Refusals of a door are a sentence; more is not read of them.
+/// Maximum size of a plain-text error body that is converted to JSON. Such errors are a single
+/// sentence.
 const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
 
-/// An answer of a machine's API as it travels: compressed where that is wanted, without its body for HEAD.
+/// Prepares a response of the state machine's API for sending: compresses it if the client accepts
+/// that, and omits the body for HEAD.
 pub fn encode_response(shape: &ResponseOptions, api_response: http::Response<Bytes>) -> Response {
     let (parts, body) = api_response.into_parts();
     let mut response = match body.is_empty() {
@@ -24,7 +26,7 @@ pub fn encode_response(shape: &ResponseOptions, api_response: http::Response<Byt
     response
 }
 
-/// An answer of JSON.
+/// Builds a JSON response.
 pub fn json(status: StatusCode, value: &Value) -> Response {
     let mut response = Response::new(value.to_string().into());
     *response.status_mut() = status;
@@ -33,12 +35,13 @@ pub fn json(status: StatusCode, value: &Value) -> Response {
     response
 }
 
-/// Bytes of a body, where that is known before.
+/// Returns the length of a body if it is known in advance, or else 0.
 pub fn body_size(body: &Body) -> u64 {
     body.size_hint().exact().unwrap_or_default()
 }
 
-/// Puts a refusal that is a text into the JSON that clients of an API read. Others stay as they are.
+/// Converts a plain-text error response into the JSON format that the API's clients expect. Other
+/// responses are returned unchanged.
 pub async fn text_error_to_json(
     response: Response,
     to_json: impl FnOnce(StatusCode, &str) -> Value,

@@ -1,4 +1,4 @@
-//! Who answers a request, without masters.
+//! Tests for authentication and leader forwarding. They need no masters.
 
 use super::*;
 use crate::handle::SharedState;
@@ -23,7 +23,7 @@ use tepui_server::{
 };
 use tepui_tls::ClientAuth;
 
-/// Never asked: these tests are about the way to it.
+/// A scheduler that receives no commands, since these tests cover only request routing.
 #[derive(Debug)]
 struct NoopScheduler(StorageQuota);
 
@@ -100,7 +100,8 @@ async fn echo_principal(api: &SchedulerApi<NoopScheduler>, request: Request) -> 
     }
 }
 
-/// Status and text of the answer; this process itself says who asks.
+/// Sends a request and returns the response's status and body. If it is served locally, the body
+/// names the principal.
 async fn send(
     api: &SchedulerApi<NoopScheduler>,
     request: http::request::Builder,
@@ -115,7 +116,7 @@ async fn send(
     (status, String::from_utf8(text.into()).unwrap())
 }
 
-/// A leader that says what it was asked.
+/// Starts a fake leader that echoes each request.
 async fn start_echo_leader() -> (String, ShutdownSignal) {
     let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into())
         .await
@@ -162,7 +163,7 @@ async fn follower_forwards_requests_to_the_leader() {
         "{text}"
     );
 
-    // It has ended, and this process is elected.
+    // The leader exits, and this process is elected.
     stop.stop();
     let elected = async {
         tokio::task::yield_now().await;
@@ -209,7 +210,7 @@ async fn serving_process_requires_authentication() {
     }
 }
 
-/// Only `ops` has a password, `secret`.
+/// Returns an authority with the single account `ops`, whose password is `secret`.
 fn single_account_authority() -> BasicAuthenticator {
     let credentials = Credentials::parse("ops secret").unwrap();
     BasicAuthenticator::new(credentials).require(Realm::ReadWrite, true)
@@ -218,7 +219,7 @@ fn single_account_authority() -> BasicAuthenticator {
 #[tokio::test]
 async fn follower_does_not_read_an_unauthenticated_body() {
     let (shared, api) = new_api("me:1", single_account_authority());
-    // It would hang there.
+    // This leader is unreachable, so a forwarded request would hang.
     let leader = LeaderRecord::new("http://127.0.0.1:1");
     shared
         .leader_status
@@ -235,7 +236,8 @@ async fn follower_does_not_read_an_unauthenticated_body() {
     assert!(!was_read.load(Ordering::Relaxed));
 }
 
-/// Writes a certificate of this machine for `name`, signed by `authority`, and says how TLS is spoken with it.
+/// Writes a certificate for `name` on localhost, signed by `issuer`, and returns the TLS flags that
+/// use it.
 fn issue_certificate(
     directory: &Path,
     name: &str,
@@ -293,7 +295,7 @@ async fn follower_certificate_does_not_authenticate_forwarded_requests() {
         tokio::spawn(listener.with_tls(port).serve(router, stop.clone()));
 
         let client = tls::client_config(&flags("follower")).unwrap();
-        // One that asks nobody, by mistake, opens nothing at the leader.
+        // A follower that is misconfigured without authentication grants no access at the leader.
         for (open, authority) in [
             (false, single_account_authority()),
             (true, BasicAuthenticator::disabled()),

@@ -1,5 +1,5 @@
-//! The web interface of a scheduler: its pages, and who looks at them. Every process serves them, also while another one
-//! leads.
+//! Serves a scheduler's web UI and its login sessions. Every process serves them, whether or not it
+//! is the leader.
 
 use crate::process::ProcessConfig;
 use axum::{Router, extract::Request, response::Response};
@@ -17,22 +17,24 @@ use tepui_server::{
     web_ui::{self, EmbeddedAssets, SessionCookies, WebUiInfo, WebUiService},
 };
 
-/// How a process looks to people.
+/// The web UI of one scheduler process.
 #[derive(Debug)]
 pub struct WebUi {
     pages: &'static EmbeddedAssets,
     authority: Reloadable<BasicAuthenticator>,
-    /// What a browser calls the place, when it asks for a password.
+    /// The HTTP Basic realm, which browsers show in their password prompt.
     realm: String,
     cookies: SessionCookies,
-    /// What cookies are good for: this scheduler, whichever process gave them.
+    /// The scope of session cookies: they are valid for this scheduler, whichever of its processes
+    /// issued them.
     cookie_scope: String,
     is_loopback: bool,
     is_tls: bool,
 }
 
 impl WebUi {
-    /// Of a process that listens at `address`, and whose scheduler has this name among frameworks.
+    /// Creates the UI for a process that listens on `address`. `name` is the scheduler's framework
+    /// name.
     pub fn new(
         pages: &'static EmbeddedAssets,
         config: &ProcessConfig,
@@ -50,8 +52,8 @@ impl WebUi {
         }
     }
 
-    /// The router of its port. What is not of its pages is answered by `then`, where a cookie counts as much as a
-    /// password.
+    /// Returns the router for the process's port. Requests outside the UI go to `fallback`, where a
+    /// session cookie is as valid as a password.
     pub fn router<F>(
         self,
         fallback: impl Fn(Request) -> F + Clone + Send + Sync + 'static,
@@ -73,8 +75,9 @@ impl WebUi {
     }
 }
 
-/// Cookies are called by the first letters of this, and browsers keep them by host: schedulers with other names need
-/// other letters. This is FNV-1a, the same in every release.
+/// Derives the cookie scope from a framework name by FNV-1a, which is stable across releases.
+/// Cookie names use its first characters, and browsers store cookies per host, so schedulers with
+/// different names need different prefixes.
 fn cookie_scope_id(name: &str) -> String {
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -82,12 +85,13 @@ fn cookie_scope_id(name: &str) -> String {
     format!("{hash:016x}")
 }
 
-/// What answers to paths [of pages](is_of_pages).
+/// Returns the routes for [UI paths](is_ui_path).
 fn routes() -> RouteTable<WebUi> {
     RouteTable::new(&[], web_ui::routes())
 }
 
-/// Whether something is answered here, whoever leads. `/` belongs to the scheduler's API.
+/// Returns whether a path belongs to the UI, which is never forwarded to the leader. `/` belongs to
+/// the scheduler's API.
 fn is_ui_path(path: &str) -> bool {
     matches!(path, "/ui" | "/tepui/v1/whoami" | "/tepui/v1/session") || path.starts_with("/ui/")
 }
@@ -99,7 +103,7 @@ impl Authenticator for WebUi {
         result.map_err(|rejection| Box::new(unauthorized(rejection.reason)))
     }
 
-    /// Who has an account may do everything, as in Marathon and Chronos.
+    /// Returns no ACLs: every authenticated user may do everything, as in Marathon and Chronos.
     fn rules(&self) -> Arc<Authorizer> {
         Arc::default()
     }
@@ -150,7 +154,7 @@ mod tests {
         ] {
             assert_eq!(is_ui_path(path), expected, "{path}");
         }
-        // Cookies of both are kept by browsers side by side.
+        // Two schedulers on one host get different cookie names.
         assert_ne!(
             cookie_scope_id("marathon")[..8],
             cookie_scope_id("marathon-user")[..8]

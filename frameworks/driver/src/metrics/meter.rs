@@ -1,4 +1,4 @@
-//! How often something happens, as Dropwizard's meters tell it: in all, and of late.
+//! Dropwizard-style meters: a total count and exponentially weighted moving averages of the rate.
 
 use std::{
     sync::{
@@ -8,12 +8,12 @@ use std::{
     time::Duration,
 };
 
-/// Between two calls of [`Meter::tick`].
+/// The interval between calls of [`Meter::tick`].
 pub const TICK_INTERVAL: Duration = Duration::from_secs(5);
-/// Seconds over which rates are smoothed.
+/// The windows of the moving averages.
 const WINDOW_SECONDS: [f64; 3] = [60.0, 300.0, 900.0];
 
-/// One of them.
+/// Counts events and tracks their recent rate.
 #[derive(Debug, Default)]
 pub struct Meter {
     count: AtomicU64,
@@ -24,28 +24,28 @@ pub struct Meter {
 struct MovingAverages {
     /// The count at the last tick.
     last_count: u64,
-    /// Per second, for each of [`SPANS`]; `None` before the first tick.
+    /// Events per second for each of [`WINDOW_SECONDS`]; `None` before the first tick.
     rates: Option<[f64; 3]>,
 }
 
 impl Meter {
-    /// It happened once more.
+    /// Records one event.
     pub fn mark(&self) {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How often it has.
+    /// Returns the total number of events.
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Per second, in the last one, five and fifteen minutes.
+    /// Returns the one-, five- and fifteen-minute rates, in events per second.
     pub fn rates(&self) -> [f64; 3] {
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.rates.unwrap_or_default()
     }
 
-    /// To be called every [`TICK`].
+    /// Updates the moving averages. Must be called every [`TICK_INTERVAL`].
     pub fn tick(&self) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let count = self.count();
@@ -70,7 +70,7 @@ mod tests {
         (0..100).for_each(|_| meter.mark());
         meter.tick();
         assert_eq!(meter.rates(), [20.0; 3]);
-        // A minute of silence.
+        // One minute without events.
         (0..12).for_each(|_| meter.tick());
         let [one, five, fifteen] = meter.rates();
         assert!((one - 20.0 / std::f64::consts::E).abs() < 1e-9, "{one}");

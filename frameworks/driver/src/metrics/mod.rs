@@ -1,5 +1,5 @@
-//! Metrics of a process in the forms that Marathon and Chronos have them in: Dropwizard's JSON, and the text that
-//! Prometheus reads.
+//! Process metrics in the formats that Marathon and Chronos use: Dropwizard JSON and Prometheus
+//! text.
 
 mod meter;
 
@@ -14,35 +14,35 @@ use std::{
     time::Instant,
 };
 
-/// The type of the text for Prometheus.
+/// The content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Everything there is, by names that a prefix is put before.
+/// The current values of all metrics. A prefix is added to the names when they are rendered.
 #[derive(Debug)]
 pub struct MetricsSnapshot<'a> {
-    /// What is as it is now.
+    /// Instantaneous values.
     pub gauges: Vec<(&'static str, f64)>,
-    /// What only rises.
+    /// Monotonically increasing counts.
     pub counters: BTreeMap<String, u64>,
-    /// How values are distributed, as Dropwizard writes it. Only as JSON.
+    /// Histograms in Dropwizard's format. They appear only in the JSON output.
     pub histograms: Map<String, Value>,
-    /// How often things happen.
+    /// Event rates.
     pub meters: Vec<(&'static str, &'a Meter)>,
-    /// Seconds since the process was started.
+    /// Seconds since the process started.
     pub uptime: f64,
 }
 
-/// What passes at a port.
+/// Request and response metrics of an HTTP port.
 #[derive(Debug)]
 pub struct HttpMetrics {
     started: Instant,
-    /// Answers by the first digit of their status.
+    /// Response meters by status class, 1xx to 5xx.
     responses: [Meter; 5],
-    /// Requests that have no answer yet.
+    /// The number of requests in progress.
     active: AtomicU64,
-    /// Bytes that came in bodies.
+    /// Total bytes of request bodies.
     received_bytes: AtomicU64,
-    /// Bytes that left in bodies.
+    /// Total bytes of response bodies.
     sent_bytes: AtomicU64,
 }
 
@@ -54,12 +54,13 @@ const RESPONSE_METER_NAMES: [&str; 5] = [
     "http.responses.5xx.rate.meter",
 ];
 
-/// A request that has no answer yet, or never will: clients go away.
+/// A guard that counts a request as active until it is dropped, even if the client disconnects
+/// before the response.
 #[derive(Debug)]
 pub struct ActiveRequest<'a>(&'a HttpMetrics);
 
 impl ActiveRequest<'_> {
-    /// It has one, of so many bytes.
+    /// Records the response's status and body size.
     pub fn record_response(self, status: StatusCode, bytes: u64) {
         let class = usize::from(status.as_u16() / 100).clamp(1, 5) - 1;
         self.0.responses[class].mark();
@@ -86,14 +87,14 @@ impl Default for HttpMetrics {
 }
 
 impl HttpMetrics {
-    /// A request came, with so many bytes.
+    /// Records a request with a body of `bytes` bytes, and returns its guard.
     pub fn start_request(&self, bytes: u64) -> ActiveRequest<'_> {
         self.active.fetch_add(1, Ordering::Relaxed);
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         ActiveRequest(self)
     }
 
-    /// Keeps rates up to date; never ends.
+    /// Updates the meters' rates every [`TICK_INTERVAL`]. Never returns.
     pub async fn run_ticker(&self) {
         let mut ticks = tokio::time::interval(TICK_INTERVAL);
         loop {
@@ -102,7 +103,7 @@ impl HttpMetrics {
         }
     }
 
-    /// What was seen so far.
+    /// Returns the current values.
     pub fn snapshot(&self) -> MetricsSnapshot<'_> {
         let load = |it: &AtomicU64| it.load(Ordering::Relaxed);
         let uptime = self.started.elapsed().as_secs_f64();
@@ -127,12 +128,12 @@ impl HttpMetrics {
 }
 
 impl MetricsSnapshot<'_> {
-    /// Per second since the start.
+    /// Returns a meter's mean rate per second since the process started.
     fn mean_rate(&self, meter: &Meter) -> f64 {
         meter.count() as f64 / self.uptime.max(1.0)
     }
 
-    /// In the layout of Dropwizard's metrics, with this before each name.
+    /// Renders the metrics as Dropwizard JSON, with `prefix` before each name.
     pub fn to_json(&self, prefix: &str) -> Value {
         let prefixed = |name: &str| format!("{prefix}{name}");
         let gauges = self.gauges.iter();
@@ -163,12 +164,12 @@ impl MetricsSnapshot<'_> {
         })
     }
 
-    /// For Prometheus, in whose names dots and dashes are `_`.
+    /// Renders the metrics as Prometheus text, replacing dots and dashes in names with `_`.
     pub fn to_prometheus(&self, prefix: &str) -> String {
         let mut text = String::new();
         let mut line = |name: &str, kind: &str, value: f64| {
             let name = format!("{prefix}{name}").replace(['.', '-'], "_");
-            // Nothing fails that writes into a text.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "# TYPE {name} {kind}\n{name} {value}");
         };
         for (name, value) in &self.gauges {

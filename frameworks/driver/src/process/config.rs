@@ -1,4 +1,5 @@
-//! Where a process listens, whom it lets in, and how it meets the masters.
+//! Validated process configuration: the listen address, client authentication, and the connection
+//! to the masters.
 
 use super::flag_values::{BasicCredentials, MasterSource, Password, read_secret};
 use crate::api;
@@ -23,10 +24,10 @@ use tepui_server::{
 };
 use tepui_tls::Client;
 
-/// How long ZooKeeper may take to name a leader; then it is asked on.
+/// Timeout for reading the leading master from ZooKeeper. The lookup is retried after it expires.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What flags say of it, by their names.
+/// The flags that both scheduler binaries have in common.
 #[derive(Debug, Clone)]
 pub struct ProcessFlags {
     /// `--master`
@@ -53,29 +54,29 @@ pub struct ProcessFlags {
     pub mesos_authentication_secret_file: Option<PathBuf>,
 }
 
-/// What follows from these flags, checked once at the start.
+/// The configuration derived from [`ProcessFlags`], validated once at startup.
 #[derive(Debug, Clone)]
 pub struct ProcessConfig {
-    /// Where to listen.
+    /// The address to listen on.
     pub listen: SocketAddr,
-    /// Who this scheduler is to the masters.
+    /// The credentials with which this scheduler authenticates to the masters.
     pub credentials: Option<Credentials>,
-    /// How clients are spoken to; in clear text without.
+    /// TLS settings for the HTTP port; `None` means plaintext.
     pub tls: Option<ListenerTls>,
-    /// How masters, and other processes of this scheduler, are spoken to.
+    /// TLS settings for connections to the masters and to this scheduler's other processes.
     pub client_tls: Option<Client>,
-    /// Who is admitted.
+    /// Authenticates HTTP clients.
     pub authority: Reloadable<BasicAuthenticator>,
-    /// What is read again when its files change.
+    /// Reloads certificates and credentials when their files change.
     pub reload: Reloader,
-    /// What browsers call this place when they ask for a password.
+    /// The HTTP Basic realm, which browsers show in their password prompt.
     pub realm: String,
     master: MasterSource,
     hostname: Option<String>,
 }
 
 impl ProcessConfig {
-    /// What cannot be used is written down, and replaced.
+    /// Validates the flags. An invalid value is recorded in `errors` and replaced by a default.
     pub fn from_flags(
         flags: ProcessFlags,
         start: &StartupInfo,
@@ -101,7 +102,8 @@ impl ProcessConfig {
         }
     }
 
-    /// `host:port` of masters; ZooKeeper is asked until it names one.
+    /// Returns the masters' `host:port` addresses. With a `zk://` URL, waits until ZooKeeper names
+    /// a leader.
     pub async fn resolve_masters(&self) -> Vec<String> {
         let url = match &self.master {
             MasterSource::Addresses(masters) => return masters.clone(),
@@ -117,10 +119,10 @@ impl ProcessConfig {
         }
     }
 
-    /// What is asked of masters beside offers, as who this scheduler is to them.
+    /// Creates a client for the masters' operator API that uses this scheduler's credentials.
     ///
     /// # Errors
-    /// No connection could ever be made.
+    /// The HTTP client cannot be created.
     pub fn operator_client(&self, masters: &[String]) -> Result<Api> {
         let mut cluster = Api::new(masters)?;
         if let Some(tls) = &self.client_tls {
@@ -132,7 +134,8 @@ impl ProcessConfig {
         })
     }
 
-    /// `host:port` at which others reach this process, that is bound to `bound`.
+    /// Returns the `host:port` at which other processes reach this one, given the address it is
+    /// bound to.
     pub fn advertised_address(&self, bound: SocketAddr) -> String {
         let host = match (&self.hostname, bound.ip().is_unspecified()) {
             (Some(name), _) => name.clone(),
@@ -153,7 +156,8 @@ impl ProcessConfig {
     }
 }
 
-/// Who may use this scheduler. With any account nobody else may.
+/// Builds the authenticator for HTTP clients. If any account is configured, authentication is
+/// required.
 fn build_authority(
     flags: &ProcessFlags,
     start: &StartupInfo,
@@ -182,7 +186,7 @@ fn build_authority(
     }
 }
 
-/// What masters are shown.
+/// Returns the credentials for authenticating to the masters.
 fn mesos_credentials(flags: &ProcessFlags) -> Result<Option<Credentials>> {
     if flags.mesos_authentication == Some(false) {
         return Ok(None);

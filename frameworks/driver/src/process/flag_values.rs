@@ -1,4 +1,5 @@
-//! Types of flags, in the notation that Marathon and Chronos share: times are plain numbers.
+//! Flag value types in the notation that Marathon and Chronos share, where durations are plain
+//! numbers.
 
 use std::{path::PathBuf, time::Duration};
 use tepui_server::{
@@ -6,7 +7,7 @@ use tepui_server::{
     zookeeper::ZkUrl,
 };
 
-/// Milliseconds.
+/// A duration given in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Millis(pub Duration);
 
@@ -16,7 +17,7 @@ impl FlagValue for Millis {
     }
 }
 
-/// Seconds.
+/// A duration given in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seconds(pub Duration);
 
@@ -26,12 +27,12 @@ impl FlagValue for Seconds {
     }
 }
 
-/// Where the masters are.
+/// The value of `--master`: how to find the masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MasterSource {
-    /// `host:port` each; those that are not named are learned of.
+    /// A list of `host:port` addresses. Masters that are not listed are discovered through these.
     Addresses(Vec<String>),
-    /// The leader publishes itself there.
+    /// The ZooKeeper URL under which the leading master publishes itself.
     ZooKeeper(ZkUrl),
 }
 
@@ -53,7 +54,7 @@ impl FlagValue for MasterSource {
     }
 }
 
-/// Something that nobody else is to see.
+/// A secret that is redacted in debug output and flag listings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(pub String);
 
@@ -73,12 +74,12 @@ impl FlagValue for Password {
     }
 }
 
-/// `user:password`
+/// Credentials given as `user:password`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BasicCredentials {
-    /// Who it is.
+    /// The user name.
     pub principal: String,
-    /// What proves it.
+    /// The password.
     pub secret: Password,
 }
 
@@ -99,7 +100,7 @@ impl FlagValue for BasicCredentials {
     }
 }
 
-/// The secret that masters are shown, itself or in a file.
+/// Returns the secret for authenticating to the masters, given either inline or in a file.
 pub(super) fn read_secret(
     inline_secret: Option<&Password>,
     file: Option<&PathBuf>,

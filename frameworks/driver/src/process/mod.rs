@@ -1,6 +1,7 @@
-//! A binary with a scheduler in it: from its flags to its port, and to its end.
+//! The `main` of a scheduler binary: parses flags, binds the port, starts the scheduler, and shuts
+//! down on a signal.
 //!
-//! A [`Program`] says what one has that others have not.
+//! Each binary implements [`SchedulerProgram`] for the parts that are specific to it.
 
 mod config;
 pub mod flag_values;
@@ -29,59 +30,60 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// One that is set up, and not started yet.
+/// A scheduler binary that is configured but not yet started.
 pub trait SchedulerProgram: Sized {
-    /// Its own flags.
+    /// The binary's own flags.
     type Flags;
-    /// What decides in it.
+    /// The binary's state machine.
     type Scheduler: SendScheduler;
 
-    /// All of its flags.
+    /// The table of all of the binary's flags.
     const FLAG_TABLE: FlagTable<Self::Flags>;
-    /// Where operators put a file for each.
+    /// The configuration directory, which holds one file per flag.
     const CONFIG_DIR: &'static str;
-    /// The header in which those who pass a request on name themselves.
+    /// The header to which each forwarding process adds its name.
     const VIA_HEADER: HeaderName;
 
-    /// What its flags mean. What cannot be used is written down, and replaced.
+    /// Builds the configuration from parsed flags. An invalid value is recorded in `errors` and
+    /// replaced by a default, so that all errors are reported together.
     fn from_flags(parsed: ParsedFlags<Self::Flags>, errors: &mut StartupErrors) -> Self;
 
-    /// How it was started, beside its own flags.
+    /// Returns the startup options that all binaries have in common.
     fn startup_info(&self) -> &StartupInfo;
 
-    /// Where it is.
+    /// Returns the listen address, authentication and master settings.
     fn process_config(&self) -> &ProcessConfig;
 
-    /// What it is called among frameworks. All of a name are one scheduler.
+    /// Returns the framework name. All processes with the same name form one scheduler.
     fn framework_name(&self) -> &str;
 
-    /// What the machine is told, when others reach this process at `url`.
+    /// Returns the state machine's settings. `url` is where other processes reach this one.
     fn settings(&self, url: &str) -> <Self::Scheduler as Scheduler>::Settings;
 
-    /// Answers at its port from now on.
+    /// Builds the router that serves the HTTP port.
     ///
     /// # Errors
-    /// A part of it cannot be made.
+    /// A component that the handlers need cannot be created.
     fn build_router(self, context: ServerContext<Self::Scheduler>) -> Result<Router>;
 }
 
-/// A port that is open, and the way to who answers there.
+/// What a binary needs to build its HTTP handlers, once the port is bound.
 pub struct ServerContext<S: SendScheduler> {
-    /// Where this process listens.
+    /// The address that this process listens on.
     pub address: SocketAddr,
-    /// `host:port` at which others reach it.
+    /// The `host:port` at which other processes reach this one.
     pub node: String,
-    /// The same as a URL.
+    /// `node` as a URL.
     pub url: String,
-    /// Finds the leader.
+    /// Authenticates requests and routes them to the leader.
     pub api: SchedulerApi<S>,
-    /// The masters, for what is not a scheduler's business.
+    /// A client for the masters' operator API, for requests outside the scheduler API.
     pub cluster: Api,
-    /// The end of the process.
+    /// Signals the shutdown of the process.
     pub stop: ShutdownSignal,
 }
 
-/// A scheduler that runs in this process, with its port.
+/// A scheduler and its HTTP server, running in this process.
 pub struct RunningScheduler<S: SendScheduler> {
     address: SocketAddr,
     scheduler: crate::SchedulerHandle<S>,
@@ -90,25 +92,25 @@ pub struct RunningScheduler<S: SendScheduler> {
 }
 
 impl<S: SendScheduler> RunningScheduler<S> {
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Ends it: another one takes over, and the tasks run on.
+    /// Shuts the scheduler down. Another process takes over, and tasks keep running.
     pub async fn shutdown(self) {
-        // While it resigns, clients are still passed on to the next one.
+        // Resign first, so that the server still forwards clients to the next leader meanwhile.
         self.scheduler.stop().await;
         self.stop.stop();
-        // A panic of the server's task was logged; there is nothing left to stop then.
+        // If the server task panicked, the panic was logged and there is nothing left to stop.
         let _ = self.server.await;
     }
 }
 
-/// Starts one with the flags given, as on a command line; the environment is not read.
+/// Starts a scheduler with the given command-line flags. Does not read the environment.
 ///
 /// # Errors
-/// Flags that cannot be used, an address that is taken.
+/// A flag is invalid, or the address is in use.
 pub async fn start<P: SchedulerProgram>(
     flags: &[String],
 ) -> Result<RunningScheduler<P::Scheduler>> {
@@ -169,7 +171,7 @@ async fn start_program<P: SchedulerProgram>(program: P) -> Result<RunningSchedul
     })
 }
 
-/// The words of the command line, without the program's name.
+/// Returns the command-line arguments, without the program name.
 pub fn arguments() -> impl Iterator<Item = String> {
     std::env::args_os().skip(1).map(to_lossy_string)
 }
@@ -178,7 +180,8 @@ fn to_lossy_string(argument: OsString) -> String {
     argument.to_string_lossy().into_owned()
 }
 
-/// The binary: with the flags of the command line and the environment, until a signal.
+/// Runs the binary until SIGINT or SIGTERM, with flags from the command line, the environment and
+/// the configuration directory.
 pub async fn run<P: SchedulerProgram>(arguments: impl Iterator<Item = String>) -> ExitCode {
     tepui_server::system::disable_transparent_huge_pages();
     let environment =

@@ -1,6 +1,7 @@
-//! How long the machine of services needs: `pace APPS INSTANCES_PER_APP`.
+//! CPU benchmark of the Marathon state machine. Usage: `benchmark APPS INSTANCES_PER_APP`.
 //!
-//! Deploys so many apps, and prints the processor time of what a client and a new leader wait for.
+//! Deploys the given number of apps and prints the CPU time of the operations that a client or a
+//! new leader waits for.
 
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use tepui_model::{
     wire::{self, TaskInfo, TaskState, TaskStatus},
 };
 
-/// Time on a processor: other work on the machine does not count.
+/// Returns the CPU time of this process in nanoseconds, which excludes other load on the host.
 fn cpu_time_nanos() -> u64 {
     let schedstat = std::fs::read_to_string("/proc/self/schedstat").expect("Linux");
     let first = schedstat.split(' ').next().and_then(|it| it.parse().ok());
@@ -68,7 +69,7 @@ impl Harness {
         );
     }
 
-    /// What the last steps took.
+    /// Prints the CPU time of the steps since the last report and resets the counters.
     fn report(&mut self, phase: &str) {
         let (spent, steps) = (self.cpu_nanos as f64 / 1e6, self.steps);
         println!("{phase:<44} {spent:>9.2} ms in {steps} steps");
@@ -76,7 +77,7 @@ impl Harness {
     }
 }
 
-/// One after the other, each with room for a hundred tasks.
+/// Builds an offer from agent number `index`, with enough resources for 100 tasks.
 fn make_offer(index: usize) -> wire::Offer {
     let resources = Resources::parse("cpus:10;mem:10000;disk:10000;ports:[31000-31999]", "*");
     let resources = resources.expect("resources").allocate(&"*".into());

@@ -1,6 +1,6 @@
-//! What clients send: JSON whose objects keep the order in which they were written.
+//! Request bodies as JSON that preserves the order of object keys.
 //!
-//! Marathon names problems in that order, and clients show the first of them.
+//! Marathon reports errors in that order, and clients display the first one.
 
 use indexmap::IndexMap;
 use serde::{
@@ -10,7 +10,7 @@ use serde::{
 use serde_json::{Number, Value};
 use std::fmt;
 
-/// Any JSON. Of several equal keys in an object the last counts.
+/// A JSON value with ordered objects. For duplicate keys, the last value wins.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OrderedJson {
     /// `null`
@@ -28,7 +28,7 @@ pub enum OrderedJson {
 }
 
 impl OrderedJson {
-    /// What an object has under this name.
+    /// Returns the value of an object's field.
     pub fn get(&self, name: &str) -> Option<&OrderedJson> {
         match self {
             OrderedJson::Object(fields) => fields.get(name),
@@ -36,7 +36,7 @@ impl OrderedJson {
         }
     }
 
-    /// The text, if it is one.
+    /// Returns the value if it is a string.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             OrderedJson::String(string) => Some(string),

@@ -1,7 +1,7 @@
-//! What clients ask the machine to change, and what they are answered.
+//! Client commands for the state machine, and its replies.
 //!
-//! Whatever needs no more than the request is checked before (`api`, `definition`); what rests on
-//! other apps, on deployments or on instances is decided here, in the order in which it arrives.
+//! Checks that need only the request run beforehand (`api`, `definition`). Checks that depend on
+//! other apps, deployments or instances run in the state machine, in arrival order.
 
 use crate::{
     App, DeploymentId, OrderedJson, PathId, Version, deployment::DeploymentStep,
@@ -11,57 +11,58 @@ use bytes::Bytes;
 use std::{fmt, sync::Arc};
 use tepui_driver_machine::StorageLimitError;
 
-/// A change that a client asks for.
+/// A client's write command.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MarathonCommand {
-    /// What.
+    /// The change to apply.
     pub change: RequestedChange,
-    /// Deployments in its way are cancelled.
+    /// Cancel conflicting deployments.
     pub force: bool,
-    /// Nothing is done; the answer is the plan.
+    /// Return the plan without changing anything.
     pub dry_run: bool,
-    /// It waits for deployments in its way instead of being refused.
+    /// Wait for conflicting deployments instead of being rejected.
     pub queue: bool,
-    /// Who asks, for the events: address, and path of the request.
+    /// The client and request path, for events.
     pub origin: RequestOrigin,
 }
 
-/// Who asks.
+/// The source of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestOrigin {
     /// The client's address.
     pub address: String,
-    /// The path of the request.
+    /// The request path.
     pub uri: String,
-    /// Who it is, where accounts are needed.
+    /// The authenticated principal, if authentication is enabled.
     pub principal: Option<String>,
 }
 
-/// Kinds of changes.
+/// The change that a command requests.
 ///
-/// Bodies travel as JSON: what an update means depends on what is there when its turn comes.
+/// Bodies are passed as raw JSON, because the meaning of an update depends on the state at the time
+/// it is applied.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RequestedChange {
-    /// `POST /v2/apps`: a new app.
+    /// `POST /v2/apps`: creates an app.
     CreateApp(OrderedJson),
-    /// `PUT` and `PATCH` of one app.
+    /// `PUT` or `PATCH` of one app.
     UpdateApp {
-        /// The one that the request names.
+        /// The app named by the request path.
         app: PathId,
-        /// What is said of it.
+        /// The request body.
         body: OrderedJson,
-        /// What is left out stays as it is; otherwise it takes its default.
+        /// If set, omitted fields keep their values; otherwise they take their defaults.
         partial: bool,
-        /// It is made if it is not there.
+        /// Create the app if it does not exist.
         create: bool,
     },
-    /// `PUT` and `PATCH` of several apps in one step.
+    /// `PUT` or `PATCH` of several apps in one step.
     UpdateApps {
-        /// What is said of each, with its id.
+        /// The body of each app, including its ID.
         apps: Vec<OrderedJson>,
-        /// What is left out stays as it is; otherwise it takes its default.
+        /// If set, omitted fields keep their values; otherwise they take their defaults.
         partial: bool,
-        /// Apps that are not there are made.
+        /// Create apps that do not exist.
         create: bool,
     },
     /// `DELETE /v2/apps/ID`
@@ -70,31 +71,31 @@ pub enum RequestedChange {
     RestartApp(PathId),
     /// `POST` of a group.
     CreateGroup(PathId, OrderedJson),
-    /// `PUT` of a group: its new content, `version` or `scaleBy`.
+    /// `PUT` of a group, with new content, a `version` or `scaleBy`.
     UpdateGroup(PathId, OrderedJson),
-    /// `PATCH` of a group: `enforceRole`.
+    /// `PATCH` of a group, which sets `enforceRole`.
     PatchGroup(PathId, OrderedJson),
-    /// `DELETE` of a group; of the root: everything.
+    /// `DELETE` of a group. Deleting the root removes everything.
     DeleteGroup(PathId),
-    /// Ends instances.
+    /// Kills instances.
     Kill {
-        /// These.
+        /// The instances to kill.
         instances: Vec<InstanceId>,
-        /// There will be so many fewer: a deployment.
+        /// Reduce the instance count accordingly, which starts a deployment.
         scale: bool,
-        /// What is reserved for them is given back.
+        /// Release the instances' reservations and volumes.
         wipe: bool,
     },
-    /// `DELETE /v2/deployments/ID`: goes back, or with `force` stays where it is.
+    /// `DELETE /v2/deployments/ID`: rolls the deployment back or, with `force`, only stops it.
     CancelDeployment(DeploymentId),
-    /// `DELETE /v2/queue/ID/delay`: the pause after failures ends now.
+    /// `DELETE /v2/queue/ID/delay`: resets the restart backoff.
     ResetDelay(PathId),
-    /// What a secret is from now on; `None`: there is none of this name. Tasks get what it is when they
-    /// are launched.
+    /// Sets the named secret, or deletes it if the value is `None`. Tasks receive the value that is
+    /// current at launch.
     SetSecret(String, Option<SecretValue>),
 }
 
-/// What no log may have.
+/// A secret value. Its `Debug` output is redacted so that it never reaches a log.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretValue(pub Bytes);
 
@@ -104,60 +105,62 @@ impl fmt::Debug for SecretValue {
     }
 }
 
-/// What came of an ask.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommandReply {
-    /// It is accepted: this deployment leads there.
+    /// The change was accepted, and this deployment applies it.
     DeploymentStarted {
-        /// Its name.
+        /// The deployment ID.
         id: DeploymentId,
         /// The new version.
         version: Version,
-        /// The app that was made, for `Create`.
+        /// The new app, for [`RequestedChange::CreateApp`].
         app: Option<Arc<App>>,
-        /// Something was made that was not there before.
+        /// Whether an app or group was newly created.
         created: bool,
     },
-    /// These end; they are shown as they were.
+    /// The instances being killed, in their state before the kill.
     Killed(Vec<Arc<crate::Instance>>),
     /// The plan of a dry run.
     Plan(Vec<DeploymentStep>),
-    /// Done, with nothing to say.
+    /// The command succeeded and has no result.
     Done,
-    /// Nothing was done.
+    /// The command was rejected and nothing changed.
     Rejected(CommandRejection),
 }
 
-/// Why nothing was done.
+/// The reason why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandRejection {
-    /// 400: the request makes no sense.
+    /// 400: the request is malformed.
     Malformed(String),
-    /// 403: too many deployments, or not allowed.
+    /// 403: there are too many deployments, or the action is not allowed.
     Forbidden(String),
-    /// 404: it is not there; the text names it.
+    /// 404: the resource named in the message does not exist.
     NotFound(String),
-    /// 409: the name is taken.
+    /// 409: the ID is already in use.
     AlreadyExists(String),
-    /// 409: these deployments are in its way.
+    /// 409: these deployments conflict with the change.
     Locked(Vec<DeploymentId>),
-    /// 507: no more can be kept.
+    /// 507: the storage quota is exhausted.
     QuotaExceeded(String),
-    /// 422: something is named that is not known, and no field is to blame.
+    /// 422: the request cannot be processed (for example, it names an unknown version), and no
+    /// single field is at fault.
     Unprocessable(String),
-    /// 422: fields that cannot be read, and why.
+    /// 422: these fields could not be parsed.
     UnparsableFields(Vec<FieldError>),
-    /// 422: fields that can be read, and what is wrong with each.
+    /// 422: these fields were parsed but failed validation.
     InvalidFields(Vec<FieldError>),
 }
 
-/// What clients are told of a body that cannot be read.
+/// The error message for a body that cannot be parsed.
 pub(crate) const INVALID_JSON_MESSAGE: &str = "Invalid JSON";
 
-/// What clients are told of a body whose fields do not go together.
+/// The error message for a body that fails validation.
 pub(crate) const INVALID_OBJECT_MESSAGE: &str = "Object is not valid";
 
-/// What clients are told of deployments in their way: Marathon's words, which scripts compare.
+/// The error message for conflicting deployments. It is copied from Marathon, and scripts match on
+/// it.
 pub(crate) const LOCKED_MESSAGE: &str = "App is locked by one or more deployments. Override with the option \
      '?force=true'. View details at '/v2/deployments/<DEPLOYMENT_ID>'.";
 
@@ -201,11 +204,12 @@ impl fmt::Display for CommandRejection {
     }
 }
 
-/// What is wrong with a field.
+/// The errors of one field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
-    /// As Marathon writes paths: `/healthChecks(0)/portIndex`; `/` for the whole.
+    /// The field path in Marathon's notation: `/healthChecks(0)/portIndex`, or `/` for the whole
+    /// object.
     pub path: String,
-    /// What is wrong, and what would be right.
+    /// Messages that describe the error and the expected value.
     pub errors: Vec<String>,
 }

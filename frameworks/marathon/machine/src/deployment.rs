@@ -1,4 +1,4 @@
-//! A deployment: steps that lead from what was wanted to what is wanted.
+//! Deployments: the steps that take apps from their old definitions to new ones.
 
 use crate::{PathId, Version, state::RootGroupChanges};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
@@ -11,7 +11,7 @@ use std::{
 use tepui_driver_machine::Timestamp;
 use tepui_model::id::Uuid;
 
-/// A UUID, as a number.
+/// The ID of a deployment: a UUID, as an integer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeploymentId(pub u128);
 
@@ -21,7 +21,7 @@ impl fmt::Display for DeploymentId {
     }
 }
 
-/// A text that names no deployment.
+/// Error for a string that is not a valid deployment ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a valid UUID")]
 pub struct InvalidDeploymentId(pub String);
@@ -54,67 +54,73 @@ impl fmt::Debug for DeploymentId {
     }
 }
 
-/// A change of apps on its way.
+/// A change to apps that is being rolled out.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Deployment {
-    /// Its name.
+    /// The deployment's ID.
     pub id: DeploymentId,
-    /// The version of the root group that it leads to.
+    /// The target version of the root group.
     pub version: Version,
-    /// One after the other. They stay as they are, and each step that is done makes another deployment of this one.
+    /// The steps, in execution order. They never change, and are shared between the copies of the
+    /// deployment made after each step.
     pub steps: Arc<[DeploymentStep]>,
-    /// The one under way, from 0.
+    /// Index of the step in progress.
     pub current_step: usize,
-    /// Since when that one is under way.
+    /// When the current step started.
     pub step_started_at: Timestamp,
-    /// What it changes, as it was before and as it will be.
+    /// The changed apps and groups, each before and after.
     pub changes: Arc<RootGroupChanges>,
-    /// Deployments that it waits for, since somebody asked to wait; it has not begun while there are any.
+    /// Deployments that this one is queued behind, at the client's request. It does not start until
+    /// the set is empty.
     pub waits_for: BTreeSet<DeploymentId>,
-    /// When it gives up and goes back, if it may not last forever.
+    /// When the deployment is rolled back if it has not completed.
     pub deadline: Option<Timestamp>,
-    /// It takes back another one. Nothing leads back from there.
+    /// Whether this deployment rolls back another one. A rollback is never rolled back
+    /// automatically.
     pub is_rollback: bool,
-    /// Apps that go back further than to what it found, since that has failed meanwhile: to which version, or to none.
+    /// Overrides of the version that a rollback restores, for apps whose preceding deployment has
+    /// failed in the meantime. `None` means that the app is deleted.
     pub rollback_versions: BTreeMap<PathId, Option<Version>>,
-    /// Agents whose instance has given way in this step, where each is to have one, and on which no new one works yet.
+    /// For each daemon app: agents whose old instance was stopped in this step and whose new
+    /// instance is not up yet.
     pub vacated_agents: BTreeMap<PathId, BTreeSet<String>>,
 }
 
 impl Deployment {
-    /// The apps that its steps touch, each once: no other deployment touches them meanwhile.
+    /// Returns the apps that the steps act on. No other deployment changes them concurrently.
     pub fn affected_apps(&self) -> BTreeSet<&PathId> {
         let actions = self.steps.iter().flat_map(|it| &it.actions);
         actions.map(|it| &it.app).collect()
     }
 }
 
-/// Things that are done side by side.
+/// One step of a deployment: actions that run in parallel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeploymentStep {
-    /// They touch different apps.
+    /// The actions, each for a different app.
     pub actions: Vec<DeploymentAction>,
 }
 
-/// One thing that is done to an app.
+/// One action of a deployment on one app.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeploymentAction {
-    /// What.
+    /// The kind of action.
     pub kind: ActionKind,
-    /// To which app.
+    /// The app to act on.
     pub app: PathId,
 }
 
-/// What can be done to an app.
+/// The kinds of deployment actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ActionKind {
-    /// `StartApplication`: it is there, without any instance.
+    /// `StartApplication`: creates the app without instances.
     Start,
-    /// `ScaleApplication`: as many instances as are wanted run, are healthy and ready.
+    /// `ScaleApplication`: completes when the desired number of instances are running, healthy and
+    /// ready.
     Scale,
-    /// `RestartApplication`: every instance is of the new version.
+    /// `RestartApplication`: completes when every instance runs the new version.
     Restart,
-    /// `StopApplication`: no instance is left.
+    /// `StopApplication`: completes when no instance is left.
     Stop,
 }

@@ -1,4 +1,4 @@
-//! What happened, for those who follow `/v2/events`.
+//! Events for subscribers of `/v2/events`.
 
 use crate::{
     App, Deployment, DeploymentId, PathId, Version,
@@ -10,25 +10,25 @@ use crate::{
 use std::sync::Arc;
 use tepui_driver_machine::Timestamp;
 
-/// An event, with its time. `api::events` writes it as Marathon does.
+/// An event with its timestamp. `api::events` serializes it in Marathon's format.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TimestampedEvent {
-    /// When it happened.
+    /// When the event occurred.
     pub timestamp: Timestamp,
-    /// What happened.
+    /// The event.
     pub event: MarathonEvent,
 }
 
-/// Kinds of events, by Marathon's names.
+/// Scheduler events. Each variant is documented with its Marathon event type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MarathonEvent {
-    /// `api_post_event`: a client defined this app.
+    /// `api_post_event`: a client created or updated this app.
     ApiPost(RequestOrigin, Arc<App>),
     /// `group_change_success`
     GroupChanged(PathId, Version),
     /// `group_change_failed`
     GroupChangeFailed(PathId, Version, String),
-    /// `deployment_info`: this step begins.
+    /// `deployment_info`: this step is starting.
     DeploymentStepStarted(Arc<Deployment>, DeploymentStep),
     /// `deployment_step_success`
     DeploymentStepSucceeded(Arc<Deployment>, DeploymentStep),
@@ -38,9 +38,9 @@ pub enum MarathonEvent {
     DeploymentFailed(Arc<Deployment>, String),
     /// `app_terminated_event`
     AppTerminated(PathId),
-    /// `status_update_event`: of the instance as it is now, with the task's state and message.
+    /// `status_update_event`: the instance after the update, with the task's state and message.
     StatusUpdate(Arc<Instance>, &'static str, String),
-    /// `instance_changed_event`: with the condition to show.
+    /// `instance_changed_event`: the instance and the condition to report.
     InstanceChanged(Arc<Instance>, Condition),
     /// `instance_health_changed_event`
     InstanceHealthChanged(Arc<Instance>, Option<bool>),
@@ -56,6 +56,7 @@ pub enum MarathonEvent {
     UnhealthyInstanceKilled(Arc<Instance>, String),
     /// `unknown_instance_terminated_event`
     UnknownInstanceTerminated(InstanceId, Condition),
-    /// Ours, `deployment_waits`: somebody asked to wait for these.
+    /// `deployment_waits` (Tepui-specific): the deployment is queued behind these others, at the
+    /// client's request.
     DeploymentQueued(DeploymentId, Vec<DeploymentId>),
 }

@@ -1,16 +1,17 @@
-//! What the fuzz target and the test of its corpus do with an input. Not part of the interface.
+//! Fuzzing entry point, shared by the fuzz target and the corpus test. Not part of the public API.
 
 use crate::{
     OrderedJson, PathId, Settings,
     definition::{from_record, pipeline, roles::RoleSettings, to_record},
 };
 
-/// Reads the body of a request as an app. One that is taken reads back from its row.
+/// Parses `data` as an app request body, and asserts that an accepted app round-trips through its
+/// stored record.
 pub fn services(data: &[u8]) {
     let Ok(body) = serde_json::from_slice::<OrderedJson>(data) else {
         return;
     };
-    // What changes an app is read otherwise.
+    // Partial updates take a different code path.
     let _ = pipeline::parse_app_update(&body, &Settings::default());
     let Ok(draft) = pipeline::parse_app(&body) else {
         return;

@@ -1,4 +1,4 @@
-//! One of an app's instances: where it is, what it is, and what is wanted of it.
+//! App instances: their identity, location, goal and observed condition.
 
 use crate::{App, PathId, Version};
 use serde::{Deserialize, Serialize};
@@ -6,26 +6,26 @@ use std::{fmt, sync::Arc};
 use tepui_driver_machine::{Timestamp, constraint::AgentFields};
 use tepui_model::id::Uuid;
 
-/// What one health check says of an instance.
+/// The result of one health check for an instance.
 pub use tepui_driver_machine::health::HealthCheckState;
 
-/// Names an instance for its whole life, over restarts of its task: `shop_web.instance-<uuid>`.
+/// The ID of an instance, stable across restarts of its task: `shop_web.instance-<uuid>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceId {
-    /// Whose it is.
+    /// The app that the instance belongs to.
     pub app: PathId,
-    /// A UUID of version 1, 4 or 7, as a number.
+    /// A UUID of version 1, 4 or 7, as an integer.
     pub uuid: u128,
 }
 
 impl InstanceId {
-    /// The id of its task in this incarnation (1 is the first): `shop_web.instance-<uuid>._app.1`.
+    /// Returns the task ID for an incarnation, counted from 1: `shop_web.instance-<uuid>._app.1`.
     pub fn task_id(&self, incarnation: u32) -> String {
         format!("{self}._app.{incarnation}")
     }
 
-    /// Whose a task is, and in which incarnation: [`InstanceId::task`] backwards. An instance's own id
-    /// has incarnation 0. `None` for ids that are not ours.
+    /// Parses a task ID into instance ID and incarnation; the inverse of [`InstanceId::task_id`]. A
+    /// bare instance ID has incarnation 0. Returns `None` for IDs in any other format.
     pub fn from_task_id(id: &str) -> Option<(InstanceId, u32)> {
         let (app, rest) = id.rsplit_once(".instance-")?;
         let (uuid, rest) = rest.split_at_checked(36)?;
@@ -55,59 +55,62 @@ impl fmt::Debug for InstanceId {
     }
 }
 
-/// An instance as it is stored.
+/// The stored state of an app instance.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Instance {
-    /// Its name.
+    /// The instance's ID.
     pub id: InstanceId,
-    /// The definition that it runs, or is to be started with. Its version is shown as the instance's.
+    /// The definition that the instance runs or will be launched with. Its version is reported as
+    /// the instance's version.
     pub app: Arc<App>,
-    /// What is wanted of it.
+    /// The desired state.
     pub goal: Goal,
-    /// What it is, as far as is known.
+    /// The last observed state.
     pub condition: Condition,
-    /// Since when it is that.
+    /// When the instance entered `condition`.
     pub since: Timestamp,
-    /// How many tasks it had; 0 before the first.
+    /// Number of tasks launched for the instance; 0 before the first launch.
     pub incarnation: u32,
-    /// Where its task runs, or ran. `None` before it was launched.
+    /// Where the task runs or last ran. `None` before the first launch.
     pub location: Option<Arc<TaskLocation>>,
-    /// When its task was launched.
+    /// When the task was launched.
     pub staged_at: Option<Timestamp>,
-    /// When its task was first seen running.
+    /// When the task was first seen running.
     pub started_at: Option<Timestamp>,
-    /// Addresses of its task, as its agent reports them.
+    /// IP addresses of the task, as reported by its agent.
     pub addresses: Vec<String>,
-    /// What its health checks say, in the order of the definition; empty without.
+    /// Health check results, in definition order. Empty if the app has no health checks.
     pub health: Vec<HealthCheckState>,
-    /// What its readiness check said last; `None` before the first answer, or without a check.
+    /// The latest readiness check result. `None` before the first result, or if the app has no
+    /// readiness check.
     pub readiness: Option<ReadinessResult>,
-    /// What its check, which is only reported, found last.
+    /// The latest result of the app's `check`, which is only reported and has no effect.
     pub check: Option<TaskCheckResult>,
-    /// What is reserved for it, if it stays where its volumes are.
+    /// The reservation of a resident instance (one that is pinned to the agent with its volumes).
     pub reservation: Option<Arc<Reservation>>,
-    /// Its task is to end, also when another one is to follow.
+    /// Whether the task is being killed so that a new one can be launched, even though the goal may
+    /// still be `Running`.
     pub is_restarting: bool,
 }
 
-/// What is wanted of an instance.
+/// The desired state of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Goal {
-    /// A task of it runs. When that ends, the next one is started.
+    /// A task should run. When it terminates, a new one is launched.
     #[default]
     Running,
-    /// No task runs; what is reserved for it stays.
+    /// No task should run, but the reservation is kept.
     Stopped,
-    /// No task runs, and then it is forgotten.
+    /// No task should run, and the instance is deleted afterward.
     Decommissioned,
 }
 
-/// What an instance is, in Marathon's words.
+/// The observed state of an instance, with Marathon's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Condition {
-    /// It waits for an offer, or for the end of a pause.
+    /// Waiting for an offer or for the launch backoff to end.
     Scheduled,
-    /// Its task is launched, and nothing was heard of it.
+    /// The task has been launched, but no status update has arrived.
     Provisioned,
     /// TASK_STAGING
     Staging,
@@ -117,9 +120,9 @@ pub enum Condition {
     Running,
     /// TASK_KILLING
     Killing,
-    /// Its agent is not reached.
+    /// The agent is unreachable.
     Unreachable,
-    /// Its agent is not reached for so long that it was replaced.
+    /// The agent has been unreachable for so long that the instance was replaced.
     UnreachableInactive,
     /// TASK_FINISHED
     Finished,
@@ -138,7 +141,7 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Whether its task has ended for good.
+    /// Returns whether the task has terminated.
     pub fn is_terminal(self) -> bool {
         use Condition::*;
         matches!(
@@ -147,96 +150,96 @@ impl Condition {
         )
     }
 
-    /// Whether there is, or may be, a task of it.
+    /// Returns whether the instance has, or may have, a live task.
     pub fn has_task(self) -> bool {
         !self.is_terminal() && self != Condition::Scheduled
     }
 }
 
-/// Where a task runs, and with what.
+/// The agent that a task runs on, and its host ports.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TaskLocation {
-    /// The agent's id.
+    /// The agent's ID.
     pub agent_id: String,
-    /// The agent's name, region, zone and attributes.
+    /// The agent's hostname, region, zone and attributes.
     pub agent: AgentFields,
-    /// Ports on the host, in the order of the definition; a port that is not mapped is left out.
+    /// Host ports, in definition order. Ports without a host mapping are omitted.
     pub ports: Vec<u16>,
 }
 
-/// What a readiness check said.
+/// The result of a readiness check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadinessResult {
-    /// Whether it was one of the answers that say yes.
+    /// Whether the response status was one of `httpStatusCodesForReady`.
     pub is_ready: bool,
-    /// The answer, where the definition asks for it.
+    /// The response, if the check sets `preserveLastResponse`.
     pub response: Option<ReadinessResponse>,
 }
 
-/// An answer by HTTP.
+/// The HTTP response to a readiness check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadinessResponse {
-    /// Its status.
+    /// The status code.
     pub status: u16,
-    /// The type of its body.
+    /// The `Content-Type` of the body.
     pub content_type: String,
-    /// Its beginning.
+    /// The body, possibly truncated.
     pub body: String,
 }
 
-/// What a check found.
+/// The result of an app's report-only `check`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskCheckResult {
-    /// The status of an answer; `None`: there was none.
+    /// The HTTP status code, or `None` if there was no response.
     Http(Option<u16>),
-    /// Whether there was a connection.
+    /// Whether the connection succeeded.
     Tcp(bool),
-    /// The exit status; `None`: it did not end in time.
+    /// The exit status, or `None` if the command timed out.
     Command(Option<i32>),
 }
 
-/// Resources that are kept for an instance on one agent.
+/// Resources reserved for an instance on one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
-    /// The role that has them: for ever that of the time when they were reserved.
+    /// The role that holds the reservation. It is fixed when the resources are reserved.
     pub role: String,
-    /// Its volumes, in the order of the definition.
+    /// The persistent volumes, in definition order.
     pub volumes: Vec<LocalVolume>,
 }
 
 /// A persistent volume of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalVolume {
-    /// Where it is, inside.
+    /// The mount path inside the container.
     pub container_path: String,
-    /// What is unique in its name.
+    /// The unique part of the persistence ID.
     pub uuid: u128,
 }
 
 impl LocalVolume {
-    /// Its name, by which agents know it: `shop_db#data#<uuid>`.
+    /// Returns the persistence ID by which agents know the volume: `shop_db#data#<uuid>`.
     pub fn persistence_id(&self, app: &PathId) -> String {
         let uuid = Uuid(self.uuid.to_be_bytes());
         format!("{}#{}#{uuid}", app.to_task_id_prefix(), self.container_path)
     }
 }
 
-/// How the last task of an app that failed has ended: `lastTaskFailure`.
+/// The most recent task failure of an app (`lastTaskFailure`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskFailure {
-    /// The id of the task.
+    /// The task's ID.
     pub task_id: String,
-    /// Its state: `TASK_FAILED`.
+    /// The task state, such as `TASK_FAILED`.
     pub state: String,
-    /// What its agent said.
+    /// The message from the status update.
     pub message: String,
-    /// The agent's name.
+    /// The agent's hostname.
     pub host: String,
-    /// The agent's id.
+    /// The agent's ID.
     pub agent_id: Option<String>,
-    /// When it was heard.
+    /// When the status update was received.
     pub failed_at: Timestamp,
-    /// What it ran.
+    /// The app version that the task ran.
     pub version: Version,
 }
 

@@ -1,22 +1,25 @@
-//! What `tepui-marathon` decides: pure, synchronous, deterministic.
+//! The pure, synchronous and deterministic core of `tepui-marathon`, the Marathon-compatible
+//! scheduler.
 //!
-//! [`api`] turns requests into [`Ask`]s and what is stored into answers, in Marathon's words.
-//! [`Services`] is the machine: it changes the [`State`], plans deployments and moves every
-//! instance from what it is to what is wanted of it, whatever died in between.
+//! [`api`] translates HTTP requests into [`MarathonCommand`]s and renders the stored state in
+//! Marathon's format. [`MarathonScheduler`] is the state machine: it updates the [`State`], plans
+//! deployments and reconciles every instance with its desired state, whatever fails in between.
 //!
 //! ```text
-//!  request ──api::write──▶ Ask ──▶ Services::step ──▶ rows to store, calls to the masters,
-//!                                      │               replies, notes
-//!  request ──api::read───▶ State ◀─────┘ a copy after each stored step
+//!  write request ──api──▶ command ──▶ state machine ──▶ records to store, scheduler calls,
+//!                                          │             replies, events
+//!  read request  ──api──▶ State ◀──────────┘ a snapshot after each stored step
 //! ```
 //!
 //! # Invariants
-//! - What is stored is the [`State`], row by row; everything else is made from it again at a birth.
-//! - An instance has the version that it runs and a goal. A deployment is a plan over them and owns
-//!   nothing that could be lost: any mixture of instances, deaths, time-outs and leaders converges.
-//! - By our own act the healthy instances of an app never fall below the minimum of its upgrade
-//!   strategy, and all of them never exceed the maximum.
-//! - A version of a definition never changes.
+//! - Only the [`State`] is stored, as individual records. Everything else is rebuilt from it on
+//!   recovery.
+//! - An instance has a version and a goal. A deployment is a plan over instances and owns nothing
+//!   that could be lost, so any combination of instances, failures, timeouts and leader changes
+//!   converges.
+//! - The scheduler's own actions never take an app's healthy instances below the minimum of its
+//!   upgrade strategy, or its total instances above the maximum.
+//! - A version of a definition is immutable.
 
 pub mod api;
 pub mod body;
@@ -45,5 +48,5 @@ pub use path::PathId;
 pub use scheduler::MarathonScheduler;
 pub use settings::Settings;
 pub use state::State;
-/// When a definition was accepted: its version.
+/// The version of a definition: the time at which it was accepted.
 pub use tepui_driver_machine::Timestamp as Version;

@@ -1,4 +1,4 @@
-//! Why something waits: what each agent says to it, as far as its last offer is known.
+//! Explains why a queued app is waiting, by matching it against each agent's last offer.
 
 use crate::{
     App, Instance,
@@ -13,21 +13,21 @@ use tepui_driver_machine::{
 };
 use tepui_model::wire;
 
-/// What agents offered last, ready to be asked about: by role.
+/// The last offer of each agent, decoded for matching and grouped by role.
 pub struct LastOffers(BTreeMap<String, Vec<DecodedOffer>>);
 
-/// An offer of which something is wanted.
+/// A decoded offer that queued apps can be matched against.
 #[derive(Clone, Debug)]
 pub struct DecodedOffer {
-    /// As it came.
+    /// The offer as received.
     pub offer: wire::Offer,
-    /// When.
+    /// When the offer was received.
     pub received_at: Timestamp,
     remainder: OfferRemainder,
 }
 
 impl LastOffers {
-    /// The last offer of each agent. All other things that decide are as they were `now`.
+    /// Decodes the last offer of each agent. Time-dependent conditions are evaluated at `now`.
     pub fn new(view: &SchedulerView, now: Timestamp) -> LastOffers {
         let context = MatchContext {
             now,
@@ -36,7 +36,7 @@ impl LastOffers {
         let mut by_role: BTreeMap<String, Vec<DecodedOffer>> = BTreeMap::new();
         for ((role, _), last_offer) in &view.offers {
             let offer = wire::Offer::decode(last_offer.offer.clone()).ok();
-            // One that makes no sense was declined.
+            // An offer that cannot be parsed was declined, and is skipped here.
             let remainder = offer
                 .as_ref()
                 .and_then(|it| OfferRemainder::new(it, &context).ok());
@@ -53,8 +53,8 @@ impl LastOffers {
         LastOffers(by_role)
     }
 
-    /// The agents that something cannot be launched on, each with the first reason. No more than `most`
-    /// are asked.
+    /// Returns the offers that `queued` does not match, each with the first mismatch reason.
+    /// Examines at most `limit` offers.
     pub fn rejections<'a>(
         &'a self,
         view: &SchedulerView,
@@ -77,7 +77,8 @@ impl LastOffers {
     }
 }
 
-/// What the next one needs. Where all that wait have volumes somewhere, it is these.
+/// Returns the requirements of the next instance to launch. If every waiting instance already has a
+/// reservation, an existing reservation is required.
 fn next_requirements(queued: &LaunchQueueEntry, instances: &[&Instance]) -> ResourceRequirements {
     let mut requirements = (*queued.requirements).clone();
     let mut waiting = instances.iter().filter(|it| it.is_waiting());
@@ -88,7 +89,7 @@ fn next_requirements(queued: &LaunchQueueEntry, instances: &[&Instance]) -> Reso
 }
 
 fn constraint_tracker(app: &App, instances: &[&Instance]) -> ConstraintTracker {
-    // Definitions are checked: their constraints can be used.
+    // The definition has been validated, so its constraints compile.
     let mut tracker = ConstraintTracker::new(&app.constraints).unwrap_or_default();
     let others = instances
         .iter()

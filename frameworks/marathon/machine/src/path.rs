@@ -1,26 +1,31 @@
-//! Paths of apps and groups: `/shop/web`.
+//! Hierarchical IDs of apps and groups, such as `/shop/web`.
 
 use serde::{Deserialize, Serialize};
 use std::{borrow::Borrow, fmt, sync::Arc};
 
-/// Bytes of a path: rows are named by it, and each of its groups has one of its own.
+/// Maximum length of a path. Paths are part of record names, and every group along a path has its
+/// own record.
 pub(crate) const MAX_PATH_BYTES: usize = 350;
 
-/// An absolute path without `.` and `..`: `/` for the root, otherwise `/` before each segment.
+/// An absolute, normalized path: `/` for the root, otherwise `/` before each segment, without `.`
+/// or `..`.
 ///
-/// Checked where it is read (`definition::read`); here it is taken for valid.
+/// Paths are validated when they are parsed (`definition::parse`); this type assumes that they are
+/// valid.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PathId(Arc<str>);
 
 impl PathId {
-    /// The root of all groups.
+    /// Returns the path of the root group.
     pub fn root() -> PathId {
         PathId("/".into())
     }
 
-    /// From a text as people write it: without a slash in front it is relative to a group, `..` leads
-    /// up from anywhere, slashes too many do nothing. Of one that is too long so much is left that it still is, which
-    /// nothing can be made of, and nothing is called.
+    /// Resolves a user-supplied path. Without a leading slash it is relative to `group`. `..` may
+    /// appear anywhere, and redundant slashes are ignored.
+    ///
+    /// An overlong path is truncated to a length that still exceeds the limit, so it can neither be
+    /// created nor match an existing app or group.
     pub fn resolve(input: &str, group: &PathId) -> PathId {
         let base = (!input.starts_with('/')).then_some(group);
         let mut segments: Vec<&str> = base.iter().flat_map(|it| it.segments()).collect();
@@ -35,28 +40,28 @@ impl PathId {
         PathId(truncate_overlong(&path).into())
     }
 
-    /// From a text that is a path already.
+    /// Wraps a string that is already an absolute, normalized path.
     pub fn new(absolute: &str) -> PathId {
         debug_assert!(absolute.starts_with('/'), "{absolute} is not absolute");
         PathId(absolute.into())
     }
 
-    /// As people write it.
+    /// Returns the path as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether it is `/`.
+    /// Returns whether the path is `/`.
     pub fn is_root(&self) -> bool {
         &*self.0 == "/"
     }
 
-    /// Its segments, from the root down; none for the root.
+    /// Returns the segments from the root down. The root has none.
     pub fn segments(&self) -> impl DoubleEndedIterator<Item = &str> {
         self.0.split('/').filter(|it| !it.is_empty())
     }
 
-    /// The group that it is in; `None` for the root.
+    /// Returns the enclosing group, or `None` for the root.
     pub fn parent(&self) -> Option<PathId> {
         let (parent, _) = self.0.rsplit_once('/').filter(|_| !self.is_root())?;
         Some(match parent {
@@ -65,7 +70,7 @@ impl PathId {
         })
     }
 
-    /// One segment, or several, below it.
+    /// Appends one or more segments.
     #[must_use]
     pub fn join(&self, relative: &str) -> PathId {
         match self.is_root() {
@@ -74,46 +79,47 @@ impl PathId {
         }
     }
 
-    /// Whether it is this group or something in it.
+    /// Returns whether the path is `group` or lies below it.
     pub fn is_within(&self, group: &PathId) -> bool {
         let rest = self.0.strip_prefix(&*group.0);
         group.is_root() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// As ids of tasks begin: `shop_web`. A segment has no `_`, so that leads back.
+    /// Returns the form that starts task IDs: `shop_web`. It is reversible, because segments
+    /// contain no `_`.
     pub fn to_task_id_prefix(&self) -> String {
         self.0.trim_start_matches('/').replace('/', "_")
     }
 
-    /// As Mesos names its tasks: `web.shop`.
+    /// Returns the Mesos task name: `web.shop`.
     pub fn task_name(&self) -> String {
         self.segments().rev().collect::<Vec<_>>().join(".")
     }
 }
 
-/// As much of a text as shows that it is too long for a path.
+/// Truncates `input` to twice the maximum path length, so that overlong input stays overlong.
 fn truncate_overlong(input: &str) -> &str {
     &input[..input.floor_char_boundary(2 * MAX_PATH_BYTES)]
 }
 
-/// Whether a text can be resolved to a path.
+/// Returns whether `path` is a valid absolute or relative path.
 pub(crate) fn is_valid_path(path: &str) -> bool {
     let mut segments = path.split('/').filter(|it| !it.is_empty());
     (1..=MAX_PATH_BYTES).contains(&path.len())
         && segments.all(|it| it == ".." || is_valid_segment(it))
 }
 
-/// Segments that the API has its own use for at the end of a path.
+/// Final path segments that are reserved for API routes.
 pub(crate) const RESERVED_SEGMENTS: [&str; 3] = ["restart", "tasks", "versions"];
 
-/// Whether a group can be there. Paths of requests may be anything.
+/// Returns whether `id` is a valid group ID. Paths taken from request URLs are otherwise unchecked.
 pub(crate) fn is_valid_group_id(id: &PathId) -> bool {
     let last = id.segments().next_back();
     id.segments().all(is_valid_segment) && !last.is_some_and(|it| RESERVED_SEGMENTS.contains(&it))
 }
 
-/// Whether a text is the name of an app or a group: parts of lower case letters, digits, and dashes
-/// inside, joined by dots.
+/// Returns whether `segment` is a valid app or group name: dot-separated parts of lowercase
+/// letters, digits and inner dashes.
 pub(crate) fn is_valid_segment(segment: &str) -> bool {
     let is_alphanumeric = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit();
     segment.split('.').map(str::as_bytes).all(|part| {

@@ -1,8 +1,9 @@
-//! What a leadership is started with: the flags that decide something.
+//! Scheduler settings: the flags that affect the state machine. They are fixed for a leader term.
 
 use std::{collections::BTreeSet, time::Duration};
 
-/// See `--help` of `tepui-marathon` for each; names and defaults are Marathon's.
+/// Settings of the state machine. Flag names and defaults follow Marathon; see
+/// `tepui-marathon --help`.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `--framework_name`
@@ -13,7 +14,7 @@ pub struct Settings {
     pub user: String,
     /// `--mesos_authentication_principal`
     pub principal: Option<String>,
-    /// `--hostname`, with the port: where people find us.
+    /// `--webui_url`, or else `--hostname` with the port: the URL of the web UI.
     pub webui_url: String,
     /// `--failover_timeout`
     pub failover_timeout: Duration,
@@ -23,24 +24,27 @@ pub struct Settings {
     pub default_accepted_roles: Option<BTreeSet<String>>,
     /// `--default_network_name`
     pub default_network: Option<String>,
-    /// `--mesos_bridge_name`: an old `ipAddress` with this name asks for the bridge.
+    /// `--mesos_bridge_name`: a legacy `ipAddress` with this network name selects bridge
+    /// networking.
     pub bridge_name: String,
     /// `--env_vars_prefix`
     pub env_prefix: Option<String>,
-    /// `--local_port_min` and `_max`: service ports that are assigned.
+    /// `--local_port_min` and `--local_port_max`: the range from which service ports are assigned.
     pub service_ports: std::ops::RangeInclusive<u16>,
     /// `--max_apps`
     pub max_apps: Option<usize>,
-    /// `--max_instances`: of all apps together. Each that waits is something in memory, and a row once it runs.
+    /// `--max_instances`: limit for all apps together. Each instance takes memory while it waits,
+    /// and a stored record once it runs.
     pub max_instances: u64,
-    /// `--max_instances_per_offer`; without, an agent gets its share of all that wait.
+    /// `--max_instances_per_offer`. If `None`, waiting instances are divided evenly among the
+    /// agents.
     pub max_instances_per_offer: Option<usize>,
-    /// `--zk_max_versions`: so many versions of each app are kept.
+    /// `--zk_max_versions`: number of versions kept per app.
     pub max_versions: usize,
-    /// `--draining_seconds`: machines that are taken down within this time get nothing new; `None`
-    /// with `--disable_maintenance_mode`.
+    /// `--draining_seconds`: agents whose maintenance starts within this time get no new tasks.
+    /// `None` with `--disable_maintenance_mode`.
     pub draining_window: Option<Duration>,
-    /// `--gpu_scheduling_behavior unrestricted`: agents with graphics processors run anything.
+    /// `--gpu_scheduling_behavior unrestricted`: agents with GPUs also run apps that need none.
     pub unrestricted_gpus: bool,
     /// `--decline_offer_duration`
     pub decline_duration: Duration,
@@ -54,16 +58,17 @@ pub struct Settings {
     pub reconcile_interval: Duration,
     /// `--task_lost_expunge_interval`
     pub expunge_interval: Duration,
-    /// `--state_quota`: bytes that the masters keep for this scheduler.
+    /// `--state_quota`: bytes of state that the masters store for this scheduler.
     pub state_quota: u64,
-    /// `--new_group_enforce_role top`: new top level groups give their apps their name as role.
+    /// `--new_group_enforce_role top`: new top-level groups enforce their name as the role of their
+    /// apps.
     pub new_groups_enforce_role: bool,
-    /// `--compatibility 1.8`: roles are taken as they were before 1.9.
+    /// `--compatibility 1.8`: roles are handled as before Marathon 1.9.
     pub lenient_roles: bool,
 }
 
 impl Default for Settings {
-    /// As without any flags.
+    /// Returns the settings that apply when no flag is given.
     fn default() -> Settings {
         let seconds = Duration::from_secs;
         Settings {

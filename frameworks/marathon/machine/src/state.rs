@@ -1,6 +1,7 @@
-//! Everything that is stored, and what readers see of a leadership beside it.
+//! The scheduler's stored state, and the view of a leader term that readers get.
 //!
-//! Maps share their nodes, rows are behind `Arc`: a copy costs next to nothing and stays as it is.
+//! Maps are persistent (they share nodes) and values are behind `Arc`, so a clone is cheap and
+//! unaffected by later changes.
 
 use crate::{
     App, Deployment, DeploymentId, PathId, Version,
@@ -21,77 +22,77 @@ use tepui_driver_machine::{
     offer_matching::{MatchContext, MismatchReason, ResourceRequirements},
 };
 
-/// What is stored.
+/// The stored state of the scheduler.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// Groups by path, the root included, and apps by path. Both flat: what is in a group is found
-    /// by its prefix.
+    /// Groups by path, including the root. This map and `apps` are flat: the members of a group are
+    /// found by path prefix.
     pub groups: OrdMap<PathId, Arc<Group>>,
-    /// Apps as they are wanted now.
+    /// Current app definitions by path.
     pub apps: OrdMap<PathId, Arc<App>>,
-    /// The service ports of all apps: made from them at a birth, and kept by each change.
+    /// Service ports of all apps. Rebuilt from the apps on recovery and updated with each change.
     pub ports: ServicePorts,
-    /// Of all groups: when anything was changed last.
+    /// Version of the root group: the time of the last change to any app or group.
     pub version: Version,
     /// Instances by app and UUID.
     pub instances: OrdMap<PathId, OrdMap<u128, Arc<Instance>>>,
-    /// Deployments under way.
+    /// Deployments in progress.
     pub deployments: OrdMap<DeploymentId, Arc<Deployment>>,
-    /// How the last failed task of each app has ended.
+    /// Last task failure of each app.
     pub failures: OrdMap<PathId, Arc<TaskFailure>>,
-    /// Former versions of apps, and what changed in each version of the root group.
+    /// Earlier versions of apps, and the changes made by each version of the root group.
     pub history: VersionHistory,
 }
 
-/// A group, without what is in it.
+/// A group's own settings, without its apps and subgroups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// Apps and groups that must run before what is in it.
+    /// Apps and groups that must be running before this group's apps start.
     pub dependencies: Vec<PathId>,
-    /// Its name is the role of all that is in it. Only groups of the top level say so.
+    /// Whether the group's name is the role of all its apps. Only set on top-level groups.
     pub enforce_role: Option<bool>,
 }
 
-/// What was.
+/// Version history of apps and of the root group.
 #[derive(Clone, Debug, Default)]
 pub struct VersionHistory {
-    /// Definitions by app and version, the present one and those of removed apps included.
+    /// Definitions by app and version, including current versions and deleted apps.
     pub apps: OrdMap<PathId, OrdMap<Version, Arc<App>>>,
-    /// What each version of the root group changed.
+    /// The changes made by each version of the root group.
     pub changes: OrdMap<Version, Arc<RootGroupChanges>>,
 }
 
-/// What one version of the root group changed.
+/// The changes made by one version of the root group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RootGroupChanges {
-    /// Apps that were made, changed or removed.
+    /// Apps that were created, updated or deleted.
     pub apps: BTreeMap<PathId, ValueChange<App>>,
-    /// Groups that were.
+    /// Groups that were created, updated or deleted.
     pub groups: BTreeMap<PathId, ValueChange<Group>>,
 }
 
-/// Something before and after.
+/// A value before and after a change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValueChange<T> {
-    /// `None`: there was none.
+    /// The old value, or `None` if the change created it.
     pub from: Option<Arc<T>>,
-    /// `None`: it is removed.
+    /// The new value, or `None` if the change deleted it.
     pub to: Option<Arc<T>>,
 }
 
-/// All that people define, at one time.
+/// All groups and app definitions at one point in time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RootGroup {
-    /// As [`State::groups`].
+    /// See [`State::groups`].
     pub groups: OrdMap<PathId, Arc<Group>>,
-    /// As [`State::apps`].
+    /// See [`State::apps`].
     pub apps: OrdMap<PathId, Arc<App>>,
 }
 
 impl RootGroup {
-    /// The apps in a group and in all groups below it, by path.
+    /// Returns the apps in a group and all its subgroups, ordered by path.
     pub fn apps_within(&self, group: &PathId) -> impl Iterator<Item = &Arc<App>> {
-        // `/shop-x` stands between `/shop` and `/shop/web`.
+        // The prefix includes the slash, because `/shop-x` sorts between `/shop` and `/shop/web`.
         let prefix = match group.as_str() {
             "/" => "/".to_owned(),
             path => format!("{path}/"),
@@ -105,7 +106,7 @@ impl RootGroup {
 }
 
 impl State {
-    /// Everything as it was in a version of the root group; `None` when that is not known (any more).
+    /// Returns the root group as of `version`, or `None` if that version is not in the history.
     pub fn root_group_at(&self, version: Version) -> Option<RootGroup> {
         let changes = &self.history.changes;
         if version != self.version && !changes.contains_key(&version) {
@@ -115,7 +116,7 @@ impl State {
             groups: self.groups.clone(),
             apps: self.apps.clone(),
         };
-        // What is newer is taken back, the newest first.
+        // Undo the later changes, newest first.
         let newer = changes.iter().rev().take_while(|(it, _)| **it > version);
         for (_, change) in newer {
             change
@@ -131,7 +132,7 @@ impl State {
     }
 }
 
-/// Makes an entry what it is to be.
+/// Sets a map entry to `value`, or removes it if `value` is `None`.
 pub(crate) fn set_or_remove<T>(
     map: &mut OrdMap<PathId, Arc<T>>,
     id: &PathId,
@@ -143,66 +144,66 @@ pub(crate) fn set_or_remove<T>(
     }
 }
 
-/// What readers see: what is stored, and the launch queue of this leadership.
+/// The snapshot that readers get: the stored state and the launch queue of this leader term.
 #[derive(Clone, Debug, Default)]
 pub struct SchedulerView {
-    /// What is stored.
+    /// The stored state.
     pub state: State,
-    /// What waits for offers or for the end of a pause.
+    /// The launch queue: apps with instances that wait for an offer or for their backoff to expire.
     pub queue: OrdMap<PathId, Arc<LaunchQueueEntry>>,
-    /// The last offer to each role of each agent, while something waits: by role, and the agent's id.
+    /// The latest offer per role and agent ID. Only kept while the launch queue is not empty.
     pub offers: OrdMap<(String, String), Arc<ReceivedOffer>>,
-    /// What else decides whether an offer is of use. Its time is that of the reader.
+    /// The other inputs of offer matching. Readers replace its time with their own.
     pub match_context: MatchContext,
-    /// Roles of apps that the masters do not take, and why.
+    /// App roles that the master rejects, with the reasons.
     pub rejected_roles: RejectedRoles,
-    /// Why nothing at all is launched.
+    /// The reason why no task can be launched, if any.
     pub launch_blocker: Option<&'static str>,
-    /// By name. Their values are for tasks alone, and in no answer.
+    /// Secrets by name. Their values are passed only to tasks and never appear in a response.
     pub secrets: OrdMap<String, SecretValue>,
-    /// As the masters named it.
+    /// The framework ID assigned by the master.
     pub framework_id: Option<String>,
 }
 
-/// Instances of an app that are to be launched.
+/// A launch queue entry: the instances of one app that wait to be launched.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LaunchQueueEntry {
-    /// What they will run.
+    /// The definition that the instances will run.
     pub app: Arc<App>,
-    /// What one of them needs of an agent.
+    /// The resources that one instance needs.
     pub requirements: Arc<ResourceRequirements>,
-    /// How many.
+    /// Number of waiting instances.
     pub count: u32,
-    /// Since when.
+    /// When the app started waiting.
     pub since: Timestamp,
-    /// Until when failures keep them from being launched, or have kept them.
+    /// End of the launch backoff. May be in the past.
     pub delayed_until: Option<Timestamp>,
-    /// Why they cannot be launched whatever is offered: a secret that is not there.
+    /// The reason why no offer can launch the instances, such as a missing secret.
     pub launch_blocker: Option<String>,
-    /// What became of offers since the app is configured as it is.
+    /// Offer statistics since the app's last configuration change.
     pub offers: OfferStatistics,
 }
 
-/// What became of offers, for one app that waits.
+/// Offer matching statistics of one app in the launch queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OfferStatistics {
-    /// So many were looked at.
+    /// Number of offers examined.
     pub processed: u32,
-    /// So many of them were of no use.
+    /// Number of offers that did not match.
     pub unused: u32,
-    /// When the last one was used.
+    /// When an offer last matched.
     pub last_used_at: Option<Timestamp>,
-    /// When the last one was of no use.
+    /// When an offer last failed to match.
     pub last_unused_at: Option<Timestamp>,
-    /// Why they were of no use, in the order of [`Reason::ALL`].
+    /// Number of mismatches per reason, in the order of [`MismatchReason::ALL`].
     pub mismatches: [u32; MismatchReason::ALL.len()],
 }
 
-/// An offer, and when it came.
+/// An offer and the time it was received.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReceivedOffer {
-    /// As it came, a `mesos.v1.Offer`: ready for use it would take twenty times as much.
+    /// The encoded `mesos.v1.Offer`. Parsed for matching, it would take twenty times the memory.
     pub offer: Bytes,
-    /// When.
+    /// When the offer was received.
     pub received_at: Timestamp,
 }

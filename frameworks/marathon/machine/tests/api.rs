@@ -1,4 +1,5 @@
-//! What clients read of tasks, deployments and what waits: a view made by hand, and Marathon's own words.
+//! Tests the REST API for tasks, deployments and events: runs requests against a hand-built view
+//! and compares the responses with Marathon's format.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -58,7 +59,7 @@ fn settings() -> Settings {
     }
 }
 
-/// With one app, `/web`, as a request defines it.
+/// Returns a state with one app, created from the request body `app`.
 fn state_with_app(app: Value) -> State {
     let mut state = State::default();
     state.groups.insert(PathId::root(), Arc::default());
@@ -229,7 +230,7 @@ fn terminated_task_omits_ports_and_timestamps() {
     }
 }
 
-/// What a check has not said yet counts neither way.
+/// A health check without a result counts as neither healthy nor unhealthy.
 #[test]
 fn health_counts_combine_all_health_checks() {
     for (results, healthy, unhealthy) in [
@@ -297,7 +298,8 @@ fn deployment_json_includes_current_step() {
     );
 }
 
-/// What the machine is asked for, and how its replies are answered.
+/// Checks the command that is submitted to the state machine, and the response built from its
+/// reply.
 #[test]
 fn tasks_are_killed_by_id() {
     let mut state = state_with_app(web_app());
@@ -320,7 +322,7 @@ fn tasks_are_killed_by_id() {
     let response = render_reply(CommandReply::Killed(vec![Arc::new(running)]));
     let body: Value = serde_json::from_slice(response.body()).unwrap();
     assert_eq!(body["task"]["id"], TASK);
-    // An answer at once, since there is nothing to be done.
+    // These requests submit no command and get an immediate response.
     for (request, status) in [
         ("DELETE /v2/apps/web/tasks?host=elsewhere", 200),
         ("DELETE /v2/apps/web/tasks/none", 404),
@@ -336,7 +338,7 @@ fn tasks_are_killed_by_id() {
     }
 }
 
-/// Clients are told whether a body could be read.
+/// The error message tells clients whether the body could be parsed.
 #[test]
 fn parse_errors_and_validation_errors_have_different_messages() {
     for (request, body, message) in [
@@ -388,7 +390,7 @@ fn lock_conflict_lists_the_blocking_deployments() {
     );
 }
 
-/// What an event is on the wire, and as JSON.
+/// Encodes an event as a server-sent event frame, and returns the frame's event type and JSON data.
 fn encode_and_parse(event: MarathonEvent, heavy: Option<&State>) -> (String, Value) {
     let note = TimestampedEvent {
         timestamp: Version(NOW),
@@ -434,7 +436,7 @@ fn event_json_matches_marathon() {
     assert_eq!(encode_and_parse(changed, None).1, expected);
 }
 
-/// Clients from before Marathon 1.7 look for apps in the plan.
+/// Clients written for Marathon before 1.7 expect app definitions in the deployment plan.
 #[test]
 fn only_heavy_plans_include_the_target_group() {
     let state = state_with_app(web_app());
@@ -478,7 +480,7 @@ fn plan_format_parameter_selects_heavy_plans() {
     }
 }
 
-/// Pages hold a row for each app, and hear of those alone that have changed.
+/// The web UI keeps a table row per app and receives only the rows that changed.
 #[test]
 fn ui_delta_contains_only_changed_apps() {
     let read = |delta: Vec<u8>| serde_json::from_slice::<Value>(&delta).unwrap();
@@ -511,7 +513,8 @@ fn ui_delta_contains_only_changed_apps() {
     assert_eq!(delta.get("groups"), None);
 }
 
-/// What there was once is answered with what to do instead; what only the process can do is left to it.
+/// Removed endpoints respond with what to use instead. Requests that need the process are delegated
+/// to the I/O shell.
 #[test]
 fn system_and_removed_endpoints_return_expected_responses() {
     let send = |request: &str, headers: &[(&str, &str)], body: Option<&str>| match send_request(
@@ -544,7 +547,7 @@ fn system_and_removed_endpoints_return_expected_responses() {
     ] {
         assert_eq!(send(request, &[], None).0, status, "{request}");
     }
-    // Of whatever a request says that it is, also when it has no body.
+    // These endpoints check `Content-Type` even if the request has no body.
     for (request, status) in [
         ("GET /v2/apps", 415),
         ("GET /v2/apps/web", 415),

@@ -1,5 +1,6 @@
-//! Whatever happens, in whatever order: between two steps all tables agree, nothing falls below the
-//! minimum or rises above the maximum by our own act, and in the end everything is as it is wanted.
+//! Randomized test of the scheduler. For any sequence of events, its indexes agree between steps,
+//! it never takes an app below the minimum or above the maximum of its upgrade strategy, and it
+//! finally converges to the desired state.
 
 mod support;
 
@@ -19,7 +20,7 @@ const AGENTS: [&str; 3] = ["a", "b", "c"];
 struct SeededRng(u64, u64);
 
 impl SeededRng {
-    /// Less than this.
+    /// Returns a random number less than `limit`.
     fn below(&mut self, limit: usize) -> usize {
         self.1 += 1;
         let number = hash::bytes(self.0, &self.1.to_le_bytes());
@@ -73,7 +74,7 @@ fn run(seed: u64, steps: usize, show_steps: bool) {
     assert_converges(&mut world);
 }
 
-/// Something happens.
+/// Performs one random client request or cluster event.
 fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
     let view = world.scheduler.view();
     match rng.below(20) {
@@ -166,7 +167,7 @@ fn random_definition(id: &str, rng: &mut SeededRng) -> Value {
     body
 }
 
-/// Something happens to a task.
+/// Changes the state of a random task.
 fn random_task_transition(world: &mut SchedulerHarness, rng: &mut SeededRng) {
     let tasks: Vec<String> = world.cluster.tasks.keys().cloned().collect();
     let Some(task) = rng.pick(&tasks).filter(|it| world.is_reachable(it)) else {
@@ -183,13 +184,14 @@ fn random_task_transition(world: &mut SchedulerHarness, rng: &mut SeededRng) {
         },
     };
     world.cluster.set_task_state(&task, state, "");
-    // A status may be lost with a leader; the next one asks.
+    // An update may be lost in a leader change; the next leader reconciles.
     if !rng.one_in(20) {
         world.deliver_status_updates();
     }
 }
 
-/// From now on all goes well: every deployment ends, and there is exactly what is wanted.
+/// Stops injecting faults, then asserts that every deployment ends and that exactly the desired
+/// instances run.
 fn assert_converges(world: &mut SchedulerHarness) {
     (world.crash, world.step_check) = (None, None);
     for agent in AGENTS {
@@ -200,7 +202,7 @@ fn assert_converges(world: &mut SchedulerHarness) {
             .expect("agent exists")
             .is_reachable = true;
     }
-    // The masters tell what changed while nobody listened.
+    // Subscribing reconciles the changes that the scheduler missed.
     world.subscribe();
     let (mut rounds, mut idle_rounds) = (0, 0);
     while idle_rounds < 10 && rounds < 100 {
@@ -249,7 +251,7 @@ fn assert_converges(world: &mut SchedulerHarness) {
     check_recovery(world, &view);
 }
 
-/// Agents keep something for those instances alone that there are.
+/// Asserts that the agents hold reservations for exactly the instances that have one.
 fn check_reservations(world: &SchedulerHarness, view: &SchedulerView) {
     let instances = view.state.instances.values().flat_map(|it| it.values());
     let reserved = instances.filter(|it| it.reservation.is_some());
@@ -268,7 +270,7 @@ fn check_reservations(world: &SchedulerHarness, view: &SchedulerView) {
     );
 }
 
-/// A new leader knows the same.
+/// Asserts that a new leader recovers the same state from the stored records.
 fn check_recovery(world: &mut SchedulerHarness, view: &SchedulerView) {
     world.fail_over();
     world.deliver_status_updates();

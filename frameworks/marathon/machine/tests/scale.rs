@@ -1,5 +1,5 @@
-//! One request may be about very many apps. These tests end within seconds, as long as none of them is looked at once for
-//! each other.
+//! Tests requests that cover thousands of apps. They finish within seconds only if the work is not
+//! quadratic in the number of apps.
 
 mod support;
 
@@ -13,7 +13,7 @@ use tepui_marathon_machine::{
 
 const APP_COUNT: usize = 5_000;
 
-/// A group with all these apps, none of which has an instance.
+/// Deploys a group with these apps, none of which has instances.
 fn deploy(apps: impl Iterator<Item = Value>) -> SchedulerHarness {
     let mut world = SchedulerHarness::new(settings());
     world.subscribe();
@@ -38,7 +38,7 @@ fn long_dependency_chain_deploys() {
     );
     let state = world.scheduler.view().state;
     assert_eq!((state.apps.len(), state.deployments.len()), (APP_COUNT, 0));
-    // Each step is told with the whole plan, of which there is one.
+    // Every step's event carries the whole plan, and all events share one copy of it.
     let plans = world.output.events.iter().filter_map(|it| match &it.event {
         MarathonEvent::DeploymentStepStarted(deployment, _) => Some(&deployment.steps),
         _ => None,

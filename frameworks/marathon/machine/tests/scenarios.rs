@@ -1,22 +1,22 @@
-//! Scenario files: commands in, the whole trace out. `UPDATE=1` writes what came out into the files;
-//! read the difference before committing it.
+//! Runs the scenario files, which contain commands and the complete trace that each one produces.
+//! `UPDATE=1` writes the actual trace into the files; review the diff before committing it.
 //!
-//! | command | what happens |
+//! | command | effect |
 //! |---|---|
-//! | `agent NAME RESOURCES [ATTRIBUTES]` | there is another machine |
-//! | `put ID JSON [force queue dry-run]`, `group ID JSON`, `patch ID JSON`, `delete ID`, `restart ID` | a client changes something |
-//! | `kill NAME [scale] [wipe]`, `cancel N [force]`, `secret NAME VALUE`, `undelay ID` | the same |
-//! | `offers` | the masters offer what is free and wanted |
-//! | `task NAME STATE [MESSAGE]` | the task of an instance becomes that |
-//! | `probe NAME CHECK yes/no FAILURES` | a check of it says that |
-//! | `lose AGENT [SECONDS]`, `return AGENT` | the masters, whose clock is ahead by so much, do not reach a machine, or do again |
-//! | `tick TIME` | time passes |
-//! | `settle` | all runs as it should, until nothing more happens; only events are shown |
-//! | `successor` | another leader, from what is stored |
-//! | `show` | instances as readers see them, what waits, and what each agent says to it |
-//! | `info NAME` | the task of an instance, as its agent is told |
+//! | `agent NAME RESOURCES [ATTRIBUTES]` | adds an agent |
+//! | `put ID JSON [force queue dry-run]`, `group ID JSON`, `patch ID JSON`, `delete ID`, `restart ID` | a client changes an app or a group |
+//! | `kill NAME [scale] [wipe]`, `cancel N [force]`, `secret NAME VALUE`, `undelay ID` | other client commands |
+//! | `offers` | the master offers free resources to the unsuppressed roles |
+//! | `task NAME STATE [MESSAGE]` | sets the state of an instance's task |
+//! | `probe NAME CHECK yes/no FAILURES` | reports a check result for an instance's task |
+//! | `lose AGENT [SECONDS]`, `return AGENT` | an agent becomes unreachable (the master's clock is `SECONDS` ahead), or reachable again |
+//! | `tick TIME` | advances the clock |
+//! | `settle` | runs without faults until the cluster is idle; writes and calls are not traced |
+//! | `successor` | fails over to a new leader, which recovers from the stored records |
+//! | `show` | prints the instances, the launch queue and why each agent's offer does not match |
+//! | `info NAME` | prints the `TaskInfo` of an instance's task |
 //!
-//! `/web.1` is the oldest instance of an app, `/web.-1` the newest; 1 is the oldest deployment.
+//! `/web.1` is the oldest instance of an app and `/web.-1` the newest; 1 is the oldest deployment.
 
 mod support;
 
@@ -79,7 +79,7 @@ fn describe_first_difference(path: &Path, before: &str, after: &str) -> String {
     format!("{}: {first_match}", path.display())
 }
 
-/// Repeats the commands of a file, and puts what came of each below it.
+/// Runs the commands of a scenario file. Returns the file with the actual trace below each command.
 fn run_scenario(name: &str, text: &str) -> String {
     let mut stage = ScenarioRunner {
         world: SchedulerHarness::new(support::settings()),
@@ -163,7 +163,7 @@ impl ScenarioRunner {
                 world.send_command(RequestedChange::CancelDeployment(id), rest);
             }
             "offers" => {
-                // The masters may have to be asked first.
+                // Give the scheduler time to send REVIVE first.
                 world.advance(Duration::from_millis(100));
                 world.send_offers();
             }
@@ -236,7 +236,8 @@ impl ScenarioRunner {
         trace::format_output(&mut self.names, &output)
     }
 
-    /// `/web.1`: the oldest instance of an app that is there; `/web.-1`: the newest.
+    /// Looks up an instance by name: `/web.1` is the app's oldest existing instance, `/web.-1` the
+    /// newest.
     fn instance(&self, name: &str) -> Arc<Instance> {
         let (app, position) = name
             .rsplit_once('.')
@@ -294,7 +295,7 @@ impl ScenarioRunner {
     }
 }
 
-/// The first by 1, the last by -1.
+/// Returns the item at a position: 1 is the first, -1 the last.
 fn pick_by_position<T>(mut items: impl DoubleEndedIterator<Item = T>, position: &str) -> T {
     let position: isize = position.parse().expect("position is an integer");
     let first_match = match position > 0 {
@@ -304,7 +305,7 @@ fn pick_by_position<T>(mut items: impl DoubleEndedIterator<Item = T>, position: 
     first_match.expect("position is in range")
 }
 
-/// A task, one line for each part. Its variables are shown as shells write them.
+/// Formats a task with one line per field. Environment variables are printed as `NAME=value`.
 fn format_task_info(task: &TaskInfo) -> String {
     let mut json = tepui_proto::json::to_value(task);
     let variables = json

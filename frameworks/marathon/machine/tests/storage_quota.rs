@@ -1,4 +1,5 @@
-//! What cannot be stored is refused before anything is changed, and leaves room for what happens.
+//! Tests the storage quota. A change that cannot be stored is rejected before anything is modified,
+//! and headroom remains for the records of instances.
 
 mod support;
 
@@ -14,7 +15,7 @@ use tepui_marathon_machine::{
 };
 use tepui_model::wire::TaskState;
 
-/// Why the last request was refused.
+/// Returns the rejection of the last request.
 fn last_rejection(world: &mut SchedulerHarness) -> CommandRejection {
     let replies = std::mem::take(&mut world.output.replies);
     match replies.into_iter().last() {
@@ -91,7 +92,7 @@ fn apps_can_be_deleted_when_the_quota_is_full() {
         count += 1;
     }
     assert!(count > 20, "{count}");
-    // Up to the last byte that clients have.
+    // Fill the part of the quota that clients may use to the last byte.
     let set_small_secret = |world: &mut SchedulerHarness, name: usize| {
         let value = SecretValue(vec![b'x'].into());
         world.send_command(
@@ -117,7 +118,7 @@ fn apps_can_be_deleted_when_the_quota_is_full() {
     assert!(!is_rejected(&world));
 }
 
-/// What waits, as clients read it.
+/// Returns the response to `GET /v2/queue`.
 fn get_launch_queue(world: &SchedulerHarness) -> Value {
     let snapshot = ApiSnapshot {
         view: world.scheduler.view(),
@@ -157,7 +158,7 @@ fn new_launches_wait_until_quota_is_available() {
         .storage_quota()
         .apply_writes(&[RecordWrite::Put(filler)]);
     world.cluster.add_agent("b", resources, "rack:b");
-    // Who has a row runs again.
+    // An instance that already has a record is relaunched.
     let task = world.cluster.tasks.keys().next().cloned();
     let task = task.expect("one task is running");
     world
@@ -171,7 +172,7 @@ fn new_launches_wait_until_quota_is_available() {
     let waiting = &get_launch_queue(&world)["queue"];
     let blocker = waiting[0]["obstacle"].to_string();
     assert!(blocker.contains("--state_quota"), "{waiting}");
-    // What is in the way can go.
+    // Apps can still be deleted to free space.
     world.send_command(RequestedChange::DeleteApp(PathId::new("/old")), "");
     let reply = world.output.replies.last();
     assert!(

@@ -1,4 +1,4 @@
-//! `/v2/events`: what happens, for as long as the client stays.
+//! `/v2/events`: the server-sent event (SSE) stream.
 
 use super::{ApiState, now};
 use axum::{body::Body, response::Response};
@@ -21,12 +21,12 @@ use tokio::{
     time::timeout,
 };
 
-/// A sign of life after so long without an event.
+/// A heartbeat is sent after this long without an event.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// Comings and goings that a stream may have to catch up with.
+/// Number of attach and detach events that are buffered for a slow subscriber.
 const SUBSCRIBER_EVENT_CAPACITY: usize = 64;
 
-/// Tells everybody who follows the events of others who do.
+/// Broadcasts attach and detach events to all subscribers.
 pub(crate) struct EventStreams(broadcast::Sender<(&'static str, Bytes)>);
 
 impl EventStreams {
@@ -34,18 +34,18 @@ impl EventStreams {
         EventStreams(broadcast::channel(SUBSCRIBER_EVENT_CAPACITY).0)
     }
 
-    /// How many there are.
+    /// Returns the number of open streams.
     pub(crate) fn count(&self) -> usize {
         self.0.receiver_count()
     }
 
     fn broadcast(&self, name: &'static str, frame: Vec<u8>) {
-        // Nobody may be there.
+        // Sending fails only if there are no subscribers.
         let _ = self.0.send((name, frame.into()));
     }
 }
 
-/// One who follows; others hear when it goes.
+/// A client of the event stream. Dropping it sends a detach event to the other subscribers.
 struct EventStreamClient {
     state: Arc<ApiState>,
     address: String,
@@ -61,7 +61,7 @@ impl Drop for EventStreamClient {
     }
 }
 
-/// The answer to who wants to follow.
+/// Subscribes a client and returns the streaming response.
 pub(super) fn serve_event_stream(
     state: &Arc<ApiState>,
     address: String,
@@ -79,7 +79,7 @@ pub(super) fn serve_event_stream(
     state
         .event_streams
         .broadcast(events::ATTACHED, attached.clone());
-    // It hears of itself first.
+    // The first event that a subscriber receives is its own attach event.
     let first = filter.matches(events::ATTACHED);
     let first = first.then(|| Bytes::from(attached));
     let subscriber = EventStreamClient {
@@ -100,12 +100,13 @@ pub(super) fn serve_event_stream(
     response
 }
 
-/// What it wants to hear, until the leadership ends or it was too slow.
+/// Returns the frames that match the subscriber's filter. The stream ends with the leader term, or
+/// when the subscriber falls too far behind.
 fn frame_stream(subscriber: EventSubscriber) -> impl Stream<Item = Bytes> + Send {
     stream::unfold(subscriber, |mut subscriber| async move {
         let frame = match timeout(HEARTBEAT_INTERVAL, subscriber.next()).await {
             Ok(StreamItem::Frame(frame)) => frame,
-            // It shows all groups.
+            // A heavy event can include all groups, so it is encoded on the blocking pool.
             Ok(StreamItem::Event(id, event)) if subscriber.filter.is_heavy => {
                 let view = subscriber.state.view();
                 run_blocking(move || events::encode_event(&id, &event, Some(&view.state)).into())
@@ -125,16 +126,17 @@ fn frame_stream(subscriber: EventSubscriber) -> impl Stream<Item = Bytes> + Send
     })
 }
 
-/// What there is for one who follows.
+/// The next item of a subscriber's stream.
 enum StreamItem {
-    /// Something that is written already.
+    /// An event that is already encoded.
     Frame(Bytes),
     Event(EventId, Arc<TimestampedEvent>),
     End,
 }
 
 impl EventStreamClient {
-    /// Cancel safe: nothing is taken that is not returned.
+    /// Waits for the next item that matches the filter. Cancel safe: a matching item that is
+    /// received is always returned.
     async fn next(&mut self) -> StreamItem {
         loop {
             let (id, event) = tokio::select! {

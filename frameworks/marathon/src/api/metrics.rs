@@ -1,6 +1,6 @@
-//! Metrics under the names that Marathon has had since 1.7.
+//! Metrics, under the names that Marathon uses since 1.7.
 //!
-//! What a Java machine has, and how long Marathon's own parts take, has no counterpart here.
+//! Marathon's JVM metrics and the timers of its internal components have no equivalent.
 
 use std::{
     collections::BTreeMap,
@@ -18,16 +18,16 @@ use tepui_marathon_machine::{
     MarathonScheduler, event::MarathonEvent, instance::Condition, state::SchedulerView,
 };
 
-/// What the process has counted.
+/// The counters of this process.
 #[derive(Default)]
 pub(super) struct MarathonMetrics {
     pub(super) http: HttpMetrics,
-    /// Bytes of events.
+    /// Bytes sent on event streams.
     pub(super) event_stream_bytes: AtomicU64,
     term: Mutex<TermCounters>,
 }
 
-/// What has happened since this process leads.
+/// Counters of the current leader term.
 #[derive(Default)]
 struct TermCounters {
     leader_since: Option<Instant>,
@@ -39,11 +39,11 @@ impl MarathonMetrics {
         self.term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts what happens; never ends.
+    /// Counts scheduler events. Never returns.
     pub(super) async fn collect(&self, handle: &SchedulerHandle<MarathonScheduler>) {
         let count_events = async {
             loop {
-                // Looked at first: what changes after it ends the wait below.
+                // Read the leader before subscribing, so that any later change ends the wait below.
                 let location = handle.leader_location();
                 let Some(mut events) = handle.subscribe_events(None) else {
                     *self.lock_term() = TermCounters::default();
@@ -79,7 +79,7 @@ impl MarathonMetrics {
         *self.lock_term().counts.entry(name).or_default() += 1;
     }
 
-    /// Everything that is known now.
+    /// Returns the current values of all metrics.
     pub(super) fn snapshot(&self, view: &SchedulerView, streams: usize) -> MetricsSnapshot<'_> {
         let state = &view.state;
         let (mut running, mut staged, mut killing) = (0.0, 0.0, 0.0);
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use http::StatusCode;
 
-    /// Dashboards of Marathon look for these.
+    /// Existing Marathon dashboards depend on these names.
     #[test]
     fn metric_names_match_marathon() {
         let metrics = MarathonMetrics::default();

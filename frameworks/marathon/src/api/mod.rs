@@ -1,8 +1,8 @@
-//! What answers at the port: requests go to `tepui_marathon_machine::api`, and what that leaves to the
-//! process is done here.
+//! HTTP handlers. Requests are passed to `tepui_marathon_machine::api`, and the actions that it
+//! returns are executed here.
 //!
-//! Each process serves the pages itself. What they ask beside Marathon's API is below `/tepui/v1/`: all apps live
-//! (`browse` of the machine), and what masters and agents tell.
+//! Every process serves the web UI itself. The UI's additional endpoints are under `/tepui/v1/`: a
+//! live stream of all apps ([`ui_stream`]), and a proxy to masters and agents.
 
 mod events;
 mod metrics;
@@ -49,27 +49,27 @@ static WEB_UI_ASSETS: LazyLock<EmbeddedAssets> = LazyLock::new(|| {
     EmbeddedAssets::new(&WEB_UI_DIR, page)
 });
 
-/// Says who leads.
+/// Response header that names the current leader.
 const LEADER_HEADER: HeaderName = HeaderName::from_static("x-marathon-leader");
-/// What answers of the API say to browsers and caches in between: everything changes at any time.
+/// Headers added to API responses. They disable caching, since the state can change at any time.
 const DEFAULT_HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
     (header::PRAGMA, "no-cache"),
     (header::EXPIRES, "0"),
     (HeaderName::from_static("x-xss-protection"), "1; mode=block"),
 ];
-/// A leader that is asked to make way first lets its answer leave.
+/// Delay before the leader resigns, so that the response to `DELETE /v2/leader` is sent first.
 const ABDICATION_DELAY: Duration = Duration::from_millis(200);
-/// For who changes what is logged and does not say for how long: until the next start.
+/// Duration of a log level change that specifies none: in effect, until the process restarts.
 const UNTIL_RESTART: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Parts of the process that all requests share.
+/// State shared by all request handlers.
 struct ApiState {
     scheduler_api: SchedulerApi<MarathonScheduler>,
     server: ServerInfo,
-    /// How clients are spoken to.
+    /// URL scheme of the listener: `http` or `https`.
     scheme: &'static str,
-    /// The masters, for what is not a scheduler's business.
+    /// Client for the masters' operator API, for data that the scheduler API does not provide.
     operator_client: Api,
     /// `--http_max_concurrent_requests`
     request_permits: Option<Semaphore>,
@@ -82,7 +82,7 @@ struct ApiState {
     shutdown: ShutdownSignal,
 }
 
-/// The router of the port.
+/// Builds the HTTP router.
 pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonScheduler>) -> Router {
     let flags = &config.flags;
     let name = &flags.framework_name;
@@ -107,7 +107,7 @@ pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonSch
 }
 
 impl ApiState {
-    /// Counts what happens, until the end.
+    /// Counts scheduler events for the metrics, until shutdown.
     async fn collect_metrics(&self) {
         tokio::select! {
             () = self.metrics.collect(self.handle()) => {}
@@ -119,7 +119,7 @@ impl ApiState {
         self.scheduler_api.handle()
     }
 
-    /// `host:port` of who leads.
+    /// Returns the leader's `host:port`, if it is known.
     fn leader(&self) -> Option<String> {
         let url = self.handle().leader_url()?;
         Some(url.split_once("://").map_or(&*url, |it| it.1).to_owned())
@@ -131,11 +131,11 @@ impl ApiState {
 }
 
 fn now() -> Version {
-    // Floats saturate when they become integers.
+    // Float-to-integer casts saturate.
     Version((system::now() * 1000.0) as i64)
 }
 
-/// What pages are told of services.
+/// Renders the snapshots and deltas of the web UI's service list.
 #[derive(Clone, Copy)]
 struct ServicesRenderer;
 
@@ -169,7 +169,7 @@ async fn handle_request(state: Arc<ApiState>, request: Request) -> Response {
     response
 }
 
-/// A reason as clients of Marathon read it.
+/// Returns an error body in the format that Marathon clients expect.
 fn error_json(reason: &str) -> Value {
     json!({ "message": reason })
 }
@@ -179,7 +179,8 @@ fn error_response(status: StatusCode, reason: &str) -> Response {
 }
 
 impl ApiState {
-    /// Has the leader answer, unless too many others wait for that.
+    /// Dispatches a request to the leader, or responds with 503 if `--http_max_concurrent_requests`
+    /// is exceeded.
     async fn dispatch_with_limit(self: Arc<Self>, authenticated: AuthenticatedRequest) -> Response {
         let permit = self.request_permits.as_ref().map(Semaphore::try_acquire);
         if let Some(Err(_)) = permit {
@@ -193,7 +194,7 @@ impl ApiState {
             .await
     }
 
-    /// Answers a client that was let in, in the process that leads.
+    /// Handles an authenticated request in the leader's process.
     async fn handle_on_leader(
         self: Arc<Self>,
         client: access::ClientIdentity,
@@ -203,7 +204,7 @@ impl ApiState {
         if let Some(response) = self.handle_ui_request(&parts).await {
             return response;
         }
-        // Most have none, and nothing to be waited for.
+        // Most requests have no body, so there is nothing to wait for.
         let bytes = match body.is_end_stream() {
             true => Bytes::new(),
             false => match body::read(&parts.headers, body).await {
@@ -221,7 +222,7 @@ impl ApiState {
         };
         let state = self.clone();
         let address = client.address.clone();
-        // The state may be large, and an answer shows all of it.
+        // Run on the blocking pool: the state can be large, and a response may serialize all of it.
         let handled = run_blocking(move || {
             let request = http::Request::from_parts(parts, bytes);
             let snapshot = ApiSnapshot {
@@ -256,7 +257,7 @@ impl ApiState {
         }
     }
 
-    /// What pages ask beside Marathon's API, if that is it.
+    /// Handles the web UI's endpoints under `/tepui/v1/`. Returns `None` for any other path.
     async fn handle_ui_request(self: &Arc<Self>, parts: &Parts) -> Option<Response> {
         let path = parts.uri.path().strip_prefix("/tepui/v1/")?;
         let response = match path {
@@ -285,7 +286,7 @@ impl ApiState {
         Some(response)
     }
 
-    /// What only the process can do.
+    /// Executes an action that needs the process: logging, metrics or abdication.
     fn run_shell_action(&self, action: ShellAction, options: &ResponseOptions) -> Response {
         match action {
             ShellAction::ListLoggers => {
@@ -301,7 +302,7 @@ impl ApiState {
                 duration,
                 response: api_response,
             } => {
-                // What is logged always is not to be had less of.
+                // Verbosity cannot be lowered below the level configured at startup.
                 let level = match &*level {
                     "trace" => 2,
                     "debug" => 1,
@@ -341,10 +342,10 @@ impl ApiState {
     }
 }
 
-/// What became of a request.
+/// Result of running a request through the state machine's API.
 enum HandlerOutcome {
     Response(Response),
-    /// Something is still to be waited for.
+    /// The action must still be executed by the async handler.
     Deferred(ApiAction, ResponseOptions),
 }
 

@@ -1,15 +1,16 @@
-//! `tepui-marathon import`: takes groups and apps over from a Marathon that runs.
+//! `tepui-marathon import`: copies groups and apps from a running Marathon.
 //!
 //! ```text
-//!  GET /v2/groups  ──found──▶ groups, definitions ──each asked about here (dryRun)──▶ plan
-//!  of the old one             of this one, too                                         │ shown, agreed
-//!                                                    PUT /v2/groups, /v2/apps here ◀───┘
+//!  GET /v2/groups ──▶ groups and apps ──dry run of each app on the target──▶ plan
+//!  on source and target                                                       │ printed, confirmed
+//!                                    PUT /v2/groups, /v2/apps on the target ◀─┘
 //! ```
 //!
 //! # Invariants
-//! - The old one is only read.
-//! - What runs here is never ended, scaled or replaced unasked: to repeat it does no harm.
-//! - Something that cannot be taken keeps nothing else back.
+//! - The source is never modified.
+//! - Apps that run on the target are never stopped, scaled or replaced unless requested, so the
+//!   import is idempotent.
+//! - An app that cannot be imported does not block the others.
 
 mod plan;
 mod source;
@@ -27,10 +28,10 @@ use std::{
 };
 use tepui_driver::import::{ImportAuthArgs, ImportClient, confirm, print_stdout};
 
-/// Takes groups and apps over from a Marathon that runs, with as many instances as they have there.
+/// Import groups and apps from a running Marathon, with their current instance counts.
 ///
-/// Shows first what it will do. The old Marathon is only read, and what runs here already is left as
-/// it is: it may be repeated at any time.
+/// Prints the plan before applying it. The source is only read, and apps that already run on the
+/// target are left unchanged, so the import can be repeated at any time.
 #[derive(Debug, Parser)]
 #[command(name = "tepui-marathon import", bin_name = "tepui-marathon import")]
 struct ImportArgs {
@@ -56,12 +57,13 @@ struct ImportArgs {
     accounts: ImportAuthArgs,
 }
 
-/// Runs it with what follows `import` on the command line. It fails when something could not be taken.
+/// Runs the command with the arguments that follow `import`. Fails if anything could not be
+/// imported.
 pub(crate) async fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
     tepui_driver::import::run("tepui-marathon import", arguments, import).await
 }
 
-/// Whether everything could be taken.
+/// Plans and applies the import. Returns whether everything could be imported.
 async fn import(args: ImportArgs) -> Result<bool> {
     let (source_client, target_client) = args.accounts.create_clients(&args.from, &args.to)?;
     let version = verify_endpoints(&source_client, &target_client).await?;
@@ -84,7 +86,7 @@ async fn import(args: ImportArgs) -> Result<bool> {
         groups: groups_to_write(&source, &target, args.replace),
         actions: plan_app_actions(policy, &source, &target, &target_client).await?,
     };
-    // Versions before 1.4 have none, and no such path.
+    // Marathon before 1.4 has no pods and no `/v2/pods` endpoint.
     let pods = source_client.get("/v2/pods").await.unwrap_or_default();
     for pod in pods.as_array().into_iter().flatten() {
         let id = json_str(pod, "id");
@@ -114,14 +116,15 @@ async fn import(args: ImportArgs) -> Result<bool> {
     Ok(is_complete)
 }
 
-/// Looks whether these two are what they should be; the old one's version.
+/// Checks that the target is a `tepui-marathon` and is not the source. Returns the source's
+/// Marathon version.
 async fn verify_endpoints(
     source_client: &ImportClient,
     target_client: &ImportClient,
 ) -> Result<String> {
     let source_info = source_client.get("/v2/info").await?;
     let target_info = target_client.get("/v2/info").await.context("--to")?;
-    // It would do what it is only asked about.
+    // A real Marathon would ignore `dryRun` and apply the requests.
     if !json_str(&target_info, "buildref").starts_with("tepui-") {
         bail!("--to: {} is not a tepui-marathon", target_client.url);
     }
@@ -136,7 +139,7 @@ async fn verify_endpoints(
     Ok(json_str(&source_info, "version").to_owned())
 }
 
-/// Groups that have to be made or changed before their apps come.
+/// Returns the groups that must be created or updated before their apps are imported.
 fn groups_to_write(
     source: &MarathonInventory,
     target: &MarathonInventory,
@@ -153,7 +156,7 @@ fn groups_to_write(
     groups.map(|(id, it)| (id.clone(), it.clone())).collect()
 }
 
-/// Asks the new one about each app.
+/// Chooses an action for each app, based on a dry run on the target.
 async fn plan_app_actions(
     policy: ImportPolicy,
     source: &MarathonInventory,
@@ -173,7 +176,8 @@ async fn plan_app_actions(
     Ok(actions)
 }
 
-/// Names the secrets that are still to be set: nobody can read those of Marathon.
+/// Lists the secrets that the imported apps need and the target lacks. They must be set manually,
+/// because Marathon does not expose secret values.
 async fn describe_missing_secrets(
     plan: &ImportPlan,
     source: &MarathonInventory,
@@ -205,7 +209,7 @@ async fn describe_missing_secrets(
     Ok(lines.collect())
 }
 
-/// All that is to be done.
+/// The groups to write and the action for each app.
 struct ImportPlan {
     groups: BTreeMap<String, SourceGroup>,
     actions: BTreeMap<String, ImportAction>,
@@ -232,7 +236,7 @@ impl ImportPlan {
         self.groups.is_empty() && self.actions.values().all(|it| it.instances().is_none())
     }
 
-    /// Whether all of it was taken; what was not is said.
+    /// Applies the plan and prints each failure. Returns whether all requests succeeded.
     async fn apply(
         &self,
         policy: ImportPolicy,

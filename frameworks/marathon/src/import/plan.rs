@@ -1,37 +1,38 @@
-//! What becomes of each app that is found, and the plan as people read it.
+//! Chooses the import action for each app, and formats the plan for the user.
 
 use super::source::SourceApp;
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt::Write as _};
 
-/// What is done with an app.
+/// The action taken for one app.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum ImportAction {
-    /// It is made, or was there without instances: so many will run.
+    /// Create the app, or scale it up from zero, with this many instances.
     Start(u64),
-    /// It is made without instances, for this reason.
+    /// Create the app with zero instances, for the given reason.
     Define(&'static str),
-    /// Its definition is replaced; it keeps the number of its instances.
+    /// Replace the app's definition and keep its current instance count.
     Replace(u64),
-    /// It is here already.
+    /// The app is already up to date on the target.
     Unchanged,
-    /// Nothing, for this reason.
+    /// Leave the app unchanged, for the given reason.
     Skip(String),
-    /// It cannot be taken, for this reason.
+    /// The app cannot be imported, for the given reason.
     Reject(String),
 }
 
-/// What somebody wants of all apps.
+/// The command-line options that apply to every app.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ImportPolicy {
-    /// Nothing runs yet.
+    /// `--suspended`: create apps with zero instances.
     pub suspended: bool,
-    /// Definitions that are different here are replaced.
+    /// `--replace`: replace definitions that differ on the target.
     pub replace: bool,
 }
 
 impl ImportPolicy {
-    /// How many instances an app is to have that is not here, and why none.
+    /// Returns the instance count for an app that does not exist on the target, and the reason if
+    /// it is zero.
     fn initial_instances(self, app: &SourceApp) -> (u64, &'static str) {
         match () {
             () if app.instances == 0 => (0, "suspended on the source"),
@@ -41,7 +42,8 @@ impl ImportPolicy {
         }
     }
 
-    /// The definition as it is asked about. `here`: how many instances it has, if it is here.
+    /// Returns the definition to send to the target. `target_instances` is the app's instance count
+    /// there, if it exists.
     pub fn request_body(self, app: &SourceApp, target_instances: Option<u64>) -> Value {
         let mut body = app.body.clone();
         let instances = target_instances.unwrap_or_else(|| self.initial_instances(app).0);
@@ -49,7 +51,8 @@ impl ImportPolicy {
         Value::Object(body)
     }
 
-    /// Decides about an app. `answer`: what its definition would do here, or why it is refused.
+    /// Chooses the action for an app. `dry_run` is the target's deployment plan for the definition,
+    /// or the reason why it was rejected.
     pub fn choose_action(
         self,
         app: &SourceApp,
@@ -67,7 +70,8 @@ impl ImportPolicy {
                 _ => ImportAction::Start(desired),
             };
         };
-        // The number of instances was left as it is: whatever is done is for the definition.
+        // The dry run kept the instance count, so any deployment step means that the definition
+        // differs.
         let differs = steps.is_some_and(|it| !it.is_empty());
         match (differs, target_instances) {
             (true, _) if self.replace => ImportAction::Replace(target_instances),
@@ -88,7 +92,7 @@ impl ImportPolicy {
 }
 
 impl ImportAction {
-    /// How many instances it will have, if something is done.
+    /// Returns the app's instance count after the action, or `None` if nothing is changed.
     pub fn instances(&self) -> Option<u64> {
         match self {
             ImportAction::Start(count) | ImportAction::Replace(count) => Some(*count),
@@ -97,7 +101,7 @@ impl ImportAction {
         }
     }
 
-    /// A word, and the rest.
+    /// Returns the verb and the details for the app's line in the plan.
     fn columns(&self) -> (&'static str, String) {
         match self {
             ImportAction::Start(instances) => ("start", format_instance_count(*instances)),
@@ -120,7 +124,7 @@ fn format_instance_count(instances: u64) -> String {
     }
 }
 
-/// The plan, a line for each app with which something is done or cannot be.
+/// Formats the plan: one line per app, except for unchanged apps, which are only counted.
 pub(super) fn format_actions(actions: &BTreeMap<String, ImportAction>) -> String {
     let listed = actions
         .iter()
@@ -130,7 +134,7 @@ pub(super) fn format_actions(actions: &BTreeMap<String, ImportAction>) -> String
     for (id, action) in listed {
         let (verb, details) = action.columns();
         let line = format!("  {verb:8}{id:width$}  {details}");
-        // Writing to a text does not fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}", line.trim_end());
     }
     let unchanged = actions
@@ -232,7 +236,7 @@ mod tests {
             &has_steps,
             expected_for_volumes,
         );
-        // Somebody brought the data, or not yet: import does not start it either way.
+        // The import never starts an app with volumes, whether or not its data has been copied.
         check(default_policy, &disk, Some(0), &no_steps, "same");
         check(default_policy, &disk, Some(1), &no_steps, "same");
         assert_eq!(default_policy.request_body(&disk, None)["instances"], 0);

@@ -1,9 +1,10 @@
-//! What a Marathon has, out of its answers: groups, and definitions that another one takes.
+//! Reads groups and apps from Marathon's responses, as definitions that can be sent to another
+//! Marathon.
 
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// What answers add to a definition.
+/// Fields that responses add to an app definition.
 const RESPONSE_ONLY_FIELDS: [&str; 14] = [
     "deployments",
     "lastTaskFailure",
@@ -21,7 +22,8 @@ const RESPONSE_ONLY_FIELDS: [&str; 14] = [
     "versionInfo",
 ];
 
-/// Old and new words for the same, as Marathon has both of them up to 1.4; the first counts.
+/// Overlapping fields that Marathon up to 1.4 returns together. If the first is present, the second
+/// is dropped.
 const DUPLICATE_FIELDS: [(&str, &str); 5] = [
     ("fetch", "uris"),
     ("portDefinitions", "ports"),
@@ -30,36 +32,37 @@ const DUPLICATE_FIELDS: [(&str, &str); 5] = [
     ("ipAddress", "ports"),
 ];
 
-/// A part of a Marathon.
+/// The selected groups and apps of a Marathon.
 #[derive(Debug, Default)]
 pub(super) struct MarathonInventory {
-    /// By path, without the root.
+    /// Groups by path, excluding the root.
     pub groups: BTreeMap<String, SourceGroup>,
-    /// By path.
+    /// Apps by path.
     pub apps: BTreeMap<String, SourceApp>,
 }
 
-/// A group, without what is in it.
+/// A group's own settings, without its apps and subgroups.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct SourceGroup {
-    /// Paths of what runs before it.
+    /// Paths of the apps and groups that this group depends on.
     pub dependencies: Vec<String>,
-    /// Its name is the role of all that is in it.
+    /// Whether the group's name is the role of all its apps.
     pub enforces_role: bool,
-    /// It would be there without being made.
+    /// Whether the group has apps or subgroups, whose import creates it implicitly.
     pub has_members: bool,
 }
 
-/// An app.
+/// An app as read from Marathon.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SourceApp {
-    /// Its definition, without what only answers have.
+    /// The app's definition, without response-only fields.
     pub body: Map<String, Value>,
-    /// How many instances it is to have.
+    /// The desired number of instances.
     pub instances: u64,
 }
 
-/// Which part is meant: all, or groups and apps with what is in them.
+/// The apps and groups selected with `--only`, including the groups' contents. An empty list
+/// selects everything.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PathSelection(Vec<String>);
 
@@ -67,32 +70,32 @@ impl PathSelection {
     pub fn new(paths: &[String]) -> PathSelection {
         let absolute = |it: &String| format!("/{}", it.trim_matches('/'));
         let mut paths: Vec<String> = paths.iter().map(absolute).collect();
-        // The root is all.
+        // Selecting the root selects everything.
         if paths.iter().any(|it| it == "/") {
             paths.clear();
         }
         PathSelection(paths)
     }
 
-    /// Whether an app or a group is in it.
+    /// Returns whether an app or group is selected.
     pub fn contains(&self, id: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|it| is_within(id, it))
     }
 
-    /// Whether something that it names is in a group.
+    /// Returns whether any selected path is inside `group`.
     fn has_path_within(&self, group: &str) -> bool {
         self.0.iter().any(|it| is_within(it, group))
     }
 }
 
-/// Whether a path is another one, or below it.
+/// Returns whether `id` equals `ancestor` or is below it.
 fn is_within(id: &str, ancestor: &str) -> bool {
     let suffix = id.strip_prefix(ancestor);
     suffix.is_some_and(|it| it.is_empty() || it.starts_with('/'))
 }
 
 impl MarathonInventory {
-    /// Out of the answer to `GET /v2/groups`.
+    /// Parses the response to `GET /v2/groups`.
     pub fn new(root: &Value, selection: &PathSelection) -> MarathonInventory {
         let mut inventory = MarathonInventory::default();
         let mut groups = vec![root];
@@ -141,7 +144,7 @@ impl SourceApp {
         }
     }
 
-    /// Whether it has data that stay where they are.
+    /// Returns whether the app has persistent or external volumes, whose data is not imported.
     pub fn has_stateful_volumes(&self) -> bool {
         let container = self.body.get("container");
         let volumes = container.map_or(&[][..], |it| json_array(it, "volumes"));
@@ -149,27 +152,27 @@ impl SourceApp {
         volumes.iter().any(is_stateful)
     }
 
-    /// The names of its secrets.
+    /// Returns the names of the secrets that the app uses.
     pub fn secrets(&self) -> impl Iterator<Item = &str> {
         let secrets = self.body.get("secrets").and_then(Value::as_object);
         let secrets = secrets.into_iter().flat_map(Map::values);
         secrets.map(|it| json_str(it, "source").trim_start_matches('/'))
     }
 
-    /// Paths of what runs before it.
+    /// Returns the paths of the apps and groups that the app depends on.
     pub fn dependencies(&self) -> impl Iterator<Item = &str> {
         let dependencies = self.body.get("dependencies").and_then(Value::as_array);
         dependencies.into_iter().flatten().filter_map(Value::as_str)
     }
 }
 
-/// Apps in bundles: those that wait for one another are in one, so that one which never runs
-/// holds up no others.
+/// Splits apps into batches that are deployed independently. Apps linked by dependencies share a
+/// batch, so an app that never starts does not block unrelated apps.
 pub(super) fn dependency_batches(
     apps: &[String],
     inventory: &MarathonInventory,
 ) -> Vec<Vec<String>> {
-    // Each app and group leads to another one of its bundle, or to itself.
+    // Union-find: each app points to another app of its batch, or to itself.
     let mut parents: BTreeMap<&str, &str> = BTreeMap::new();
     fn find_root<'a>(parents: &BTreeMap<&'a str, &'a str>, mut id: &'a str) -> &'a str {
         while let Some(other) = parents.get(id).filter(|it| **it != id) {
@@ -260,7 +263,8 @@ mod tests {
         );
     }
 
-    /// As Marathon 1.4 shows an app: everything in old and new words.
+    /// The input is in the format of Marathon 1.4, which returns both deprecated and current
+    /// fields.
     #[test]
     fn response_only_and_duplicate_fields_are_removed() {
         let app = SourceApp::new(&json!({

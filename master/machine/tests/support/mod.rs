@@ -1,7 +1,7 @@
-//! A world around one machine: names instead of connections, a clock that only tests
-//! move, a replica that applies what is logged, and every invariant after every step.
+//! Test harness around one state machine. It provides named connections, a manual clock and a
+//! replica that applies the log, and checks all invariants after every step.
 
-#![allow(dead_code)] // each test binary uses a part
+#![allow(dead_code)] // each test binary uses only some of the helpers
 
 pub mod command;
 pub mod trace;
@@ -25,7 +25,7 @@ use tepui_state::ClusterState;
 
 pub struct MasterHarness {
     pub machine: Option<Machine>,
-    /// What a follower holds: moved by the logged operations alone.
+    /// A follower's state, changed only by logged operations.
     pub replica: ClusterState,
     pub config: MachineConfig,
     pub now: Instant,
@@ -33,11 +33,11 @@ pub struct MasterHarness {
     term: u64,
     requests: u64,
     connections: BTreeMap<String, ConnectionId>,
-    /// Outstanding offers, as readers see them.
+    /// Outstanding offers, as seen by the read view.
     pub offers: BTreeMap<OfferId, Arc<Offer>>,
-    /// What a shell keeps for a machine that panics.
+    /// The volatile state that the I/O shell would keep for panic recovery.
     pub volatile: VolatileState,
-    /// Agents that answer pings.
+    /// Links of the agents that answer pings.
     pub responsive_agents: BTreeSet<ConnectionId>,
 }
 
@@ -65,7 +65,7 @@ impl MasterHarness {
         WallTime(self.now.as_nanos() as f64 / 1e9)
     }
 
-    /// Names of connections get numbers in the order of their first use.
+    /// Returns the ID of a named connection. IDs are assigned in order of first use.
     pub fn connection(&mut self, name: &str) -> ConnectionId {
         let next = self.connections.len() as u64 + 1;
         *self
@@ -86,12 +86,12 @@ impl MasterHarness {
         RequestId(self.requests)
     }
 
-    /// The newest offer to a framework of an agent.
+    /// Returns the latest offer of an agent to a framework.
     pub fn latest_offer(&self, framework: &str, agent: &str) -> Option<OfferId> {
         let is_match = |offer: &&Arc<Offer>| {
             offer.framework_id.as_str() == framework && offer.agent_id.as_str() == agent
         };
-        // Younger ids are longer or greater.
+        // Newer IDs are longer or sort later.
         let newest = self
             .offers
             .values()
@@ -100,7 +100,8 @@ impl MasterHarness {
         newest.map(|offer| offer.id.clone())
     }
 
-    /// The machine is thrown away, and born in place with what outlived it.
+    /// Simulates panic recovery: replaces the state machine within the term and restores its
+    /// volatile state.
     pub fn recover_from_panic(&mut self) -> Vec<MasterOutput> {
         let mut volatile = std::mem::take(&mut self.volatile);
         volatile.offers = self.offers.values().cloned().collect();
@@ -190,7 +191,7 @@ impl MasterHarness {
         self.volatile.agents.retain(|(it, _)| *it != connection);
     }
 
-    /// A new term over what the replica holds; the machine before is thrown away.
+    /// Starts a new leader term from the replica's state, discarding the previous state machine.
     pub fn start_term(&mut self) -> MasterOutput {
         self.term += 1;
         let (machine, output) = Machine::recover(
@@ -232,7 +233,8 @@ impl MasterHarness {
         output
     }
 
-    /// Time goes on, from deadline to deadline. Says what every step did that did anything.
+    /// Advances the clock from deadline to deadline. Returns the time and output of every step
+    /// whose output is not empty.
     pub fn advance(&mut self, duration: Duration) -> Vec<(Instant, MasterOutput)> {
         let end = self.now + duration;
         let mut outputs = Vec::new();
@@ -284,8 +286,8 @@ impl MasterHarness {
             .collect()
     }
 
-    /// One entry for each step that decided something, as shells make them: the replica must be
-    /// what the machine's state is.
+    /// Applies a step's operations to the replica as one entry, as the I/O shell would, and asserts
+    /// that the replica equals the state machine's state.
     fn replicate(&mut self, output: &MasterOutput) {
         let now = self.now;
         let machine = self.machine.as_mut().expect("a term has been started");

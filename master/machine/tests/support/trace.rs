@@ -1,4 +1,4 @@
-//! Outputs as text, one line each.
+//! Formats step outputs as a trace, one line per item.
 
 use prost::Message as _;
 use std::fmt::Write as _;
@@ -253,7 +253,8 @@ fn format_command(command: &log::Command) -> String {
     format!("#{} {text}", command.sequence)
 }
 
-/// Agents looked at of all; then each client with its place, what it gets and why not more.
+/// Formats an EXPLAIN response: how many agents were examined, then each client with its rank, what
+/// it would be offered, and why it gets no more.
 fn format_explanation(it: &operator::Explanation) -> String {
     let mut text = format!(
         "explained by {} of {} agents",
@@ -510,7 +511,7 @@ fn operation_state(state: i32) -> &'static str {
     OperationState::try_from(state).map_or("?", |it| it.as_str_name())
 }
 
-/// Test uuids are one number sixteen times.
+/// Formats a test UUID, which is one byte repeated 16 times.
 fn format_uuid(bytes: &[u8]) -> String {
     match bytes.first() {
         Some(first) if bytes.len() == 16 => format!("u{first}"),

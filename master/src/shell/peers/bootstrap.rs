@@ -1,10 +1,10 @@
-//! A master without a store: how it gets one.
+//! Creates a master's first store, by bootstrapping a new cluster or joining an existing one.
 //!
-//! Founders wait until every one of them answers and says that it has nothing, with the same
-//! `--peers`; the first of the list then draws the cluster's id and makes its store, and its
-//! links tell the others ([`super::links`]). Whoever finds a cluster instead, because its own
-//! disk was wiped, joins it as everybody else does: as a learner, with the rows of the leader,
-//! and under an id that nobody had before.
+//! The initial members wait until all of them respond, have no store, and have the same `--peers`.
+//! The first in the list then chooses the cluster ID and creates its store, and its links notify
+//! the others ([`super::links`]). A master that finds an existing cluster instead, because its own
+//! disk was wiped, joins like any new member: as a learner, from a snapshot of the leader, and with
+//! a new node ID.
 
 use super::{
     BootstrapCommand, BootstrapRequest, PeerContext,
@@ -31,20 +31,21 @@ use tepui_server::{
 };
 use tokio::sync::mpsc;
 
-/// Between two looks at the others.
+/// Interval between attempts to bootstrap or join.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Attempts between two lines of the log about the same.
+/// An unchanged error is logged once per this many attempts.
 const ATTEMPTS_PER_REPEATED_LOG: u32 = 50;
-/// Leaders that are followed for one attempt to join.
+/// Maximum number of leader redirects followed in one attempt to join.
 const MAX_LEADER_REDIRECTS: usize = 5;
-/// Where the id of the store to be is written down.
+/// Name of the file that holds the reserved store ID.
 const STORE_ID_FILE: &str = "STORE_ID";
 
-/// The id of the store to be, drawn once: a founder that restarts before the cluster is formed is
-/// still the same. It lies in the folder that becomes the store, so that it goes when that does.
+/// Returns the ID of the future store, generating and persisting it on first use. An initial member
+/// thus keeps its identity if it restarts before the cluster is bootstrapped. The file is in the
+/// staging directory that becomes the store, so it is deleted with the store.
 ///
 /// # Errors
-/// The disk refuses.
+/// Fails if the file cannot be written.
 pub(crate) fn reserve_store_id(store_dir: &Path) -> Result<String> {
     if let Some(store_id) = read_reserved_store_id(store_dir) {
         return Ok(store_id);
@@ -60,19 +61,19 @@ pub(crate) fn reserve_store_id(store_dir: &Path) -> Result<String> {
     Ok(store_id)
 }
 
-/// The id that was drawn before.
+/// Returns the store ID reserved earlier, if any.
 pub(crate) fn read_reserved_store_id(store_dir: &Path) -> Option<String> {
     let contents =
         std::fs::read_to_string(RaftStore::staging_dir(store_dir).join(STORE_ID_FILE)).ok()?;
     Some(contents.trim().to_owned()).filter(|it| !it.is_empty())
 }
 
-/// Which of `--peers` this master is, that listens at `bound`: the one with its port on its
-/// address; where it listens on all of them, or is reached by another one, on any address of this
-/// machine.
+/// Returns the entry of `--peers` that refers to this master, which listens on `bound`. Prefers an
+/// entry with exactly that port and IP address. If the master listens on all addresses or is
+/// reached through a different one, any address of this host matches.
 ///
 /// # Errors
-/// None of them is, or several are.
+/// Fails if no entry or several entries match.
 pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Result<String> {
     let port = bound.port();
     let (mut local_matches, mut exact_matches) = (Vec::new(), Vec::new());
@@ -83,7 +84,7 @@ pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Res
         if peer_port != port.to_string() {
             continue;
         }
-        // Names of machines that do not run yet may not resolve yet; the own one does.
+        // The names of hosts that are not up yet may not resolve. This host's name does.
         let Ok(addresses) = tokio::net::lookup_host(peer.as_str()).await else {
             continue;
         };
@@ -103,7 +104,7 @@ pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Res
             local_matches.push(peer.clone());
         }
     }
-    // Others may listen on other addresses of the same machine, with the same port.
+    // Other masters may listen on the same port on other addresses of this host.
     let local_matches = match exact_matches.is_empty() {
         true => local_matches,
         false => exact_matches,
@@ -123,15 +124,15 @@ pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Res
     }
 }
 
-/// Whether the address is one of this machine: then, and only then, it can be bound.
+/// Returns whether the address belongs to this host, by trying to bind it.
 fn is_local(ip: IpAddr) -> bool {
     !ip.is_unspecified() && UdpSocket::bind(SocketAddr::new(ip, 0)).is_ok()
 }
 
-/// Returns when there is a store.
+/// Bootstraps or joins a cluster, retrying until the store has been created.
 ///
 /// # Errors
-/// There will be none: what the flags say cannot be.
+/// Fails if the `--zk` path belongs to another cluster.
 pub(crate) async fn bootstrap_or_join(
     peers: &Arc<PeerContext>,
     join: Option<&str>,
@@ -174,7 +175,7 @@ pub(crate) async fn bootstrap_or_join(
                 BootstrapCommand::JoinVia(address) => join_via(peers, &address).await,
             };
             let succeeded = outcome.is_ok();
-            // Whoever asked may be gone.
+            // The requester may have disconnected.
             let _ = reply.send(outcome.map_err(|error| format!("{error:#}")));
             if succeeded {
                 return Ok(());
@@ -183,7 +184,8 @@ pub(crate) async fn bootstrap_or_join(
     }
 }
 
-/// A founder looks at the others; true when there is a store.
+/// Contacts the other initial members, then joins their cluster if there is one, or bootstraps it
+/// if this master is first in `--peers`. Returns `true` once the store exists.
 async fn try_bootstrap(
     peers: &Arc<PeerContext>,
     zookeeper: Option<&ZooKeeperSettings>,
@@ -202,7 +204,8 @@ async fn try_bootstrap(
         .find(|it| !it.cluster_id.is_empty());
     if let Some(existing) = existing {
         let member = existing.member.clone().unwrap_or_default();
-        // One of its members tells founders; others join.
+        // Try to join. If this master is an initial member, a link of that cluster also sends it
+        // the bootstrap command.
         join_via(peers, &member.raft_address).await?;
         return Ok(true);
     }
@@ -229,7 +232,7 @@ async fn try_bootstrap(
         );
         initial_members.push(member);
     }
-    // A master alone names nobody.
+    // A standalone master has no `--peers`.
     if let Some(first) = peers
         .initial_peers
         .first()
@@ -242,7 +245,7 @@ async fn try_bootstrap(
     }
     initial_members.sort_by(|one, other| one.raft_address.cmp(&other.raft_address));
     let founding = Founding {
-        // Drawn and written down before: a claim is known again after a crash.
+        // The store ID is already on disk, so the ZooKeeper claim is recognized after a crash.
         cluster_id: local_info.store_id,
         founders: (1..).zip(initial_members).collect(),
     };
@@ -306,8 +309,8 @@ async fn create_store(
     Ok(create_task.await??)
 }
 
-/// Asks a member, and the leader that it names, to be admitted; fetches the leader's rows and
-/// makes a store of them.
+/// Joins the cluster through the member at `address`, following redirects to the leader, and
+/// creates the store from the leader's snapshot.
 async fn join_via(peers: &Arc<PeerContext>, address: &str) -> Result<()> {
     let mut address = address.to_owned();
     for _ in 0..MAX_LEADER_REDIRECTS {
@@ -352,7 +355,7 @@ async fn create_store_from_leader(
         cluster_id: identity.cluster_id.clone(),
         incarnation: identity.incarnation,
         from: identity.node_id,
-        // The leader is asked whoever it is by now.
+        // Ask for the node ID of the master at this address, which the admission does not include.
         to: greet(peers, leader).await?.node_id,
         member: Some(local_info),
     };
@@ -375,8 +378,9 @@ async fn create_store_from_leader(
     create_store(peers, identity, members, Some(snapshot)).await
 }
 
-/// Why a question was not answered. A server that asks for a proof closes the connection of a
-/// client that has none, without a word that the client could read.
+/// Explains a failed RPC. A server that requires authentication closes the connection of an
+/// unauthenticated client without an error that the client can read, so a transport error gets a
+/// hint.
 fn describe_rpc_error(peers: &PeerContext, address: &str, status: &tonic::Status) -> anyhow::Error {
     let is_transport_error = std::error::Error::source(status).is_some();
     match &peers.security {
@@ -392,12 +396,12 @@ fn describe_rpc_error(peers: &PeerContext, address: &str, status: &tonic::Status
     }
 }
 
-/// Replaces the damaged or diverged state of a store with a snapshot, and returns when it is in place.
-/// The leader is asked first. Any member that has applied `min_index` will do, because electing a
-/// leader may need this master's vote.
+/// Replaces the corrupted or diverged state of a store with a snapshot, retrying until one is
+/// installed. The leader is tried first, but any member that has applied `min_index` will do,
+/// because electing a leader may need this master's vote.
 ///
 /// # Errors
-/// The disk refuses: nobody else's rows will help.
+/// Fails if the snapshot cannot be installed on disk, which another source would not fix.
 pub(crate) async fn restore_state_from_peers(
     peers: &Arc<PeerContext>,
     salvaged_store: &SalvagedStore,
@@ -466,7 +470,7 @@ async fn snapshot_sources(
     members
 }
 
-/// The members of a cluster with one master.
+/// Returns the membership of a single-master cluster.
 pub(crate) fn single_member_cluster(local_info: &Member) -> RaftMembership {
     let mut members = RaftMembership::from_voters([1]);
     members
@@ -491,7 +495,7 @@ mod tests {
             own_address(&several, "127.0.0.1:8").await.unwrap(),
             "127.0.0.1:8"
         );
-        // Documentation addresses are nobody's.
+        // Addresses reserved for documentation belong to no host.
         let remote = peers("203.0.113.1:7,203.0.113.2:7");
         let error = own_address(&remote, "127.0.0.1:7").await.unwrap_err();
         assert!(error.contains("no entry matches"), "{error}");
@@ -499,15 +503,15 @@ mod tests {
         let error = own_address(&twice, "127.0.0.1:7").await.unwrap_err();
         assert!(error.contains("once"), "{error}");
 
-        // One port on several addresses of this machine: several masters.
+        // Several masters on one host: the same port on different addresses.
         let loopback = peers("127.0.0.1:7,127.0.0.2:7,127.0.0.3:7");
         for bound in &loopback {
             assert_eq!(own_address(&loopback, bound).await.as_ref(), Ok(bound));
         }
-        // Who listens everywhere takes the port on all of them.
+        // A master that listens on 0.0.0.0 matches all of them.
         let error = own_address(&loopback, "0.0.0.0:7").await.unwrap_err();
         assert!(error.contains("0.0.0.0:7"), "{error}");
-        // Reached by another address than it listens on.
+        // The advertised address differs from the listen address.
         let behind_nat = peers("127.0.0.9:7,203.0.113.2:7");
         assert_eq!(
             own_address(&behind_nat, "127.0.0.1:7").await.unwrap(),

@@ -1,9 +1,10 @@
-//! Connections between masters, and the proof that both ends may have one.
+//! Connections between masters, with mutual authentication.
 //!
-//! Beneath gRPC: whoever does not know the cluster's key, or has no certificate of its
-//! authority, does not get to say a word of the protocol. With a key, both ends prove that
-//! they know it over fresh random numbers; what follows is in clear text, so a key keeps
-//! strangers and other clusters away, and TLS is for networks that others can write to.
+//! Authentication happens below gRPC, so a peer without the cluster key or a certificate from the
+//! cluster's CA cannot send any request. With a key, both ends prove that they know it by an HMAC
+//! challenge-response over fresh nonces. The traffic that follows is plaintext: a key keeps out
+//! unauthenticated clients and other clusters, but a network where an attacker can inject traffic
+//! needs TLS.
 
 use super::PEER_REQUEST_TIMEOUT;
 use anyhow::{Context as _, Result, bail, ensure};
@@ -41,52 +42,54 @@ use tokio_rustls::{
 };
 use tonic::transport::{Channel, Endpoint, server::Connected};
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionPurpose {
-    /// What masters say to each other.
+    /// Raft and other master-to-master RPCs.
     Raft,
-    /// What clients ask a master that does not lead: [`crate::doors::forward`]. Apart from the others, so
-    /// that it has threads and bounds of its own.
+    /// Client requests that a follower forwards to the leader; see [`crate::api::forward`]. They
+    /// use separate connections so that they have their own threads and limits.
     Forwarding,
 }
 
-/// How a connection for clients goes on, once both ends have proved what they must; others go on with
-/// HTTP/2 at once.
+/// Sent after authentication to mark a forwarding connection. Raft connections start HTTP/2
+/// immediately.
 const FORWARDING_PREAMBLE: &[u8; 8] = b"TEPUICLI";
-/// Requests of clients at a time on one connection, and bytes of each answer that may wait: together they
-/// fit into the connection's window, so that one who reads slowly holds up nobody else.
+/// Maximum number of concurrent forwarded requests per connection, and the HTTP/2 window of each in
+/// bytes. The connection window is their product, so a slow reader cannot block other requests.
 pub(crate) const MAX_FORWARDED_REQUESTS: u32 = 1024;
 const FORWARDED_STREAM_WINDOW: u32 = 64 << 10;
 
-/// How a connection with a key begins.
+/// The first bytes of the cluster key handshake.
 const KEY_AUTH_MAGIC: &[u8; 8] = b"TEPUIKEY";
-/// Bytes of random numbers and of proofs.
+/// Length in bytes of a nonce, and also of an HMAC tag.
 const NONCE_LEN: usize = 32;
-/// Sent by a server that does not accept the proof, before it closes.
+/// Sent by the server before it closes the connection if the client's HMAC is wrong.
 const KEY_REJECTED: &[u8; 8] = b"WRONGKEY";
 const KEY_ACCEPTED: &[u8; 8] = b"WELCOME!";
-/// Connections that have not proved anything yet; a cluster has a few masters. The oldest gives way to
-/// the next one, so that nobody keeps a master out by saying nothing.
+/// Maximum number of connections that have not completed the handshake; a cluster has only a few
+/// masters. At the limit the oldest is evicted, so that idle connections cannot lock out a master.
 const MAX_PENDING_HANDSHAKES: usize = 64;
-/// A peer that takes nothing for this long is cut off: a connection that lived through a partition
-/// waits for its next retransmission, which may be seconds after the end; a new one does not.
+/// A connection is dropped if sent data stays unacknowledged for this long. After a partition
+/// heals, an old connection can wait seconds for its next retransmission, whereas a new one works
+/// immediately.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection takes a round trip or two; one whose first packets were lost is better begun anew.
+/// Connecting takes one or two round trips. If the first packets are lost, starting over is faster
+/// than waiting.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Who may connect.
+/// How peers are authenticated.
 #[derive(Clone)]
 pub(crate) enum PeerSecurity {
-    /// Everybody who reaches the port.
+    /// No authentication: anyone who can reach the port may connect.
     Open,
-    /// Who knows the key.
+    /// Peers must know the shared cluster key.
     Key(Reloadable<hmac::Key>),
-    /// Who has a certificate of the authority.
+    /// Mutual TLS: peers must present a certificate signed by the cluster's CA.
     Tls(Reloadable<TlsConfigs>),
 }
 
-/// What both ends of a connection over TLS do.
+/// The server and client configurations for mutual TLS.
 pub(crate) type TlsConfigs = (Arc<ServerConfig>, Arc<ClientConfig>);
 
 impl fmt::Debug for PeerSecurity {
@@ -99,11 +102,11 @@ impl fmt::Debug for PeerSecurity {
     }
 }
 
-/// Bytes both ways.
+/// A bidirectional byte stream.
 trait AsyncIo: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncIo for T {}
 
-/// A connection that has proved what it must.
+/// An authenticated connection between masters.
 pub(crate) struct PeerConnection(Box<dyn AsyncIo>);
 
 impl AsyncRead for PeerConnection {
@@ -153,11 +156,11 @@ impl Connected for PeerConnection {
 }
 
 impl PeerSecurity {
-    /// The key in a file: its content without white space at the ends. A file that changes is read again
-    /// for connections to come; those that are there stay.
+    /// Loads the cluster key from a file, trimming surrounding whitespace. The file is reloaded
+    /// when it changes, which affects only new connections.
     ///
     /// # Errors
-    /// It cannot be read, or is too short to be a secret.
+    /// Fails if the file cannot be read or the key is shorter than 16 bytes.
     pub(crate) fn from_key_file(path: &Path, reload: &Reloader) -> Result<PeerSecurity> {
         let file = path.to_owned();
         let read = move || -> Result<hmac::Key> {
@@ -176,11 +179,11 @@ impl PeerSecurity {
         Ok(PeerSecurity::Key(key))
     }
 
-    /// Certificate, key and authority in PEM files; both ends show theirs. Files that change are read
-    /// again for connections to come.
+    /// Loads the certificate, private key and CA for mutual TLS from PEM files. The files are
+    /// reloaded when they change, which affects only new connections.
     ///
     /// # Errors
-    /// The file that cannot be used.
+    /// Fails if a file is unreadable or invalid. The error names its flag.
     pub(crate) fn from_tls_files(files: [&Path; 3], reload: &Reloader) -> Result<PeerSecurity> {
         let files = files.map(Path::to_owned);
         let [certificate, key, authority] = files.clone();
@@ -194,24 +197,24 @@ impl PeerSecurity {
         Ok(PeerSecurity::Tls(configs))
     }
 
-    /// Whether anybody who reaches the port may connect.
+    /// Returns whether peer authentication is disabled.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self, PeerSecurity::Open)
     }
 
-    /// A connection to the master at `address`, for one purpose: what one stream waits for does
-    /// not hold up another.
+    /// Opens a new Raft connection to the master at `address`. Each use gets its own connection, so
+    /// that one stream cannot block another.
     ///
     /// # Errors
-    /// It cannot be reached, or one end does not accept the other.
+    /// Fails if the master is unreachable or either end rejects the other.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel> {
         self.connect_for(ConnectionPurpose::Raft, address).await
     }
 
-    /// The same for what is not between masters.
+    /// Like [`PeerSecurity::connect`], for the given kind of traffic.
     ///
     /// # Errors
-    /// As above.
+    /// Fails if the master is unreachable or either end rejects the other.
     pub(crate) async fn connect_for(
         &self,
         purpose: ConnectionPurpose,
@@ -237,7 +240,7 @@ impl PeerSecurity {
                 FORWARDED_STREAM_WINDOW * MAX_FORWARDED_REQUESTS,
             ),
         };
-        // The scheme is not looked at: the connection is made above.
+        // The scheme is ignored, because the connector above opens the connection.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .with_context(|| format!("invalid address {address:?}: expected host:port"))?
             .initial_stream_window_size(stream_window)
@@ -307,7 +310,7 @@ impl PeerSecurity {
         configure_socket(&socket);
         match self {
             PeerSecurity::Open => {
-                // Who says nothing is a stranger here, too.
+                // Even without authentication, a connection counts as pending until it sends data.
                 socket.readable().await?;
                 Ok(PeerConnection(Box::new(socket)))
             }
@@ -324,15 +327,15 @@ impl PeerSecurity {
         }
     }
 
-    /// Accepts connections until told to stop; those that prove what they must come out, those for
-    /// `clients` there.
+    /// Accepts and authenticates connections until shutdown. Raft connections are sent to the
+    /// returned receiver, and forwarding connections to `clients`.
     pub(crate) fn accept(
         &self,
         listener: TcpListener,
         clients: mpsc::Sender<PeerConnection>,
         stop: ShutdownSignal,
     ) -> mpsc::Receiver<io::Result<PeerConnection>> {
-        // Each waits for nobody but the server's loop.
+        // A small buffer suffices: connections wait only for the gRPC server's accept loop.
         let (accepted, connections) = mpsc::channel(16);
         let security = self.clone();
         tokio::spawn(async move {
@@ -359,7 +362,8 @@ impl PeerSecurity {
                     )
                     .await
                     {
-                        // No stranger any more. Nobody takes it when the server has stopped.
+                        // Hand off in a new task, so that an authenticated connection cannot be
+                        // evicted. Sending fails only after the server has stopped.
                         Ok(Ok((purpose, connection))) => drop(tokio::spawn(async move {
                             let _ = match purpose {
                                 ConnectionPurpose::Raft => {
@@ -386,13 +390,13 @@ impl PeerSecurity {
     }
 }
 
-/// Connections that have to prove something, oldest first.
+/// Connections that have not completed the handshake, oldest first.
 #[derive(Default)]
 struct PendingHandshakes(VecDeque<(IpAddr, AbortHandle)>);
 
 impl PendingHandshakes {
-    /// Takes one more in. When there are too many, the oldest goes of the address that has most: a
-    /// member is alone at its own.
+    /// Adds a connection. Over the limit, evicts the oldest connection of the address that has the
+    /// most. That spares members, which do not share their address with such a client.
     fn add(&mut self, address: IpAddr, task: AbortHandle) {
         self.0.retain(|(_, task)| !task.is_finished());
         self.0.push_back((address, task));
@@ -413,7 +417,7 @@ impl PendingHandshakes {
 }
 
 fn configure_socket(socket: &TcpStream) {
-    // A kernel without these is slower to notice, no more.
+    // Best effort: without these options, messages and failure detection are merely slower.
     let _ = socket.set_nodelay(true);
     let timeout_ms = TCP_USER_TIMEOUT.as_millis() as u32;
     let _ = rustix::net::sockopt::set_tcp_user_timeout(socket, timeout_ms);
@@ -438,7 +442,7 @@ fn verify_challenge(
     for part in [role, client, server] {
         message.extend_from_slice(part);
     }
-    // In constant time.
+    // The comparison is constant-time.
     hmac::verify(key, &message, tag).is_ok()
 }
 
@@ -449,7 +453,7 @@ fn generate_nonce() -> Result<[u8; NONCE_LEN]> {
     Ok(bytes)
 }
 
-/// The client's part: proves that it knows the key, and that the server does.
+/// Runs the client side of the key handshake, in which both ends prove that they know the key.
 async fn client_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
     let no_challenge_error =
         "the peer sent no cluster key challenge; check that it runs with --cluster_key_file";
@@ -477,7 +481,7 @@ async fn client_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result
     Ok(())
 }
 
-/// The server's part.
+/// Runs the server side of the key handshake.
 async fn server_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
     let mut request = [0; KEY_AUTH_MAGIC.len() + NONCE_LEN];
     socket.read_exact(&mut request).await?;
@@ -512,7 +516,8 @@ mod tests {
         )))
     }
 
-    /// Whether each end accepts the other.
+    /// Runs a handshake. Returns the client's result and whether the server accepted the
+    /// connection.
     async fn handshake(client: PeerSecurity, server: PeerSecurity) -> (Result<(), String>, bool) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -592,7 +597,7 @@ mod tests {
         assert!(error.to_string().contains("--cluster_key_file"), "{error}");
     }
 
-    /// A certificate for loopback with its key and its authority, as files.
+    /// PEM files with a loopback certificate, its private key and its CA.
     struct TestCertificates {
         dir: tempfile::TempDir,
     }

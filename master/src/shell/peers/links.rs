@@ -1,4 +1,4 @@
-//! One stream to each peer, made again whenever it ends.
+//! Outgoing Raft links: one gRPC stream per peer, reconnected whenever it ends.
 
 use super::{
     LocalMember, PeerContext, bootstrap::greet, encode_member_metadata, lock, member_metadata,
@@ -18,17 +18,18 @@ use tepui_server::proto::tepui::raft::v1::{
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-/// Between two attempts to reach a peer, at first and at most.
+/// Initial and maximum backoff between attempts to connect to a peer.
 const MIN_RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_RECONNECT_BACKOFF: Duration = Duration::from_secs(1);
-/// The largest frame taken: an entry is whole, however large.
+/// Maximum frame size. It is large because a log entry is never split across frames.
 pub(crate) const MAX_FRAME_BYTES: usize = 1 << 30;
-/// A refusal's metadata for a member that has been removed.
+/// gRPC metadata key on a rejection: the caller has been removed from the cluster.
 pub(crate) const REMOVED_METADATA_KEY: &str = "tepui-removed";
-/// A refusal's metadata for a receiver without a store: the id of the store that it will make.
+/// gRPC metadata key on a rejection: the receiver has no store yet. The value is its reserved store
+/// ID.
 pub(crate) const NO_STORE_METADATA_KEY: &str = "tepui-no-store";
 
-/// A task per peer, as long as it is a member.
+/// Runs one link task for each other member until shutdown, following membership changes.
 pub(crate) async fn run(peers: Arc<PeerContext>) {
     let Some(local_member) = peers.local_member.get() else {
         return;
@@ -64,7 +65,7 @@ pub(crate) async fn run(peers: Arc<PeerContext>) {
     }
 }
 
-/// Keeps a link to one peer.
+/// Keeps a link to one peer open, reconnecting with exponential backoff.
 async fn maintain_link(peers: Arc<PeerContext>, peer: NodeId) {
     let Some(local_member) = peers.local_member.get() else {
         return;
@@ -75,7 +76,7 @@ async fn maintain_link(peers: Arc<PeerContext>, peer: NodeId) {
         let started_at = Instant::now();
         if let Err(error) = run_link(&peers, local_member, peer).await {
             let error = format!("{error:#}");
-            // Once each, and not for every attempt.
+            // Log each distinct error once, not on every attempt.
             if error != last_error {
                 tracing::warn!(peer, error, "Raft link to a peer is down");
                 last_error = error;
@@ -84,7 +85,7 @@ async fn maintain_link(peers: Arc<PeerContext>, peer: NodeId) {
         if peers.queue(peer).close() {
             peers.report_snapshot_status(peer, false).await;
         }
-        // Lost in a full queue, it is reported again with the next end of the link.
+        // If the Raft queue is full, the report is lost and repeated when the link next fails.
         let _ = local_member.handle.report_unreachable(peer);
         if started_at.elapsed() > MAX_RECONNECT_BACKOFF {
             (backoff, last_error) = (MIN_RECONNECT_BACKOFF, String::new());
@@ -98,15 +99,16 @@ async fn maintain_link(peers: Arc<PeerContext>, peer: NodeId) {
         };
         tokio::select! {
             () = wait => {}
-            // It came back: without it there may be no majority. Should it break off at once,
-            // the pause is what it is.
+            // The peer has connected to this master, so retry now: the quorum may depend on it. The
+            // backoff is not reset, in case the link fails again immediately.
             () = queue.wait_for_peer_connected() => {}
         }
         backoff = MAX_RECONNECT_BACKOFF.min(backoff * 2);
     }
 }
 
-/// Looks for a member that has moved, where the flags say that masters are.
+/// Looks for a member whose address has changed, among the `--peers` addresses that no member is
+/// known to use.
 async fn discover_moved_peer(peers: &PeerContext, local_member: &LocalMember, peer: NodeId) {
     let members = peers.members.borrow().ids();
     let known_addresses = members
@@ -145,7 +147,7 @@ async fn discover_moved_peer(peers: &PeerContext, local_member: &LocalMember, pe
     }
 }
 
-/// One link, until it ends.
+/// Opens a link and sends the peer's queued messages until the link fails.
 async fn run_link(
     peers: &Arc<PeerContext>,
     local_member: &LocalMember,
@@ -184,7 +186,7 @@ async fn run_link(
         "Raft link to a peer established"
     );
     queue.open();
-    // Nothing more comes: this waits for the end.
+    // The peer sends no further replies, so this waits for the stream to end.
     while let Ok(Some(_)) = replies.message().await {}
     bail!("the link to {} was closed", member.raft_address)
 }
@@ -213,7 +215,8 @@ async fn handle_link_rejection(
     if status.code() == Code::PermissionDenied && metadata_value(REMOVED_METADATA_KEY).is_some() {
         peers.stop_with_error(status.message().to_owned());
     }
-    // A founder that was not told yet, or was down when it was to be told.
+    // The peer may be an initial member that has not received the bootstrap command yet, possibly
+    // because it was down.
     if let Some(store_id) = metadata_value(NO_STORE_METADATA_KEY) {
         let founding = bootstrap_config(peers, local_member);
         let initial_member = founding.as_ref().and_then(|it| it.founders.get(&peer));
@@ -231,8 +234,8 @@ async fn handle_link_rejection(
     bail!("{}", status.message())
 }
 
-/// What founders are told, as long as the members are those that founded the cluster: later, who
-/// has no store joins.
+/// Returns the bootstrap command for initial members, or `None` once the membership has changed.
+/// From then on, a master without a store has to join.
 fn bootstrap_config(peers: &PeerContext, local_member: &LocalMember) -> Option<Founding> {
     let members = peers.members.borrow();
     let voter_count = members.voters.len() as u64;
@@ -247,7 +250,7 @@ fn bootstrap_config(peers: &PeerContext, local_member: &LocalMember) -> Option<F
     })
 }
 
-/// The members that a founding makes.
+/// Returns the Raft membership that a bootstrap command describes.
 pub(crate) fn initial_membership(founding: &Founding) -> tepui_replication::RaftMembership {
     let mut members =
         tepui_replication::RaftMembership::from_voters(founding.founders.keys().copied());

@@ -1,5 +1,6 @@
-//! What a leader does for its members: admits learners, lets them vote when they have caught up,
-//! keeps what is noted of everybody as they say it, and changes the members for operators.
+//! Membership management on the leader: admits learners, promotes them to voters once they have
+//! caught up, keeps each member's metadata in sync with what it advertises, and applies changes
+//! requested by operators.
 
 use super::{PeerContext, encode_member_metadata, lock, member_metadata};
 use std::{
@@ -13,16 +14,17 @@ use tepui_replication::{
 use tepui_server::proto::tepui::raft::v1::{Admission, Member};
 use tokio::sync::oneshot;
 
-/// Between two looks at the members.
+/// Interval between checks of the membership.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A learner this close to the leader's log may vote: it catches up before it is asked to.
+/// A learner within this many entries of the leader is promoted to voter. It catches up before its
+/// vote is needed.
 const MAX_LAG_FOR_PROMOTION: u64 = 1000;
-/// A ticket that nobody has asked rows for by then was lost.
+/// A snapshot notice counts as lost if the peer has not requested the snapshot within this time.
 const SNAPSHOT_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a change of the members may take.
+/// Timeout of a membership change.
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Until told to stop.
+/// Runs the membership loop until shutdown.
 pub(crate) async fn run(peers: Arc<PeerContext>) {
     let Some(local_member) = peers.local_member.get() else {
         return;
@@ -66,17 +68,18 @@ fn take_expired_notices(peers: &PeerContext) -> Vec<NodeId> {
     expired
 }
 
-/// How the replica stands; nothing when it has stopped.
+/// Returns the status of the replica, or `None` if it has stopped or cannot take the request.
 pub(crate) async fn replica_status(handle: &RaftHandle) -> Option<ReplicaStatus> {
     let (sender, status) = oneshot::channel();
-    // Nobody waits for the answer any more: as good as given.
+    // Sending fails only if the caller no longer needs the status.
     handle.status(move |it| drop(sender.send(it))).ok()?;
     status.await.ok()
 }
 
 type MembershipUpdate = (Vec<MemberChange>, BTreeMap<NodeId, bytes::Bytes>);
 
-/// The next change that the leader makes by itself.
+/// Returns the next change that the leader should make on its own: a metadata update or the
+/// promotion of a learner.
 fn next_automatic_change(
     peers: &PeerContext,
     own_id: NodeId,
@@ -95,7 +98,7 @@ fn next_automatic_change(
     advertised.insert(own_id, peers.local_info());
     for (id, member) in advertised {
         let stored = member_metadata(members, id);
-        // A store is never exchanged for another.
+        // A member's store ID never changes.
         let is_same_store = stored
             .as_ref()
             .is_none_or(|it| it.store_id == member.store_id);
@@ -116,20 +119,21 @@ fn next_automatic_change(
     Some((vec![MemberChange::AddVoter(caught_up.id)], BTreeMap::new()))
 }
 
-/// What became of a change of the members.
+/// The outcome of a proposed membership change.
 #[derive(Debug, PartialEq, Eq)]
 enum ChangeOutcome {
-    /// Not known yet.
+    /// Not decided yet.
     Pending,
-    /// The members are as asked, as of this entry, which is committed.
+    /// The membership is as requested, as of the committed entry with this index.
     Applied(u64),
-    /// The entry is committed and changed nothing: another change was under way.
+    /// The entry was committed but had no effect, because another change was in progress.
     Ignored,
-    /// Another master leads, or nobody: its entry may have taken the place of ours.
+    /// The proposing term has ended, so another leader's entry may have replaced the proposal.
     Unknown,
 }
 
-/// What the members say about a change that stands where `proposed` says.
+/// Determines the outcome of the change proposed at `proposed` from the replica's current
+/// membership.
 fn change_outcome(
     proposed: ProposedMemberChange,
     changes: &[MemberChange],
@@ -140,7 +144,7 @@ fn change_outcome(
     let is_joint = !members.voters_outgoing.is_empty();
     let changed = changes.iter().all(|change| match change {
         MemberChange::AddVoter(id) => members.voters.contains(id),
-        // Who has caught up may have a vote by now.
+        // A learner that has caught up may already have been promoted.
         MemberChange::AddLearner(id) => members.ids().contains(id),
         MemberChange::Remove(id) => !members.ids().contains(id),
     });
@@ -148,10 +152,10 @@ fn change_outcome(
         .iter()
         .all(|(id, encoded)| members.metadata.get(id) == Some(encoded));
     if changed && metadata_applied && !is_joint {
-        // Whoever did it.
+        // It does not matter which proposal had this effect.
         return ChangeOutcome::Applied(status.applied);
     }
-    // An entry stays where its leader put it as long as that leads.
+    // An entry cannot be overwritten while the leader that appended it stays in its term.
     let term = proposed.term;
     match status.role == (RaftRole::Leader { term }) {
         false => ChangeOutcome::Unknown,
@@ -160,11 +164,11 @@ fn change_outcome(
     }
 }
 
-/// Changes the members and waits until that is seen; an index as of which it is. Doing it again is
-/// harmless, and done when the change met another one.
+/// Changes the membership and waits until the change is applied. Returns a log index as of which it
+/// is in effect. The change is idempotent, and is proposed again if it collided with another one.
 ///
 /// # Errors
-/// Why it is not done, or not known to be.
+/// Fails if the change was not applied or its outcome is unknown.
 pub(crate) async fn change_membership(
     peers: &PeerContext,
     changes: Vec<MemberChange>,
@@ -212,7 +216,7 @@ pub(crate) async fn change_membership(
     }
 }
 
-/// Waits until no other change is under way.
+/// Proposes a membership change, retrying while another one is in progress.
 async fn propose_change(
     handle: &RaftHandle,
     changes: &[MemberChange],
@@ -229,7 +233,8 @@ async fn propose_change(
         };
         match answer {
             Ok(proposed) => return Ok(proposed),
-            // Another one is under way, or this master does not lead: the text says which.
+            // Either another change is in progress or this master is not the leader; the error says
+            // which.
             Err(error) if started_at.elapsed() > MEMBERSHIP_CHANGE_TIMEOUT => return Err(error),
             Err(error) if handle.leader_term().is_none() => return Err(error),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -237,12 +242,12 @@ async fn propose_change(
     }
 }
 
-/// Admits a master without a store as a learner, under a new id unless it has one already. Who
-/// comes from the address of a member, with another store, has lost that member's disk: the old
-/// one is removed in the same change.
+/// Admits a master without a store as a learner, with a new node ID unless it was admitted before.
+/// A candidate with the address of a member but a different store ID has lost that member's disk,
+/// so the old member is removed in the same change.
 ///
 /// # Errors
-/// Why not now.
+/// Fails with the reason why the candidate cannot be admitted now.
 pub(crate) async fn admit_learner(
     peers: &Arc<PeerContext>,
     candidate: Member,
@@ -287,7 +292,8 @@ pub(crate) async fn admit_learner(
         .iter()
         .find(|(_, it)| it.store_id == candidate.store_id);
     if let Some((id, _)) = existing {
-        // Asked before, and did not get the answer or the rows.
+        // A retry: the candidate was admitted before, but did not receive the response or the
+        // snapshot.
         return Ok(admission(*id, status.applied));
     }
     let id = members.max_assigned_id + 1;
@@ -352,9 +358,9 @@ mod tests {
             outcome(leader, 9, &RaftMembership::from_voters([1, 2])),
             ChangeOutcome::Applied(9)
         );
-        // What met another change is void.
+        // A proposal that collided with another change is ignored.
         assert_eq!(outcome(leader, 9, &all), ChangeOutcome::Ignored);
-        // Another leader's entry has the index, and perhaps this master leads again.
+        // Another leader's entry took the index, even if this master has been re-elected since.
         let follower = RaftRole::Follower {
             term: 3,
             leader: Some(2),

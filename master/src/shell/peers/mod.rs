@@ -1,21 +1,24 @@
-//! Masters speaking to masters: `tepui.raft.v1.Peer`, on a port of its own.
+//! Master-to-master transport: the `tepui.raft.v1.Peer` gRPC service, on the Raft port.
 //!
 //! ```text
-//!  raft thread ── on_send ──► Queue of a peer ──► link (one stream) ──► service of the peer
-//!                                                                          │
-//!  raft thread ◄── deliver ── service ◄── link of the peer                 ▼ deliver
+//!  Raft thread ── on_send ──► PeerQueue ──► link (one stream) ──► service of the peer
+//!                                                                    │
+//!  Raft thread ◄── deliver ── service ◄── link of the peer           ▼ deliver
 //! ```
 //!
-//! `channel` makes connections and proves who may have one; `queue` is what waits for a peer;
-//! `links` keeps one stream to each; `service` answers; `form` makes the first store of a
-//! master, as a founder or by joining; `fetch` copies rows; `keeper` is what a leader does for
-//! its members.
+//! - `channel` opens and authenticates connections.
+//! - `queue` buffers the outgoing messages for a peer.
+//! - `links` maintains one stream to each peer.
+//! - `service` handles incoming requests.
+//! - `bootstrap` creates a master's first store, by bootstrapping or joining a cluster.
+//! - `snapshot_transfer` sends and fetches snapshots.
+//! - `membership` makes membership changes on the leader.
 //!
 //! # Invariants
-//! - The raft thread never waits for a socket: what a peer does not take is dropped and
-//!   reported, and consensus sends it again when the peer answers.
-//! - Only members of the same cluster and incarnation, each with the store that it was admitted
-//!   with, exchange messages.
+//! - The Raft thread never blocks on a socket. A message that cannot be queued is dropped and
+//!   reported, and Raft resends it once the peer responds.
+//! - Only members of the same cluster and incarnation exchange messages, and each must use the
+//!   store that it was admitted with.
 
 pub(crate) mod bootstrap;
 pub(crate) mod channel;
@@ -45,80 +48,80 @@ use tepui_server::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// How long a question to another master may take.
+/// Timeout of a request to another master.
 pub(crate) const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What is asked of a master without a store.
+/// A command from a peer to a master that has no store yet.
 #[derive(Debug)]
 pub(crate) enum BootstrapCommand {
-    /// To be a founder.
+    /// Create a store as one of the initial members of a new cluster.
     Bootstrap(tepui_server::proto::tepui::raft::v1::Founding),
-    /// To join through the member at this address.
+    /// Join the cluster through the member at this address.
     JoinVia(String),
 }
 
-/// An offer, and where the answer goes: why it is refused.
+/// A bootstrap command and its reply channel. An error carries the reason for the rejection.
 pub(crate) type BootstrapRequest = (BootstrapCommand, oneshot::Sender<Result<(), String>>);
 
-/// This master, as a member.
+/// This master's identity and Raft handle as a cluster member.
 #[derive(Debug)]
 pub(crate) struct LocalMember {
     pub(crate) identity: StoreIdentity,
     pub(crate) handle: RaftHandle,
 }
 
-/// What the parts of the peers' side share.
+/// State shared by the components of the peer transport.
 #[derive(Debug)]
 pub(crate) struct PeerContext {
-    /// Who this master is, and where; its store id is that of the store to be while there is none.
+    /// This master's store ID and addresses. Until the store exists, the ID is the one reserved for
+    /// it.
     pub(crate) self_info: Mutex<Member>,
-    /// As `--peers` has them, sorted; empty when it was not given.
+    /// The sorted addresses from `--peers`; empty if the flag is not set.
     pub(crate) initial_peers: Vec<String>,
-    /// Folder of the store.
     pub(crate) store_dir: PathBuf,
     pub(crate) security: channel::PeerSecurity,
     pub(crate) queues: PeerQueues,
     pub(crate) leadership: LeadershipPublisher,
-    /// Set once there is a store.
+    /// Set once the store is open.
     pub(crate) local_member: OnceLock<LocalMember>,
-    /// The members as of the last entry applied here.
+    /// The membership as of the last entry applied on this master.
     pub(crate) members: watch::Sender<RaftMembership>,
-    /// The leader as its members know it.
+    /// The node ID of the leader, if known.
     pub(crate) leader: watch::Sender<Option<NodeId>>,
-    /// Tickets sent and not asked about yet.
+    /// When each peer was sent a snapshot notice, until it requests the snapshot.
     pub(crate) pending_snapshots: Mutex<BTreeMap<NodeId, Instant>>,
-    /// What members said of themselves, when they linked.
+    /// The metadata that each member advertised when it opened its link.
     pub(crate) advertised_members: Mutex<BTreeMap<NodeId, Member>>,
-    /// Tickets that were received.
+    /// Serializes the handling of received snapshot notices.
     pub(crate) transfer_slot: Mutex<snapshot_transfer::TransferSlot>,
-    /// One admission at a time: ids are drawn from the members as they are.
+    /// Serializes admissions, because a new node ID is derived from the current membership.
     pub(crate) admission_lock: tokio::sync::Mutex<()>,
-    /// Entries that others have to get yet, while this master leads.
+    /// Number of log entries that each peer is behind. Updated only on the leader.
     pub(crate) replication_lag: watch::Sender<BTreeMap<NodeId, u64>>,
-    /// Links that members hold to this master.
+    /// Number of open links from each member to this master.
     pub(crate) inbound_links: Mutex<BTreeMap<NodeId, u32>>,
-    /// Taken by whoever makes the store; nobody listens afterwards.
+    /// Commands for the bootstrap task. The receiver is dropped once the store exists.
     pub(crate) bootstrap_requests: mpsc::Sender<BootstrapRequest>,
     /// Whether the applied state has diverged from the leader's.
     pub(crate) divergence: divergence::DivergenceMetrics,
-    /// Why this master must end.
+    /// The fatal error that stops this master, if any.
     pub(crate) fatal_error: watch::Sender<Option<String>>,
     pub(crate) stop: ShutdownSignal,
-    /// Runs everything between masters.
+    /// Runs Raft and all master-to-master traffic.
     pub(crate) runtime: RaftRuntime,
 }
 
-/// A thread of its own for Raft and what masters say to each other: clients that keep all others
-/// busy do not delay a heartbeat, and a message needs no second thread to be thought about.
+/// A dedicated single-threaded runtime for Raft and peer traffic. Client load on the other threads
+/// cannot delay a heartbeat, and a message is received and processed without a thread handoff.
 #[derive(Debug)]
 pub(crate) struct RaftRuntime {
     handle: tokio::runtime::Handle,
-    // Until it is dropped.
+    // `None` only during drop.
     owned: Option<tokio::runtime::Runtime>,
 }
 
-/// Polls of tasks until the thread looks what has come on its sockets, or from other threads: a
-/// poll of Raft takes up to a tick.
+/// Number of task polls between checks for socket events and for tasks from other threads. It is
+/// low because one poll of Raft can take up to a tick.
 const POLLS_PER_EVENT_CHECK: u32 = 4;
 
 impl RaftRuntime {
@@ -137,7 +140,7 @@ impl RaftRuntime {
         })
     }
 
-    /// To run something there.
+    /// Returns a handle for spawning tasks on this runtime.
     pub(crate) fn handle(&self) -> &tokio::runtime::Handle {
         &self.handle
     }
@@ -146,7 +149,7 @@ impl RaftRuntime {
 impl Drop for RaftRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.owned.take() {
-            // May be dropped by a task, which must not wait.
+            // The runtime may be dropped from an async task, which must not block.
             runtime.shutdown_background();
         }
     }
@@ -157,7 +160,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl PeerContext {
-    /// Of a master that has no store open yet.
+    /// Creates the context of a master whose store is not open yet.
     pub(crate) fn new(
         member: Member,
         settings: &MasterSettings,
@@ -190,12 +193,12 @@ impl PeerContext {
         })
     }
 
-    /// Who this master is.
+    /// Returns this master's store ID and addresses.
     pub(crate) fn local_info(&self) -> Member {
         lock(&self.self_info).clone()
     }
 
-    /// What it says when it is greeted.
+    /// Returns this master's greeting, used as both the request and the response of `Greet`.
     pub(crate) fn greeting(&self) -> Greeting {
         let mut greeting = Greeting {
             member: Some(self.local_info()),
@@ -213,24 +216,25 @@ impl PeerContext {
         greeting
     }
 
-    /// What the members know of one of them.
+    /// Returns a member's metadata as recorded in the Raft membership.
     pub(crate) fn stored_member(&self, id: NodeId) -> Option<Member> {
         member_metadata(&self.members.borrow(), id)
     }
 
-    /// Where a member is: as it says itself, which the log may not have yet, or as is noted.
+    /// Returns a member's metadata. Prefers what the member advertised, which may be newer than the
+    /// log, to the Raft membership.
     pub(crate) fn resolve_member(&self, id: NodeId) -> Option<Member> {
         let advertised = lock(&self.advertised_members).get(&id).cloned();
         advertised.or_else(|| self.stored_member(id))
     }
 
-    /// Where the leader's service is, when known.
+    /// Returns the leader's Raft address, if known.
     pub(crate) fn leader_raft_address(&self) -> Option<String> {
         let leader = (*self.leader.borrow())?;
         self.resolve_member(leader).map(|it| it.raft_address)
     }
 
-    /// The first frame of a link to a member.
+    /// Returns the header that identifies both ends of a link or snapshot request to member `to`.
     pub(crate) fn link_header(&self, local_member: &LocalMember, to: NodeId) -> Ends {
         Ends {
             cluster_id: local_member.identity.cluster_id.clone(),
@@ -241,7 +245,7 @@ impl PeerContext {
         }
     }
 
-    /// Writes down who leads and who there is, for clients.
+    /// Publishes the client addresses of the leader and of all members.
     pub(crate) fn publish_leadership(&self) {
         let members = self.members.borrow();
         let leader = *self.leader.borrow();
@@ -255,12 +259,12 @@ impl PeerContext {
         });
     }
 
-    /// The queue of a peer.
+    /// Returns the outgoing queue of a peer.
     pub(crate) fn queue(&self, peer: NodeId) -> Arc<PeerQueue> {
         self.queues.get_or_create(peer)
     }
 
-    /// Ends the process, or the master in it, with a text.
+    /// Logs a fatal error and stops the master. Only the first error is kept.
     pub(crate) fn stop_with_error(&self, message: String) {
         tracing::error!("{message}");
         self.fatal_error.send_if_modified(|it| {
@@ -270,7 +274,8 @@ impl PeerContext {
         });
     }
 
-    /// Tells the raft thread what became of a ticket, however busy it is.
+    /// Reports the outcome of a snapshot transfer to the Raft thread, retrying while its queue is
+    /// full.
     pub(crate) async fn report_snapshot_status(&self, peer: NodeId, succeeded: bool) {
         let Some(local_member) = self.local_member.get() else {
             return;
@@ -288,16 +293,16 @@ impl PeerContext {
     }
 }
 
-/// Between two attempts to hand the raft thread something while its queue is full.
+/// Delay before retrying while the Raft thread's queue is full.
 pub(crate) const RAFT_QUEUE_RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// What is noted of a member.
+/// Decodes a member's metadata from the Raft membership.
 pub(crate) fn member_metadata(members: &RaftMembership, id: NodeId) -> Option<Member> {
     let bytes = members.metadata.get(&id)?;
     Member::decode(bytes.clone()).ok()
 }
 
-/// What is noted of a member, as the log has it.
+/// Encodes a member's metadata for the Raft log.
 pub(crate) fn encode_member_metadata(member: &Member) -> Bytes {
     member.encode_to_vec().into()
 }

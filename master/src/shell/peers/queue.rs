@@ -1,4 +1,4 @@
-//! What waits to be sent to one peer: bounded by bytes, and filled without waiting.
+//! Per-peer queue of outgoing Raft messages. It is limited in bytes, and pushing never blocks.
 
 use super::lock;
 use bytes::Bytes;
@@ -9,18 +9,18 @@ use std::{
 use tepui_replication::NodeId;
 use tokio::sync::Notify;
 
-/// Bytes that may wait for one peer: more than consensus has on its way to one that answers
-/// (32 MiB of entries), so that only one that does not take what it is sent comes to it.
+/// Maximum number of bytes queued per peer. It exceeds Raft's in-flight limit (32 MiB of entries),
+/// so only a peer that has stopped reading reaches it.
 const MAX_QUEUED_BYTES: usize = 48 << 20;
-/// Bytes of one frame, about: many small messages share one, and a heartbeat waits for no more
-/// than this.
+/// Approximate size of a frame. Small messages are batched up to this size, which also limits how
+/// long one frame delays a heartbeat.
 const TARGET_FRAME_BYTES: usize = 512 << 10;
 
-/// A message of the raft thread.
+/// An encoded message from the Raft thread.
 #[derive(Debug)]
 pub(crate) struct PeerMessage {
     pub(crate) bytes: Bytes,
-    /// It promises rows.
+    /// Whether the message announces a snapshot that the peer must fetch.
     pub(crate) is_snapshot_notice: bool,
 }
 
@@ -31,7 +31,7 @@ struct PeerQueueState {
     bytes: usize,
 }
 
-/// See the module.
+/// The outgoing messages for one peer.
 #[derive(Debug, Default)]
 pub(crate) struct PeerQueue {
     state: Mutex<PeerQueueState>,
@@ -40,7 +40,7 @@ pub(crate) struct PeerQueue {
 }
 
 impl PeerQueue {
-    /// Adds a message; false when it is dropped: nobody takes it, or too much waits.
+    /// Queues a message. Drops it and returns `false` if the link is down or the queue is full.
     pub(crate) fn push(&self, message: PeerMessage) -> bool {
         let mut state = lock(&self.state);
         let size = message.bytes.len();
@@ -55,28 +55,29 @@ impl PeerQueue {
         true
     }
 
-    /// The peer has linked to this master, so it can probably be reached.
+    /// Signals that the peer has opened a link to this master, so it is probably reachable.
     pub(crate) fn notify_peer_connected(&self) {
         self.peer_connected.notify_one();
     }
 
-    /// Waits until the peer links to this master.
+    /// Waits until the peer opens a link to this master.
     pub(crate) async fn wait_for_peer_connected(&self) {
         self.peer_connected.notified().await;
     }
 
-    /// From here on it takes messages, until [`Queue::close`].
+    /// Starts accepting messages, until [`PeerQueue::close`].
     pub(crate) fn open(&self) {
         lock(&self.state).open = true;
     }
 
-    /// Drops what waits, and what comes. Returns whether a ticket was among it.
+    /// Drops the queued messages and stops accepting new ones. Returns whether a snapshot notice
+    /// was dropped.
     pub(crate) fn close(&self) -> bool {
         let dropped = std::mem::take(&mut *lock(&self.state));
         dropped.messages.iter().any(|it| it.is_snapshot_notice)
     }
 
-    /// Waits for messages and takes as many as make a frame.
+    /// Waits for messages and returns one frame's worth.
     pub(crate) async fn take(&self) -> Vec<PeerMessage> {
         loop {
             let batch = self.try_take();
@@ -106,12 +107,12 @@ impl PeerQueue {
 pub(crate) struct PeerQueues(Mutex<BTreeMap<NodeId, Arc<PeerQueue>>>);
 
 impl PeerQueues {
-    /// That of one.
+    /// Returns the queue of a peer, creating it if necessary.
     pub(crate) fn get_or_create(&self, peer: NodeId) -> Arc<PeerQueue> {
         lock(&self.0).entry(peer).or_default().clone()
     }
 
-    /// Forgets a peer that is no member any more.
+    /// Removes the queue of a peer that has left the cluster.
     pub(crate) fn remove(&self, peer: NodeId) {
         lock(&self.0).remove(&peer);
     }
@@ -138,7 +139,7 @@ mod tests {
             queued += 1;
         }
         assert_eq!(queued, MAX_QUEUED_BYTES >> 20);
-        // One that alone is larger than everything must pass all the same.
+        // A single message larger than the limit must still be accepted.
         while !queue.try_take().is_empty() {}
         assert!(queue.push(message_of_size(MAX_QUEUED_BYTES + 1)));
         assert_eq!(queue.take().await.len(), 1);

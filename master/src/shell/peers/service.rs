@@ -1,4 +1,4 @@
-//! What a master answers to others.
+//! Server side of the `tepui.raft.v1.Peer` gRPC service.
 
 use super::{
     BootstrapCommand, LocalMember, PeerContext, RAFT_QUEUE_RETRY_DELAY,
@@ -23,11 +23,11 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
-/// Frames of one link that wait for the raft thread, of half a megabyte each or one entry; then
-/// the peer's stream waits.
+/// Maximum number of frames per link that wait for the Raft thread, each about 512 KiB or one large
+/// entry. Beyond it, the peer's stream gets backpressure.
 const MAX_PENDING_FRAMES: usize = 8;
 
-/// Serves until told to stop; connections for clients are given to `clients`.
+/// Serves the Raft port until shutdown. Forwarding connections are sent to `clients`.
 pub(crate) async fn serve(
     peers: Arc<PeerContext>,
     listener: TcpListener,
@@ -46,7 +46,7 @@ pub(crate) async fn serve(
         .add_service(service)
         .serve_with_incoming(ReceiverStream::new(connections));
     tokio::select! {
-        // Links never end by themselves: they are cut.
+        // Links never end on their own, so a graceful shutdown would hang. Drop them instead.
         () = stop.stopped() => {}
         server = server => {
             if let Err(error) = server {
@@ -56,13 +56,14 @@ pub(crate) async fn serve(
     }
 }
 
-/// The service.
+/// Handles RPCs from other masters.
 #[derive(Debug)]
 struct PeerService(Arc<PeerContext>);
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Whether the other end may be spoken to, and why not.
+/// Checks the cluster, incarnation, node IDs and store ID in a peer's header. Returns the peer's
+/// node ID, or the reason for rejecting it.
 pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId, Status> {
     let Some(LocalMember { identity, .. }) = peers.local_member.get() else {
         let mut status = Status::failed_precondition("this master is not a cluster member yet");
@@ -105,7 +106,8 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
     }
     let members = peers.members.borrow();
     let stored = member_metadata(&members, header.from);
-    // Those that were admitted after what this master has applied are not known yet.
+    // An unknown member is accepted: it may have been admitted by an entry that is not applied here
+    // yet.
     if is_removed(&members, header.from) {
         let mut status = Status::permission_denied(format!(
             "master {} (member {}) was removed from the cluster; to rejoin, move its --work_dir \
@@ -130,13 +132,13 @@ pub(crate) fn validate_peer(peers: &PeerContext, header: &Ends) -> Result<NodeId
     Ok(header.from)
 }
 
-/// Whether somebody was a member. Those that were admitted after what this master has applied are
-/// not known yet.
+/// Returns whether `id` is a former member. An ID above the highest assigned one is not: it may
+/// have been admitted by an entry that is not applied here yet.
 fn is_removed(members: &RaftMembership, id: NodeId) -> bool {
     id <= members.max_assigned_id && !members.ids().contains(&id)
 }
 
-/// A link of a peer; its end is told.
+/// An open link from a peer. Dropping the peer's last link reports the disconnect to Raft.
 struct InboundLink {
     peers: Arc<PeerContext>,
     from: NodeId,
@@ -165,7 +167,8 @@ impl Drop for InboundLink {
             inbound_links.remove(&self.from);
             drop(inbound_links);
             if let Some(local_member) = self.peers.local_member.get() {
-                // Lost in a full queue: an election takes its usual time.
+                // If the Raft queue is full, the report is lost and an election waits for the
+                // normal timeout.
                 let _ = local_member.handle.report_disconnected(self.from);
             }
         }
@@ -178,7 +181,8 @@ impl Peer for PeerService {
     type RowsStream = ResponseStream<RowsFrame>;
 
     async fn greet(&self, _: Request<Greeting>) -> Result<Response<Greeting>, Status> {
-        // It must not pass for a founder while it opens what it has: others would found without it.
+        // While it opens an existing store, this master must not appear to have none, or the others
+        // would bootstrap a new cluster.
         if self.0.local_member.get().is_none() && RaftStore::exists(&self.0.store_dir) {
             return Err(Status::unavailable(
                 "this master is still opening its store",
@@ -234,7 +238,8 @@ impl Peer for PeerService {
             let is_linked = lock(&peers.inbound_links).contains_key(&from);
             let mut advertised = lock(&peers.advertised_members);
             let known_address = advertised.get(&from).map(|it| it.raft_address.clone());
-            // One that has moved comes again when its last link is seen to have ended.
+            // A member whose address changed is accepted on a retry, once its old link is seen to
+            // have closed.
             if let Some(known_address) =
                 known_address.filter(|it| is_linked && *it != member.raft_address)
             {
@@ -262,9 +267,10 @@ impl Peer for PeerService {
         let closed = stream::once(async move {
             let mut reader = AbortOnDrop(reader);
             tokio::select! {
-                // Its panics, if any, were logged.
+                // A panic in the reader has already been logged.
                 _ = &mut reader.0 => {}
-                // It links again, and is told.
+                // Close the link of a removed member. It reconnects, and the rejection tells it
+                // why.
                 Ok(_) = members.wait_for(|it| is_removed(it, from)) => {}
             }
             Err(Status::unavailable("the link was closed"))
@@ -332,15 +338,15 @@ impl PeerService {
     }
 }
 
-/// Hands a frame to the raft thread, waiting while its queue is full: the peer's stream then
-/// waits too.
+/// Passes the messages of a frame to the Raft thread. Waits while its queue is full, which applies
+/// backpressure to the peer's stream.
 async fn deliver_to_raft(link: &InboundLink, messages: Messages) {
     let peers = &link.peers;
     let Some(local_member) = peers.local_member.get() else {
         return;
     };
     if !messages.messages.is_empty() {
-        // Never closed.
+        // The semaphore is never closed.
         let Ok(permit) = link.frame_permits.clone().acquire_owned().await else {
             return;
         };
@@ -354,7 +360,7 @@ async fn deliver_to_raft(link: &InboundLink, messages: Messages) {
         }
     }
     for notice in messages.tickets {
-        // Apart: heartbeats go on while rows come.
+        // Fetch in a separate task, so that heartbeats keep flowing during the transfer.
         tokio::spawn(snapshot_transfer::handle_snapshot_notice(
             peers.clone(),
             link.from,
@@ -363,7 +369,7 @@ async fn deliver_to_raft(link: &InboundLink, messages: Messages) {
     }
 }
 
-/// When a ticket was sent to a peer.
+/// Records when a snapshot notice was sent to a peer, so that it can time out.
 pub(crate) fn record_snapshot_notice_sent(peers: &PeerContext, to: NodeId) {
     lock(&peers.pending_snapshots).insert(to, Instant::now());
 }

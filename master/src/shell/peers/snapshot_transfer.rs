@@ -1,8 +1,11 @@
-//! Rows of the whole state from one master to another, and into a backup.
+//! Snapshot transfer between masters, also used for backups.
 //!
-//! The sender's thread reads a snapshot of its store and waits when the receiver is slow; the
-//! receiver writes into a new folder and makes a state of it there, before its raft thread
-//! hears of it. Neither holds more of the bytes than a few groups.
+//! Raft's snapshot message carries no data. It is only a *notice* (`tickets` on the wire), after
+//! which the receiver fetches the records from the sender.
+//!
+//! The sender reads a snapshot of its store on a separate thread, with backpressure from the
+//! receiver. The receiver writes the records to a new directory and loads the state from it before
+//! involving its Raft thread. Neither side buffers more than a few chunks.
 
 use super::{
     LocalMember, PEER_REQUEST_TIMEOUT, PeerContext, RAFT_QUEUE_RETRY_DELAY, channel::PeerSecurity,
@@ -28,22 +31,24 @@ use tepui_state::{ClusterState, LoadError};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, Streaming};
 
-/// Groups of rows between the thread that reads them and the stream: of 256 KiB each.
+/// Number of chunks, of 256 KiB each, buffered between the disk thread and the stream.
 const CHUNK_QUEUE_CAPACITY: usize = 4;
 
-/// A sender that says nothing for so long has a disk that hangs: another one may have none.
+/// Timeout for the next frame. A sender that is silent for this long probably has a hung disk, and
+/// another master may do better.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The parts of all rows, read on a thread of their own.
+/// Starts reading a snapshot on a separate thread and returns a receiver of its chunks.
 ///
 /// # Errors
-/// The replica is too busy; ask again.
+/// Fails if the replica's queue is full. The caller may retry.
 pub(crate) fn read_snapshot_chunks(
     handle: &RaftHandle,
     min_index: u64,
 ) -> Result<mpsc::Receiver<SnapshotChunk>, String> {
     let (sender, chunks) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
-    // Its first call may be on the raft thread, which must not wait; there is room then.
+    // The first call may run on the Raft thread, which must not block. The channel is still empty
+    // then, so `try_send` succeeds.
     let sink = Box::new(move |chunk| match sender.try_send(chunk) {
         Ok(()) => true,
         Err(mpsc::error::TrySendError::Full(chunk)) => sender.blocking_send(chunk).is_ok(),
@@ -55,14 +60,14 @@ pub(crate) fn read_snapshot_chunks(
     Ok(chunks)
 }
 
-/// Says how a transfer ended, however it does.
+/// Reports the outcome of a transfer on drop, so that every exit path is covered.
 pub(crate) struct TransferOutcomeGuard<F: FnOnce(bool)> {
     completed: bool,
     callback: Option<F>,
 }
 
 impl<F: FnOnce(bool)> TransferOutcomeGuard<F> {
-    /// `tell` is called once, with whether all rows were sent.
+    /// Creates a guard that calls `callback` once, with whether the whole snapshot was sent.
     pub(crate) fn new(callback: F) -> TransferOutcomeGuard<F> {
         TransferOutcomeGuard {
             completed: false,
@@ -79,7 +84,7 @@ impl<F: FnOnce(bool)> Drop for TransferOutcomeGuard<F> {
     }
 }
 
-/// Tells the raft thread what became of the rows for a peer.
+/// Returns a guard that reports the outcome of the transfer to peer `to` to the Raft thread.
 pub(crate) fn report_outcome_to_raft(
     peers: Arc<PeerContext>,
     to: NodeId,
@@ -91,8 +96,8 @@ pub(crate) fn report_outcome_to_raft(
     })
 }
 
-/// The parts as the wire has them. With `stays` the stream goes on without a word behind the last
-/// one, until its reader ends it.
+/// Converts snapshot chunks to wire frames. With `keep_open`, the stream stays open and idle after
+/// the last frame, until the receiver closes it.
 pub(crate) fn encode_frames<F: FnOnce(bool) + Send>(
     chunks: mpsc::Receiver<SnapshotChunk>,
     outcome_guard: Option<TransferOutcomeGuard<F>>,
@@ -102,7 +107,7 @@ pub(crate) fn encode_frames<F: FnOnce(bool) + Send>(
     stream::unfold((chunks, outcome_guard, ended), move |state| async move {
         let (mut chunks, mut outcome_guard, mut ended) = state;
         if ended && keep_open {
-            // Dropped here, with the report, by who drops the stream.
+            // The stream is dropped while pending here, which also drops the outcome guard.
             std::future::pending::<()>().await;
         }
         let chunk = chunks.recv().await?;
@@ -139,7 +144,8 @@ pub(crate) fn encode_frames<F: FnOnce(bool) + Send>(
     })
 }
 
-/// A transfer that has brought all rows. As long as it lives, its sender takes it for under way.
+/// A fully downloaded snapshot. The sender considers the transfer in progress until this is
+/// dropped.
 pub(crate) struct SnapshotDownload {
     pub(crate) snapshot: FetchedSnapshot,
     stream: Streaming<RowsFrame>,
@@ -154,10 +160,11 @@ async fn next_frame(frames: &mut Streaming<RowsFrame>) -> Result<Option<RowsFram
     })
 }
 
-/// Copies the rows of the master at `address` into a new folder of `store`.
+/// Downloads a snapshot from the master at `address` into a new subdirectory of `store_dir`.
 ///
 /// # Errors
-/// It cannot be reached, has no such rows, or what came is not what it sent.
+/// Fails if the master is unreachable or has no snapshot that includes `min_index`, or if the data
+/// fails verification.
 pub(crate) async fn download_snapshot(
     security: &PeerSecurity,
     address: &str,
@@ -205,7 +212,7 @@ pub(crate) async fn download_snapshot(
         while let Some(frame) = next_frame(&mut frames).await? {
             let Some(kind) = frame.kind else { continue };
             let is_last = matches!(kind, Kind::End(_));
-            // Closed when the writer has failed, which says why.
+            // The channel closes if the writer fails; its error is returned below.
             if sender.send(kind).await.is_err() || is_last {
                 break;
             }
@@ -223,12 +230,12 @@ pub(crate) async fn download_snapshot(
     })
 }
 
-/// A ticket, and whose it is.
+/// The sender of a Raft snapshot message, and the encoded message.
 type SnapshotNotice = (NodeId, Bytes);
 
-/// One transfer at a time. A ticket that arrives meanwhile, from a new leader or from one whose
-/// link broke, is held until it is clear whether it is needed any more; of several the last, which
-/// is the one that its sender waits for.
+/// Allows one snapshot download at a time. A notice that arrives meanwhile, from a new leader or
+/// from one whose link broke, is queued until it is clear whether it is still needed. Only the
+/// latest is kept, because that is the one whose sender is waiting.
 #[derive(Debug, Default)]
 pub(crate) struct TransferSlot {
     is_busy: bool,
@@ -236,7 +243,7 @@ pub(crate) struct TransferSlot {
 }
 
 impl TransferSlot {
-    /// The ticket, when its rows are to be fetched now; otherwise it is held.
+    /// Returns the notice if its download can start now; otherwise queues it.
     fn begin_or_queue(&mut self, notice: SnapshotNotice) -> Option<SnapshotNotice> {
         if self.is_busy {
             self.queued = Some(notice);
@@ -246,22 +253,23 @@ impl TransferSlot {
         Some(notice)
     }
 
-    /// The rows are here: the ticket that they go with. A held one is of a later leader than the
-    /// one that they were fetched for, which consensus would not listen to any more; rows of
-    /// committed state are anybody's.
+    /// Returns the notice with which to install a downloaded snapshot. A queued notice wins: it
+    /// comes from a later leader, and Raft would ignore the earlier leader's. The snapshot is
+    /// committed state, so it is valid whichever master sent it.
     fn take_newest(&mut self, fetched_for: SnapshotNotice) -> SnapshotNotice {
         self.queued.take().unwrap_or(fetched_for)
     }
 
-    /// A transfer is over: the ticket that came meanwhile is next, or nobody is busy any more.
+    /// Ends the current transfer. Returns the queued notice, which then occupies the slot, or frees
+    /// the slot if there is none.
     fn finish_transfer(&mut self) -> Option<SnapshotNotice> {
         self.is_busy = self.queued.is_some();
         self.queued.take()
     }
 }
 
-/// Fetches what a ticket promises and hands both to the raft thread, and goes on with what came
-/// meanwhile.
+/// Downloads the snapshot that a notice announces and passes both to the Raft thread. Then handles
+/// any notice that arrived meanwhile.
 pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId, notice: Bytes) {
     let Some(local_member) = peers.local_member.get() else {
         return;
@@ -273,18 +281,18 @@ pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId
         next = lock(&peers.transfer_slot).finish_transfer();
         match result {
             Ok(false) => {}
-            // Whoever else sent a ticket is told to go on behind the rows that are here now. Should
-            // its log begin later, it sends another.
+            // Decline the other notices, so that their senders resume replication after the
+            // installed snapshot. A sender whose log starts later sends a new notice.
             Ok(true) => {
                 while let Some((from, _)) = next {
                     decline_snapshot(&peers, local_member, from).await;
                     next = lock(&peers.transfer_slot).finish_transfer();
                 }
             }
-            // The sender sees its stream's end and sends another ticket.
+            // The sender sees the stream end and sends a new notice.
             Err(error) => {
                 if let Some(StateLoadError::NewerVersion(newer)) = error.downcast_ref() {
-                    // No other rows will do.
+                    // Retrying is pointless: this release cannot read any snapshot of the cluster.
                     peers.stop_with_error(newer.to_string());
                 }
                 tracing::warn!(
@@ -297,7 +305,7 @@ pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId
     }
 }
 
-/// True when the rows are in place.
+/// Downloads and installs a snapshot. Returns whether Raft installed it.
 async fn fetch_and_install(
     peers: &Arc<PeerContext>,
     local_member: &LocalMember,
@@ -316,7 +324,7 @@ async fn fetch_and_install(
         local_member.identity.clone(),
     )
     .await?;
-    // On a thread that may take its time: the raft thread only takes it over.
+    // Load the state on a blocking thread, so that the Raft thread only has to swap it in.
     let (snapshot, state) = tokio::task::spawn_blocking(move || -> Result<_> {
         let state = load_state(snapshot.records())?;
         Ok((snapshot, state))
@@ -329,7 +337,7 @@ async fn fetch_and_install(
     let installed = loop {
         let (sender, installed) = oneshot::channel();
         let reply = move |it| {
-            // Nobody waits for it any more.
+            // The receiver may have been dropped.
             let _ = sender.send(it);
         };
         match local_member
@@ -342,7 +350,7 @@ async fn fetch_and_install(
         }
         tokio::time::sleep(RAFT_QUEUE_RETRY_DELAY).await;
     };
-    // Now its sender may send another ticket.
+    // Closing the stream allows the sender to send another notice.
     drop(stream);
     if notice_sender != from {
         decline_snapshot(peers, local_member, notice_sender).await;
@@ -350,8 +358,9 @@ async fn fetch_and_install(
     Ok(installed)
 }
 
-/// Tells the sender of a ticket that nobody will ask for its rows: it goes on behind what was
-/// acknowledged. Should it not be reached, it sends another when it has waited for long enough.
+/// Tells the sender of a notice that its snapshot is not needed, so that it resumes replication
+/// from the last acknowledged entry. If this request fails, the sender times out and sends another
+/// notice.
 async fn decline_snapshot(peers: &Arc<PeerContext>, local_member: &LocalMember, from: NodeId) {
     let send_decline = async {
         let member = peers
@@ -379,23 +388,23 @@ async fn decline_snapshot(peers: &Arc<PeerContext>, local_member: &LocalMember, 
     }
 }
 
-/// Why rows are not a state.
+/// An error loading the cluster state from stored records.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateLoadError {
-    /// The disk does not give them back.
+    /// Reading from disk failed.
     #[error("cannot read the state records")]
     Unreadable(#[source] RocksDbError),
-    /// They are not what a master wrote.
+    /// The records are not what a master wrote.
     #[error("the state records are invalid")]
     Corrupted(#[source] LoadError),
-    /// They are whole, and this release is too old for them.
+    /// The records are intact, but this release is too old to read them.
     #[error(transparent)]
     NewerVersion(LoadError),
 }
 
 impl StateLoadError {
-    /// As a failure to open the store in `dir`, which rows of other masters can mend, unless the
-    /// rows are newer than this release.
+    /// Converts this to an error opening the store in `dir`. Unless the records are from a newer
+    /// release, it is reported as corruption, which a snapshot from another master can repair.
     pub(crate) fn into_store_error(self, dir: &Path) -> anyhow::Error {
         match self {
             StateLoadError::NewerVersion(error) => error.into(),
@@ -408,10 +417,10 @@ impl StateLoadError {
     }
 }
 
-/// The state that rows make, read one after the other.
+/// Builds the cluster state by streaming its records.
 ///
 /// # Errors
-/// A row cannot be read, or they make no state.
+/// Fails if a record cannot be read, or the records are invalid or from a newer release.
 pub(crate) fn load_state(
     records: impl Iterator<Item = Result<tepui_replication::RawRecord, RocksDbError>>,
 ) -> Result<ClusterState, StateLoadError> {
@@ -451,7 +460,7 @@ mod tests {
         assert_eq!(slot.begin_or_queue(notice(1)), Some(notice(1)));
         assert_eq!(slot.begin_or_queue(notice(2)), None);
         assert_eq!(slot.begin_or_queue(notice(3)), None);
-        // The transfer failed: the last one's rows are fetched next, and it is still busy.
+        // The transfer failed: the latest notice is handled next, and the slot stays busy.
         assert_eq!(slot.finish_transfer(), Some(notice(3)));
         assert_eq!(slot.begin_or_queue(notice(1)), None);
         assert_eq!(slot.finish_transfer(), Some(notice(1)));
@@ -471,7 +480,7 @@ mod tests {
 
     type ReportedOutcomes = Arc<Mutex<Vec<bool>>>;
 
-    /// A stream of no rows, and what is said when it ends.
+    /// Returns the frame stream of an empty snapshot, and the outcomes that its guard reports.
     async fn empty_snapshot_stream(
         keep_open: bool,
     ) -> (
@@ -508,7 +517,7 @@ mod tests {
         for _ in 0..2 {
             assert!(stream.next().await.unwrap().is_ok());
         }
-        // All is sent; the receiver makes a state of it.
+        // All frames are sent, and the receiver is still loading the state.
         assert!(stream.next().now_or_never().is_none());
         assert!(
             lock(&outcomes).is_empty(),
@@ -555,7 +564,7 @@ mod tests {
             let error = error.downcast_ref::<StoreOpenError>();
             matches!(error, Some(StoreOpenError::StateDbCorrupted { .. }))
         };
-        // Bytes that are no row, and a table that no release has had, under a version that we know.
+        // An undecodable record, and an unknown table under a supported cluster version.
         for records in [
             vec![record(key.clone(), vec![0xff; 9])],
             vec![

@@ -1,49 +1,51 @@
-//! An election: whoever sets a variable that was absent, and that ends with its lease, leads.
+//! Leader election on the state service.
 //!
-//! A candidate does what [`after`] says. It has its lease, `L`, only where it may use it.
+//! The candidate that creates the election variable, attached to its lease, becomes the leader. A
+//! candidate performs the actions that [`next_election_action`] returns. The lease, `L`, is passed
+//! along only in the states in which it may be used.
 
 use crate::{Error, Result};
 
-/// What a candidate does next.
+/// The next action of a candidate.
 #[derive(Debug)]
 #[must_use]
 pub enum ElectionAction<L> {
-    /// It waits until the variable is absent. Whoever waits needs no lease.
+    /// Wait until the variable is absent. Waiting needs no lease.
     Watch,
-    /// It asks for a lease.
+    /// Request a lease.
     Grant,
-    /// It sets the variable under the lease, on the condition that it is absent.
+    /// Set the variable, attached to the lease, if it is absent.
     Propose(L),
-    /// It ends the lease.
+    /// Revoke the lease.
     Withdraw(L),
-    /// It leads for as long as it holds the lease. Its token is higher than that of every leader
-    /// before.
+    /// Act as the leader while the lease is held. The fencing token is higher than that of any
+    /// earlier leader.
     Lead(L, u64),
-    /// It cannot stand, for this reason.
+    /// Leave the election with this error.
     Fail(Error),
 }
 
-/// What came of it.
+/// The result of an [`ElectionAction`].
 #[derive(Debug)]
 pub enum ElectionEvent<L> {
-    /// The variable is absent.
+    /// The result of waiting for the variable to be absent.
     Absent(Result<()>),
-    /// There is a lease.
+    /// The result of requesting a lease.
     Granted(Result<L>),
-    /// The variable is set in this version, or somebody else was faster.
+    /// The result of the conditional write.
     Proposed {
-        /// Under which lease.
+        /// The lease that the write used.
         lease: L,
-        /// Whether that is still certainly held.
+        /// Whether the lease is still known to be held.
         is_held: bool,
-        /// The version.
+        /// The variable's new version, or `None` if another candidate won.
         version: Result<Option<u64>>,
     },
-    /// The lease has ended.
+    /// The result of revoking the lease.
     Withdrawn(Result<()>),
 }
 
-/// What a candidate does after that.
+/// Returns the candidate's next action after `event`.
 pub fn next_election_action<L>(event: ElectionEvent<L>) -> ElectionAction<L> {
     let result = match event {
         ElectionEvent::Absent(result) => result.map(|()| ElectionAction::Grant),
@@ -55,7 +57,8 @@ pub fn next_election_action<L>(event: ElectionEvent<L>) -> ElectionAction<L> {
         } => match version {
             Ok(Some(token)) if is_held => return ElectionAction::Lead(lease, token),
             Ok(None) => return ElectionAction::Withdraw(lease),
-            // It took too long, or the lease is gone: what there is of it ends with the lease.
+            // The write took too long or the lease has expired. If the variable was set, it expires
+            // with the lease.
             Ok(Some(_)) | Err(Error::Rejected { status: 404, .. }) => return ElectionAction::Watch,
             Err(error) => Err(error),
         },
@@ -63,7 +66,7 @@ pub fn next_election_action<L>(event: ElectionEvent<L>) -> ElectionAction<L> {
     };
     match result {
         Ok(action) => action,
-        // Nobody knows; a lease that there may be ends by itself.
+        // The outcome is unknown. Any lease that was granted expires by itself.
         Err(Error::Disconnected(_) | Error::Unknown(_)) => ElectionAction::Watch,
         Err(error) => ElectionAction::Fail(error),
     }

@@ -1,13 +1,13 @@
-//! What the holder of a lease knows of it.
+//! Client-side tracking of a lease's expiry and renewal.
 
 use crate::{Error, Instant, Result};
 use std::time::Duration;
 
-/// A lease, as its holder may count on it.
+/// The holder's conservative view of a lease.
 ///
-/// The masters count its time from the moment at which they serve a renewal, the holder from the
-/// moment at which it asks: so [`Lease::is_held`] ends before the lease does, as long as clocks
-/// run at the same pace.
+/// The masters count the TTL from when they process a renewal, and the holder from when it sends
+/// the request. [`Lease::is_held`] therefore turns false before the lease expires, provided that
+/// the clocks run at the same rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
     id: u64,
@@ -17,7 +17,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// One that was granted to who asked for it then.
+    /// Creates a lease that was granted in response to a request sent at `requested_at`.
     pub fn granted(id: u64, ttl: Duration, requested_at: Instant) -> Lease {
         Lease {
             id,
@@ -27,31 +27,32 @@ impl Lease {
         }
     }
 
-    /// Its number.
+    /// Returns the lease id.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// Until when it is certainly held.
+    /// Returns the time until which the lease is known to be held.
     pub fn held_until(&self) -> Instant {
         self.held_until
     }
 
-    /// Whether it is certainly held.
+    /// Returns whether the lease is known to be held at `now`.
     pub fn is_held(&self, now: Instant) -> bool {
         now < self.held_until
     }
 
-    /// When it is to be renewed: three times in its life, until it is lost.
+    /// Returns when the next renewal is due, or `None` once the lease is lost. Renewals are a third
+    /// of the TTL apart.
     pub fn renew_at(&self) -> Option<Instant> {
         self.renew_at
     }
 
-    /// What came of a renewal that was asked for then.
+    /// Handles the result of a renewal that was requested at `requested_at`.
     pub fn handle_renewal(&mut self, now: Instant, requested_at: Instant, result: &Result<()>) {
         match result {
             Ok(()) => self.held_until = requested_at + self.ttl,
-            // It is gone for good.
+            // The lease has expired or was revoked.
             Err(Error::Rejected { status: 404, .. }) => self.held_until = self.held_until.min(now),
             Err(_) => {}
         }

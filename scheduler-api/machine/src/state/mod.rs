@@ -1,9 +1,8 @@
-//! A client of the state service, without sockets: which master a request goes to, when it is sent
-//! again and under which mark.
+//! The state machine of the state service client: routing, retries and write marks.
 //!
-//! [`Client`] is what all requests of a process share: the way to the leader and the newest
-//! revision that was seen. Each [`Request`] is sent until a leader answers it. A write carries a
-//! mark by which every leader knows it again, so that it is done at most once.
+//! [`RequestRouter`] holds what all requests of a process share: the current master and the highest
+//! revision seen. Each [`RoutedRequest`] is retried until a leader responds. A write carries a
+//! write mark, an idempotency key that every leader recognizes, so it is applied at most once.
 
 mod election;
 mod lease;
@@ -21,24 +20,25 @@ use std::time::Duration;
 use tepui_model::hash;
 use tepui_proto::tepui::state::v1::WriteMark;
 
-/// One try: a master that does not lead waits [`leader::WAIT`] for one that does.
+/// Timeout of one attempt. It allows for a follower that waits [`leader::LEADER_WAIT`] for a
+/// leader.
 const ATTEMPT_TIMEOUT: Duration = leader::LEADER_WAIT.saturating_mul(3);
 
-/// See the module's documentation.
+/// Routes state service requests to the leader and decides when to retry them.
 #[derive(Debug)]
 pub struct RequestRouter {
     masters: MasterSelector,
-    /// Rises whenever another master is asked: of several requests that failed on the same way,
-    /// one moves on.
+    /// Incremented on every switch to another master. If several requests fail in the same
+    /// generation, only the first causes a switch.
     generation: u64,
     reported_masters: Vec<String>,
-    /// The newest revision that any answer had.
+    /// The highest revision in any response.
     seen_revision: u64,
     seed: u64,
     requests: u64,
 }
 
-/// A request until it is answered.
+/// The retry state of a request that has no response yet.
 #[derive(Debug)]
 pub struct RoutedRequest {
     mark: Option<WriteMark>,
@@ -47,63 +47,64 @@ pub struct RoutedRequest {
     last_error: String,
 }
 
-/// What happened to a request.
+/// An event in the life of a request.
 #[derive(Debug)]
 pub enum RequestInput {
-    /// It is new, or its pause is over.
+    /// The request is new, or its backoff has expired.
     Due,
-    /// The master on this way does not lead, and names the one that does. Nothing was done.
+    /// The master of this generation is not the leader and redirected to this address. The request
+    /// had no effect.
     NotLeader(u64, String),
-    /// The master on this way could not be asked, or broke before it answered.
+    /// The master of this generation was unreachable, or failed before it responded.
     Lost(u64, AttemptFailure),
-    /// It was answered for good.
+    /// The request was rejected permanently.
     Refused(Error),
 }
 
-/// A try that came to nothing.
+/// A failed attempt that can be retried.
 #[derive(Debug)]
 pub struct AttemptFailure {
-    /// Why.
+    /// The error message.
     pub problem: String,
-    /// The master had the request, and may have done it.
+    /// Whether the request was sent, so that the master may have executed it.
     pub asked: bool,
-    /// The master is better not asked.
+    /// Whether the master is presumed dead, so that others should not redirect to it.
     pub dead: bool,
 }
 
-/// What is to be done for a request.
+/// The next action for a request.
 #[derive(Debug)]
 #[must_use]
 pub enum RequestAction {
-    /// It is sent.
+    /// Send the request.
     Send(RequestAttempt),
-    /// It is due again then.
+    /// Wait until this time, then step with [`RequestInput::Due`].
     Wait(Instant),
-    /// There will be no answer but this.
+    /// Fail the request with this error.
     Over(Error),
 }
 
-/// How a request is sent.
+/// The parameters of one attempt to send a request.
 #[derive(Debug)]
 pub struct RequestAttempt {
     /// `host:port` of the master.
     pub master: String,
-    /// Requests on the same way may share a connection.
+    /// The router's generation. Attempts of the same generation may share a connection.
     pub way: u64,
-    /// A leader that is none any more: not worth being sent to.
+    /// A failed leader that the master should not redirect to.
     pub dead: Option<String>,
-    /// For a write: it leaves under this mark and no other.
+    /// The write mark that a write must be sent with; `None` for a read.
     pub mark: Option<WriteMark>,
-    /// Then it is [`Lost`].
+    /// When the attempt times out and becomes an [`AttemptFailure`].
     pub until: Instant,
 }
 
 impl RequestRouter {
-    /// A client of these masters. `seed` must be one that no other client of the same principal
-    /// has: marks are made of it.
+    /// Creates a router for `masters`. `seed` must be unique among the clients of a principal,
+    /// because write marks are derived from it.
     ///
     /// # Errors
-    /// [`Error::InvalidMaster`] when the list is empty or malformed.
+    /// [`Error::InvalidMaster`] if the list is empty or malformed.
     pub fn new(masters: &[String], seed: u64) -> Result<RequestRouter> {
         Ok(RequestRouter {
             masters: MasterSelector::new(masters)?,
@@ -115,7 +116,7 @@ impl RequestRouter {
         })
     }
 
-    /// A request that does not change anything, or may be done twice.
+    /// Starts a read-only or idempotent request.
     pub fn new_read(&mut self, deadline: Instant) -> RoutedRequest {
         self.requests += 1;
         RoutedRequest {
@@ -126,7 +127,7 @@ impl RequestRouter {
         }
     }
 
-    /// A request that must not be done twice.
+    /// Starts a request that must be applied at most once.
     pub fn new_write(&mut self, deadline: Instant) -> RoutedRequest {
         let request = self.new_read(deadline);
         let id = [self.seed, self.requests].map(u64::to_be_bytes).concat();
@@ -141,17 +142,17 @@ impl RequestRouter {
         }
     }
 
-    /// Whether this way still leads to the master that is asked.
+    /// Returns whether `generation` is still the current one.
     pub fn is_current(&self, generation: u64) -> bool {
         self.generation == generation
     }
 
-    /// A revision was seen.
+    /// Records a revision from a response.
     pub fn observe_revision(&mut self, revision: u64) {
         self.seen_revision = self.seen_revision.max(revision);
     }
 
-    /// The leader answered on this way and named every master.
+    /// Updates the known masters from a leader's response in `generation`.
     pub fn update_masters(&mut self, generation: u64, masters: &[String]) {
         if self.generation == generation && self.reported_masters != masters {
             self.masters.update_masters(masters);
@@ -159,7 +160,7 @@ impl RequestRouter {
         }
     }
 
-    /// Takes what happened to a request.
+    /// Handles one input for `request` and returns its next action.
     pub fn step(
         &mut self,
         now: Instant,

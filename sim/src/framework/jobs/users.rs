@@ -1,4 +1,4 @@
-//! Those who define jobs, start and end them, and change their minds.
+//! Simulated Chronos users, who define, start, stop and change jobs.
 
 use crate::{
     checkers::jobs::{DEPENDENT_JOBS, SCHEDULED_JOBS},
@@ -15,16 +15,16 @@ use tepui_chronos_machine::{
     state::ChronosView,
 };
 
-/// These come and go.
+/// Jobs that are repeatedly created and deleted.
 const TRANSIENT_JOBS: [&str; 3] = ["x", "y", "z"];
-/// Its tasks are often under way when something fails, and never end by themselves.
+/// A job whose tasks never exit by themselves, so they are often running when a fault occurs.
 const LONG_RUNNING_JOB: &str = "long";
-/// What tasks do that only end when somebody ends them.
+/// The command of tasks that run until they are killed.
 pub(in super::super) const ENDLESS_COMMAND: &str = "stay";
-/// Before every simulation begins.
+/// A time before the start of every simulation.
 const SCHEDULE_START: &str = "2023-11-14T00:00:00Z";
 
-/// What somebody asks for next.
+/// Returns the next user command, if any.
 pub(super) fn next_command(random: &mut SimRng, view: &ChronosView) -> Option<ChronosCommand> {
     let jobs = &view.state.jobs;
     let dependent = DEPENDENT_JOBS.iter().map(|(name, parents, is_any)| {
@@ -39,7 +39,7 @@ pub(super) fn next_command(random: &mut SimRng, view: &ChronosView) -> Option<Ch
         let job = json!({"name": name, "command": "work", "schedule": schedule, "retries": 1});
         (*name, job)
     });
-    // Children first: the first run of a parent is to have them all.
+    // Define dependent jobs first, so that a parent's first run triggers all of them.
     for (name, mut job) in dependent.chain(scheduled) {
         if !jobs.contains_key(name) {
             if name == SCHEDULED_JOBS[1].0 {
@@ -89,7 +89,7 @@ pub(super) fn next_command(random: &mut SimRng, view: &ChronosView) -> Option<Ch
         }
         7 => ChronosCommand::MarkSuccessful(job),
         8 => ChronosCommand::SetDisabled(job, true),
-        // Not for long.
+        // Enabling is more likely than disabling, so jobs do not stay disabled for long.
         9..=12 => ChronosCommand::SetDisabled(job, false),
         13 if random.chance(300) => ChronosCommand::CancelQueuedRuns,
         13 => ChronosCommand::RestoreVersion(view.state.versions.keys().next()?.clone()),
@@ -111,14 +111,14 @@ fn define_job(body: Value) -> ChronosCommand {
     ChronosCommand::DefineJob(options, body)
 }
 
-/// A job as somebody has read it, to be sent back.
+/// Returns a job as the API renders it, for a user to post back.
 fn to_api_json(job: &Job) -> Value {
     let json = JobJson {
         job,
         api_version: ChronosApiVersion::V3,
         uri_format: UriFormat::Stored,
     };
-    // Plain data with texts as keys cannot fail.
+    // Serializing plain data with string keys cannot fail.
     serde_json::to_value(json).unwrap_or_default()
 }
 
@@ -126,7 +126,7 @@ fn random_definition(random: &mut SimRng, name: &str) -> Value {
     let mut job = json!({
         "name": name,
         "command": "work",
-        // For a run of the job as it was before, which would stay for ever.
+        // Limits runs of an earlier definition of the job, which might otherwise never end.
         "maxCompletionTime": 20,
         "retries": random.below(3),
         "concurrent": random.chance(300),
@@ -144,7 +144,7 @@ fn random_definition(random: &mut SimRng, name: &str) -> Value {
         }
         4 => {
             job["parents"] = json!([SCHEDULED_JOBS[1].0]);
-            // It would run for ever.
+            // This command never exits, so it needs a time limit.
             job["command"] = ENDLESS_COMMAND.into();
             job["maxCompletionTime"] = 1.into();
         }

@@ -1,4 +1,5 @@
-//! Its way to the masters: what they hear of it, and what the checkers are told before.
+//! A built-in scheduler's session with the masters. Each call is reported to the checkers before it
+//! is sent.
 
 use super::{
     super::{
@@ -17,7 +18,7 @@ use tepui_driver_machine::SchedulerInput;
 use tepui_model::wire::{self, TaskInfo, offer::Operation, scheduler::Call};
 
 impl SimFramework {
-    /// The framework subscribes as who the machine says that it is.
+    /// Subscribes with the `FrameworkInfo` that the state machine provides.
     pub(super) fn open_session(&mut self, core: &mut SimContext) {
         let scheduler = self.leader.as_ref().and_then(|it| it.scheduler());
         let Some(info) = scheduler.map(|it| it.info()) else {
@@ -41,7 +42,7 @@ impl SimFramework {
         }
     }
 
-    /// The masters want no more of this session: the machine goes on with another one.
+    /// Handles the master ending the session: the state machine continues with a new one.
     pub(in super::super) fn handle_session_ended(&mut self, core: &mut SimContext) {
         self.process = None;
         self.handle_disconnected(core);
@@ -49,7 +50,7 @@ impl SimFramework {
         self.schedule(core, RESTART_DELAY, event);
     }
 
-    /// What was to be said may be void by the time when somebody listens again.
+    /// Handles a disconnect. Queued calls are dropped because they may be stale after reconnecting.
     pub(in super::super) fn handle_disconnected(&mut self, core: &mut SimContext) {
         if let Some(leader) = &mut self.leader {
             leader.pending_calls.clear();
@@ -57,7 +58,7 @@ impl SimFramework {
         self.step_scheduler(core, SchedulerInput::Disconnected);
     }
 
-    /// Says to the masters what waits, as long as there is room for it.
+    /// Sends queued calls, up to the limit on calls in flight.
     pub(in super::super) fn send_pending_calls(&mut self, core: &mut SimContext) {
         while self.is_subscribed()
             && self.pending_calls() < MAX_OPEN_CALLS
@@ -71,7 +72,7 @@ impl SimFramework {
         }
     }
 
-    /// The checkers know of everything before it is asked for.
+    /// Reports a call to the checkers before it is sent.
     fn record_call(&mut self, core: &mut SimContext, call: &Call) -> CallContext {
         let offers = match (&call.accept, &call.decline) {
             (Some(it), _) => &it.offer_ids[..],
@@ -99,7 +100,8 @@ impl SimFramework {
         CallContext::OfferResponse { tasks, offers }
     }
 
-    /// Something is done with an offer. Answers the tasks that are launched.
+    /// Reports an offer operation to the checkers and returns the IDs of the tasks that it
+    /// launches.
     fn record_operation(&mut self, core: &mut SimContext, operation: &Operation) -> Vec<String> {
         let volumes = operation.create.iter().flat_map(|it| &it.volumes);
         for volume in volumes.filter_map(persistence_id) {
@@ -127,8 +129,8 @@ impl SimFramework {
         tasks
     }
 
-    /// What becomes of a task when it is left alone: those of services run for ever, most of them, and those of jobs
-    /// have something to do.
+    /// Draws how a task behaves unless it is killed: most service tasks run forever, while job
+    /// tasks finish.
     pub(super) fn plan_task(&mut self, core: &mut SimContext, task: &TaskInfo, agent: usize) {
         let amount = |name: &str| {
             let named = task.resources.iter().filter(|it| it.name == name);
@@ -183,7 +185,7 @@ impl SimFramework {
     }
 }
 
-/// The name of a persistent volume.
+/// Returns the ID of a persistent volume.
 fn persistence_id(resource: &wire::Resource) -> Option<&str> {
     let persistence = resource.disk.as_ref()?.persistence.as_ref()?;
     Some(&persistence.id)

@@ -1,4 +1,4 @@
-//! What a scheduler of ours decides about, be it services or jobs.
+//! Common interface to the Marathon and Chronos state machines in the simulator.
 
 use crate::{
     core::SimContext, network::SimHost, random::SimRng, trace::note, workload::FrameworkSpec,
@@ -11,63 +11,63 @@ use tepui_driver_machine::{
 use tepui_model::wire::{self, scheduler::Call};
 use tepui_state::ClusterState;
 
-/// What happens to a scheduler, but for what people want of it.
+/// A scheduler input other than a user command.
 pub(in super::super) type ClusterInput = SchedulerInput<Infallible>;
 
-/// A machine of production, and all that has to be known of it here.
+/// A production scheduler state machine, with the hooks that the simulator needs.
 pub(in super::super) trait SimulatedScheduler:
     Scheduler<Command: Clone> + 'static
 {
-    /// The checker that judges it.
+    /// The name of the checker that reports its violations.
     const CHECKER: &'static str;
 
-    /// Flags, divided by about as much as the masters' are.
+    /// Returns the settings, with timeouts scaled down about as much as the masters'.
     fn settings(spec: &FrameworkSpec, principal: String) -> Self::Settings;
 
-    /// What somebody wants next, if anything.
+    /// Draws the next user command, if any.
     fn draw_command(
         random: &mut SimRng,
         spec: &FrameworkSpec,
         view: &Self::View,
     ) -> Option<Self::Command>;
 
-    /// A client is told this.
+    /// Records a reply sent to a client.
     fn on_reply(core: &mut SimContext, framework: usize, reply: &Self::Reply);
 
-    /// Readers see this from now on.
+    /// Records a view published to readers.
     fn observe_view(core: &mut SimContext, framework: usize, view: &Self::View);
 
-    /// A new leader knows this.
+    /// Checks the state that a new leader recovered.
     ///
     /// # Errors
-    /// Something is forgotten.
+    /// Fails if acknowledged state was lost.
     fn validate_recovery(
         core: &SimContext,
         framework: usize,
         view: &Self::View,
     ) -> Result<(), String>;
 
-    /// A step has made the second of the first, perhaps because somebody wanted it.
+    /// Checks the transition made by one step, which may have handled a user command.
     ///
     /// # Errors
-    /// It may not.
+    /// Fails if the transition is not allowed.
     fn check_transition(
         command: Option<&Self::Command>,
         from: &Self::View,
         to: &Self::View,
     ) -> Result<(), String>;
 
-    /// Tables agree, or it panics.
+    /// Panics if the scheduler's internal tables are inconsistent.
     fn assert_invariants(&self);
 
-    /// What there are tasks for.
+    /// Returns the instances or job runs that have a task.
     fn tracked_tasks(view: &Self::View) -> Vec<TrackedTask>;
 
-    /// What a task is for; `None`: nothing that is known any more.
+    /// Returns the name of the instance or job run that owns a task, or `None` if it is unknown.
     fn task_owner(view: &Self::View, task_id: &str) -> Option<String>;
 
-    /// What it still waits for, when nothing keeps it from what it has to do. `next` is what the next leader would
-    /// know.
+    /// Returns why the scheduler has not converged after all faults ended, or `None` if it has.
+    /// `next` is the state that the next leader would recover.
     fn unconverged(
         context: &ConvergenceContext<'_>,
         view: &Self::View,
@@ -75,49 +75,49 @@ pub(in super::super) trait SimulatedScheduler:
     ) -> Option<String>;
 }
 
-/// Something that has a task.
+/// The task of an instance or job run.
 #[derive(Debug)]
 pub(in super::super) struct TrackedTask {
-    /// Names it; it has one task at a time.
+    /// The name of the instance or run, which has at most one task at a time.
     pub name: String,
     pub task_id: String,
     pub agent_id: String,
     pub hostname: String,
-    /// Its agent is not reached.
+    /// Whether the task's agent is unreachable.
     pub is_unreachable: bool,
 }
 
-/// Where something is looked at.
+/// The cluster state against which convergence is checked.
 pub(in super::super) struct ConvergenceContext<'a> {
     pub core: &'a SimContext,
     pub state: &'a ClusterState,
-    /// Agents that can be used.
+    /// The number of agents that can run tasks.
     pub usable_agents: usize,
     pub now: Now,
 }
 
-/// What a step has led to.
+/// The record writes and master calls produced by a step.
 #[derive(Debug)]
 pub(super) struct StepOutput {
     pub writes: Option<Vec<RecordWrite>>,
     pub calls: Vec<Call>,
 }
 
-/// A machine with its journal, whatever it decides about.
+/// A type-erased scheduler state machine with its journal.
 pub(super) trait DynScheduler {
     fn next_deadline(&self) -> Option<Instant>;
     fn is_full(&self) -> bool;
     fn info(&self) -> wire::FrameworkInfo;
-    /// Something happens.
+    /// Steps the scheduler with an input from the cluster.
     fn handle_input(
         &mut self,
         core: &mut SimContext,
         now: Now,
         cluster_input: ClusterInput,
     ) -> StepOutput;
-    /// What it wanted to be stored is.
+    /// Reports that the requested writes are committed.
     fn handle_committed(&mut self, core: &mut SimContext, now: Now) -> StepOutput;
-    /// Somebody wants something; `None`: nobody does.
+    /// Steps the scheduler with a random user command. Returns `None` if no command was submitted.
     fn step_random_command(
         &mut self,
         core: &mut SimContext,
@@ -127,7 +127,7 @@ pub(super) trait DynScheduler {
     ) -> Option<StepOutput>;
     fn tracked_tasks(&self) -> Vec<TrackedTask>;
     fn task_owner(&self, task_id: &str) -> Option<String>;
-    /// What it still waits for. `rows` is what is stored.
+    /// Returns why the scheduler has not converged, given the stored `records`.
     fn unconverged(
         &self,
         context: &ConvergenceContext<'_>,
@@ -136,14 +136,14 @@ pub(super) trait DynScheduler {
     ) -> Option<String>;
 }
 
-/// The machine of one leadership.
+/// The state machine of one leader term.
 struct JournaledScheduler<S: SimulatedScheduler> {
     framework: usize,
     journal: Journal<S>,
     last_request_id: u64,
 }
 
-/// A new leader, from what is stored, and what it does first.
+/// Recovers a scheduler from stored records and returns it with its initial output.
 pub(super) fn recover<S: SimulatedScheduler>(
     core: &mut SimContext,
     framework: usize,
@@ -165,7 +165,8 @@ pub(super) fn recover<S: SimulatedScheduler>(
 }
 
 impl<S: SimulatedScheduler> JournaledScheduler<S> {
-    /// Readers and clients hear of it; the rest is left to whoever runs this.
+    /// Reports replies and the new view to the checkers, and returns the writes and calls for the
+    /// caller to execute.
     fn publish_effects(&self, core: &mut SimContext, output: JournalOutput<S>) -> StepOutput {
         let JournalEffects {
             calls,

@@ -1,4 +1,4 @@
-//! Those who want something of services, and change their minds.
+//! Simulated Marathon users, who send random commands.
 
 use crate::random::SimRng;
 use serde_json::{Value, json};
@@ -8,10 +8,10 @@ use tepui_marathon_machine::{
     state::SchedulerView,
 };
 
-/// What they define. The last one has data.
+/// The IDs of the apps that users define. The last app has a persistent volume.
 const APPS: [&str; 5] = ["/web", "/shop/front", "/shop/back", "/log", "/dev/db"];
 
-/// What somebody asks for next.
+/// Draws the next user command.
 pub(super) fn draw_command(
     random: &mut SimRng,
     has_volumes: bool,
@@ -51,7 +51,7 @@ pub(super) fn draw_command(
     })
 }
 
-/// Small enough that there is room for all of them on any agent.
+/// Draws an app definition, small enough that all apps fit on any one agent.
 fn draw_app_definition(random: &mut SimRng, id: &str) -> Value {
     let capacities = [(1.0, 1.0), (0.5, 0.0), (0.0, 0.0), (1.0, 0.0), (0.3, 0.4)];
     let (minimum, maximum) = *random.pick(&capacities);

@@ -1,4 +1,5 @@
-//! Days that several jobs share: a company's holidays, a week of maintenance.
+//! Handlers for calendars: excluded days shared by several jobs, such as company holidays or a
+//! maintenance week.
 
 use super::{
     error::ChronosApiError,
@@ -12,7 +13,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// `GET calendars`: all of them, with their days.
+/// `GET calendars`: returns all calendars with their days.
 pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     let calendars = request.view().state.calendars.iter();
     let calendars: BTreeMap<&str, &ExcludedDays> =
@@ -20,7 +21,7 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&calendars).into())
 }
 
-/// `GET calendars/{name}`: its days.
+/// `GET calendars/{name}`: returns the days of a calendar.
 pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
     let (calendars, name) = (&request.view().state.calendars, request.path_name());
     let days = calendars
@@ -29,8 +30,9 @@ pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&**days).into())
 }
 
-/// `PUT calendars/{name}`: jobs with this name among their `excludedCalendars` do not run on the days in the body, such as
-/// `["SAT", "12-25", "2026-12-24/2027-01-06"]`.
+/// `PUT calendars/{name}`: sets the days of a calendar, such as `["SAT", "12-25",
+/// "2026-12-24/2027-01-06"]`. Jobs that list the calendar in `excludedCalendars` do not run on
+/// those days.
 pub(super) fn put(request: &ApiRequest<'_>) -> HandlerResult {
     let name = request.path_name();
     if !is_valid_name(&name, ChronosApiVersion::V3) {
@@ -45,7 +47,7 @@ pub(super) fn put(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::SetCalendar(name, Some(days)))
 }
 
-/// `DELETE calendars/{name}`: there is none any more. One that jobs use stays.
+/// `DELETE calendars/{name}`: deletes a calendar, unless a job uses it.
 pub(super) fn delete(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::SetCalendar(request.path_name(), None))
 }

@@ -1,4 +1,4 @@
-//! `iso8601` and `dependency`: a job is to be this from now on. `preview`: when it would run.
+//! Handlers that create or update a job (`iso8601`, `dependency`) or preview its runs (`preview`).
 
 use super::{
     error::ChronosApiError,
@@ -12,7 +12,7 @@ use crate::{
 use serde_json::{Value, json};
 use tepui_driver_machine::Timestamp;
 
-/// So many coming runs are shown, at most.
+/// Maximum number of upcoming runs in a preview.
 const MAX_PREVIEW_RUNS: i32 = 1000;
 
 fn submit_definition(
@@ -33,22 +33,22 @@ pub(super) fn parse_body(request: &ApiRequest<'_>) -> Result<Value, ChronosApiEr
     body.map_err(|it| ChronosApiError::bad_request(it.to_string()))
 }
 
-/// `POST iso8601`, in 2.4 also `PUT`
+/// `POST iso8601` (also `PUT` in Chronos 2.4): creates or replaces a scheduled job.
 pub(super) fn define_scheduled(request: &ApiRequest<'_>) -> HandlerResult {
     submit_definition(request, JobEndpoint::Iso8601, WriteMode::CreateOrReplace)
 }
 
-/// `POST dependency`
+/// `POST dependency`: creates or replaces a dependent job.
 pub(super) fn define_dependent(request: &ApiRequest<'_>) -> HandlerResult {
     submit_definition(request, JobEndpoint::Dependency, WriteMode::CreateOrReplace)
 }
 
-/// `PUT dependency`
+/// `PUT dependency`: replaces an existing job with a dependent job.
 pub(super) fn replace_dependent(request: &ApiRequest<'_>) -> HandlerResult {
     submit_definition(request, JobEndpoint::Dependency, WriteMode::Replace)
 }
 
-/// Where a body belongs that does not say it.
+/// Infers the endpoint from the body, for routes that accept both scheduled and dependent jobs.
 pub(super) fn infer_endpoint(body: &Value) -> JobEndpoint {
     match body.get("parents") {
         Some(_) => JobEndpoint::Dependency,
@@ -56,7 +56,7 @@ pub(super) fn infer_endpoint(body: &Value) -> JobEndpoint {
     }
 }
 
-/// What a body would be as a job, in the place of the one that is there.
+/// Parses a body into the job that would replace the existing job of that name, if any.
 pub(super) fn parse_job(
     request: &ApiRequest<'_>,
     body: &Value,
@@ -80,14 +80,14 @@ pub(super) fn parse_job(
     })
 }
 
-/// How many coming runs are wanted: 10, unless `count` says otherwise.
+/// Returns the number of upcoming runs to list: the `count` parameter, or 10 by default.
 pub(super) fn preview_count(request: &ApiRequest<'_>) -> Result<usize, ChronosApiError> {
     let count = request.query_int("count", 10)?.clamp(0, MAX_PREVIEW_RUNS);
     Ok(count.unsigned_abs() as usize)
 }
 
-/// `POST preview`: the next runs (`count`, 10) of the job in the body, which is not stored, and what of it would
-/// be left out.
+/// `POST preview`: returns the next `count` (default 10) runs of the job in the body, and warnings
+/// about ignored fields. Nothing is stored.
 pub(super) fn preview(request: &ApiRequest<'_>) -> HandlerResult {
     let parsed = parse_job(request, &parse_body(request)?);
     let parsed = parsed.map_err(|it| ChronosApiError::bad_request(it.to_string()))?;

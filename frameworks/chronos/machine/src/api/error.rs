@@ -1,23 +1,23 @@
-//! Refusals as Chronos writes them: `{"message", "status"}`, in 2.4 the message alone.
+//! Error responses in Chronos' format: `{"message", "status"}`, or only the message in Chronos 2.4.
 
 use super::response::{self, ChronosResponse};
 use crate::command::ChronosRejection;
 use http::StatusCode;
 use serde_json::json;
 
-/// Why there is no other answer.
+/// An error returned by a handler.
 #[derive(Debug)]
 pub(super) enum ChronosApiError {
-    /// With a sentence that says what is wrong.
+    /// A status with an error message.
     WithMessage(StatusCode, String),
-    /// Without a body.
+    /// A status without a body.
     StatusOnly(StatusCode),
-    /// 405; these methods are allowed.
+    /// 405, with the value of the `Allow` header.
     MethodNotAllowed(String),
 }
 
 impl ChronosApiError {
-    /// 400: the request makes no sense, or names what is not there.
+    /// Returns a 400 error, for a request that is invalid or names something that does not exist.
     pub(super) fn bad_request(message: impl Into<String>) -> ChronosApiError {
         ChronosApiError::WithMessage(StatusCode::BAD_REQUEST, message.into())
     }

@@ -1,4 +1,4 @@
-//! `graph`: who runs after whom.
+//! Handlers that export the job dependency graph.
 
 use super::{
     jobs::{activity, last_run_status},

@@ -1,4 +1,4 @@
-//! `jobs` and `job`: what is defined, and how it goes.
+//! Handlers for `jobs` and `job`: job definitions and their status.
 
 use super::{
     error::ChronosApiError,
@@ -17,9 +17,10 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tepui_driver_machine::Timestamp;
 
-/// How the last run of a job has ended.
+/// Returns the result of the job's last run: `success`, `failure`, or `fresh` if it has neither.
 pub(super) fn last_run_status(job: &Job) -> &'static str {
-    // Clients can send any text for a time; one that is none is older than all others.
+    // Clients can send any string as a time. An unparsable one counts as the epoch, so it is older
+    // than the others.
     let parse_time = |text: &str| match text {
         "" => None,
         text => Some(text.parse::<Timestamp>().unwrap_or_default()),
@@ -34,7 +35,7 @@ pub(super) fn last_run_status(job: &Job) -> &'static str {
     }
 }
 
-/// What a job does right now.
+/// Returns the job's current activity, such as `idle`, `queued` or `2 running`.
 pub(super) fn activity(view: &ChronosView, job: &JobName) -> String {
     let activity = view.activity.get(job).copied();
     activity.unwrap_or_default().to_string()
@@ -57,7 +58,7 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&jobs).into())
 }
 
-/// `GET jobs/search`: by parts of names and commands, whatever their letter case.
+/// `GET jobs/search`: searches names and commands for a substring, ignoring case.
 pub(super) fn search(request: &ApiRequest<'_>) -> HandlerResult {
     let search_term = |name: &str| {
         let value = request.query_value(name).filter(|it| !it.is_empty());
@@ -79,10 +80,10 @@ pub(super) fn search(request: &ApiRequest<'_>) -> HandlerResult {
     let is_match = |job: &&Arc<Job>| {
         let matches_both = (name.is_none() || contains_term(&job.name, &name))
             && (command.is_none() || contains_term(&job.command, &command));
-        // It adds to the others; alone it keeps nothing away.
+        // `any` only adds matches. Without `name` or `command`, every job matches.
         matches_both || contains_term(&job.name, &any) || contains_term(&job.command, &any)
     };
-    // An offset below zero takes from the limit.
+    // A negative offset reduces the limit.
     let end = usize::try_from(offset.saturating_add(limit)).unwrap_or(0);
     let start = usize::try_from(offset).unwrap_or(0);
     let jobs = request.view().state.jobs.values().filter(is_match);
@@ -115,8 +116,8 @@ pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&to_json(request, request.job()?, UriFormat::Stored)).into())
 }
 
-/// `DELETE job/{name}`. With `children=refuse` nothing is done when there are some, with `children=detach`
-/// they only lose this parent.
+/// `DELETE job/{name}`: deletes a job. With `children=refuse` the request is rejected if the job
+/// has children; with `children=detach` they only lose this parent.
 pub(super) fn delete(request: &ApiRequest<'_>) -> HandlerResult {
     let orphan_policy = match request.query_value("children") {
         None | Some("inherit") => OrphanPolicy::Inherit,
@@ -133,7 +134,7 @@ pub(super) fn delete(request: &ApiRequest<'_>) -> HandlerResult {
     ))
 }
 
-/// `PUT job/{name}`: runs it now.
+/// `PUT job/{name}`: runs the job now.
 pub(super) fn start(request: &ApiRequest<'_>) -> HandlerResult {
     let arguments = request.query_value("arguments");
     let arguments = arguments.filter(|it| !it.trim().is_empty());

@@ -1,8 +1,9 @@
-//! Chronos' REST API: a request becomes an answer, or an [`Ask`] whose [`Reply`] becomes one.
+//! Chronos' REST API. A request yields either a response, or a [`ChronosCommand`] whose
+//! [`ChronosReply`] is turned into a response.
 //!
-//! Everything here is pure. [`handle`] finds the route of a path (`routes`), below `/v1/scheduler` as in 3.0
-//! and below `/scheduler` as in 2.4, and hands the request to the file of that noun. What pages ask beside that
-//! is below `/tepui/v1` (`pages`, [`browse`]).
+//! This module does no I/O. [`handle`] looks up the route (`routes`) under `/v1/scheduler` (Chronos
+//! 3.0) or `/scheduler` (Chronos 2.4) and calls the handler in the module for that resource.
+//! Additional endpoints for the web UI are under `/tepui/v1` (`ui_handlers`, [`ui_stream`]).
 
 mod calendars;
 mod create_update;
@@ -28,28 +29,28 @@ use request::{ApiRequest, matches_media_type};
 use routes::Route;
 use tepui_driver_machine::Timestamp;
 
-/// What there is, at one moment.
+/// The point-in-time state that a request is served from.
 #[derive(Clone, Debug)]
 pub struct ChronosSnapshot {
-    /// What is stored, and what waits.
+    /// Stored state and queued runs.
     pub view: ChronosView,
-    /// The flags.
+    /// The scheduler's configuration.
     pub settings: ChronosSettings,
-    /// `host:port` of the leader; `None` while there is none.
+    /// `host:port` of the leader, or `None` while there is no leader.
     pub leader: Option<String>,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// What is to be done with a request.
+/// What the I/O shell must do to complete a request.
 pub enum ChronosApiAction {
-    /// This is its answer.
+    /// Send this response.
     Respond(ChronosResponse),
-    /// The machine decides.
+    /// Submit the command to the state machine and build the response from its reply.
     Submit(ChronosCommand, ReplyToResponse),
 }
 
-/// Makes the answer of a reply.
+/// Builds the HTTP response from the reply to a command.
 pub type ReplyToResponse = Box<dyn FnOnce(ChronosReply) -> ChronosResponse + Send>;
 
 impl From<ChronosResponse> for ChronosApiAction {
@@ -58,7 +59,8 @@ impl From<ChronosResponse> for ChronosApiAction {
     }
 }
 
-/// Decides what is to be done with a request. A body for HEAD is left to whoever sends the answer.
+/// Routes a request and runs its handler. For HEAD requests, the sender of the response must drop
+/// the body.
 pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> ChronosApiAction {
     let path = http.uri().path();
     let decoded: Vec<_> = path
@@ -68,7 +70,7 @@ pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> Chrono
         .collect();
     let segments: Vec<&str> = decoded.iter().map(|it| &**it).collect();
     let (routes, is_v2, subpath) = match &segments[..] {
-        // People are led to the pages for them.
+        // Redirect browsers to the web UI.
         [] if matches_media_type(http.headers(), header::ACCEPT, "text/html") => {
             return response::redirect("/ui/").into();
         }
@@ -98,10 +100,11 @@ pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> Chrono
     result.unwrap_or_else(|error| ChronosApiAction::Respond(error.into_response(is_v2)))
 }
 
-/// Who answers.
+/// Returns the handler for the request's method, after content negotiation.
 ///
 /// # Errors
-/// 405, 415 and 406: nobody does so, of this, or in a way that the client understands.
+/// 405 if the route does not support the method, 415 for an unsupported `Content-Type`, and 406 if
+/// the client does not accept the response's media type.
 fn select_handler(
     route: &Route,
     is_v2: bool,
@@ -111,7 +114,8 @@ fn select_handler(
     let Some(handler) = route.handler(method, is_v2) else {
         return Err(ChronosApiError::MethodNotAllowed(route.allow_header(is_v2)));
     };
-    // A body has to say what it is; what says something else is refused even without one.
+    // A POST needs a `Content-Type`, unless its body is optional and empty. A wrong type is
+    // rejected even without a body.
     let content_type = headers.get(header::CONTENT_TYPE);
     let may_omit_type = route.is_body_optional() && request.body().is_empty();
     let is_json = match content_type.and_then(|it| it.to_str().ok()) {

@@ -1,4 +1,4 @@
-//! One request on its way to its answer.
+//! The request context passed to handlers.
 
 use super::{ChronosApiAction, ChronosSnapshot, error::ChronosApiError, response::ChronosResponse};
 use crate::{
@@ -15,23 +15,23 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tepui_driver_machine::Timestamp;
 
-/// What a handler has: the request, what its path says, and what there is.
+/// An HTTP request with its parsed parameters and the state to serve it from.
 pub(super) struct ApiRequest<'a> {
     pub(super) snapshot: &'a ChronosSnapshot,
-    /// Below `/scheduler`, as 2.4 had it.
+    /// The request uses the Chronos 2.4 prefix, `/scheduler`.
     pub(super) is_v2: bool,
     pub(super) http: &'a http::Request<Bytes>,
-    /// What the path has for each name in braces.
+    /// The values of the route's `{...}` segments, in order.
     pub(super) path_params: Vec<String>,
-    /// Decoded.
+    /// Percent-decoded query parameters.
     pub(super) query: Vec<(String, String)>,
 }
 
-/// What a handler says.
+/// The return type of a handler.
 pub(super) type HandlerResult = Result<ChronosApiAction, ChronosApiError>;
 
 impl ApiRequest<'_> {
-    /// Whose words it is in.
+    /// Returns the API version that the path prefix selects.
     pub(super) fn api_version(&self) -> ChronosApiVersion {
         if self.is_v2 {
             ChronosApiVersion::V2
@@ -44,16 +44,16 @@ impl ApiRequest<'_> {
         &self.snapshot.view
     }
 
-    /// The first value of a parameter.
+    /// Returns the first value of a query parameter.
     pub(super) fn query_value(&self, name: &str) -> Option<&str> {
         let mut matching = self.query.iter().filter(|(key, _)| key == name);
         matching.next().map(|(_, value)| value.as_str())
     }
 
-    /// A parameter that is a number. An empty one is none.
+    /// Parses an integer query parameter. Returns `default` if it is missing or empty.
     ///
     /// # Errors
-    /// 404 without a body, as in the original, whose numbers have 32 bits.
+    /// 404 without a body, as in Chronos, if the value is not a 32-bit integer.
     pub(super) fn query_int(&self, name: &str, default: i32) -> Result<i32, ChronosApiError> {
         match self.query_value(name).filter(|it| !it.is_empty()) {
             None => Ok(default),
@@ -63,18 +63,19 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// What the path has for its first name in braces.
+    /// Returns the first path parameter, which is usually a job name.
     pub(super) fn path_name(&self) -> JobName {
         self.path_params.first().map_or("", |it| it).into()
     }
 
-    /// The run or the version of that job whose time, or whole id, is the second name: `what` says which.
+    /// Parses the second path parameter, a timestamp or a full ID, as a run or version of the job
+    /// in the first. `kind` is "run" or "version", for the error message.
     ///
     /// # Errors
-    /// 400: it is no such time.
+    /// 400 if the parameter is neither.
     pub(super) fn path_id(&self, kind: &str) -> Result<RunId, ChronosApiError> {
         let text = self.path_params.get(1).map_or("", |it| it);
-        // Lists call a run `backup@1797000000123`.
+        // Listings show the full ID, such as `backup@1797000000123`.
         let after_job_name = text.strip_prefix(&*self.path_name());
         let time = after_job_name
             .and_then(|it| it.strip_prefix('@'))
@@ -89,20 +90,20 @@ impl ApiRequest<'_> {
         })
     }
 
-    /// The job of that name.
+    /// Returns the job named in the path.
     ///
     /// # Errors
-    /// 400: there is none.
+    /// 400 if the job does not exist.
     pub(super) fn job(&self) -> Result<&Arc<Job>, ChronosApiError> {
         let name = self.path_name();
         let job = self.view().state.jobs.get(&name);
         job.ok_or_else(|| ChronosApiError::bad_request(format!("Job '{name}' not found")))
     }
 
-    /// The body as JSON.
+    /// Deserializes the JSON body.
     ///
     /// # Errors
-    /// 400: it is none.
+    /// 400 if the body is empty or invalid.
     pub(super) fn parse_body<T: DeserializeOwned>(&self) -> Result<T, ChronosApiError> {
         let body = self.http.body();
         serde_json::from_slice(body).map_err(|error| match body.is_empty() {
@@ -111,7 +112,8 @@ impl ApiRequest<'_> {
         })
     }
 
-    /// Has the machine decide. `then` makes the answer when it agrees.
+    /// Submits a command to the state machine. `to_response` builds the response unless the command
+    /// is rejected.
     pub(super) fn submit(
         &self,
         command: ChronosCommand,
@@ -127,13 +129,14 @@ impl ApiRequest<'_> {
         Ok(ChronosApiAction::Submit(command, Box::new(to_response)))
     }
 
-    /// The same where there is nothing to say about what was done.
+    /// Submits a command and responds with 204 unless it is rejected.
     pub(super) fn submit_no_content(&self, command: ChronosCommand) -> HandlerResult {
         self.submit(command, |_| super::response::no_content())
     }
 }
 
-/// Whether a list of media types has one, also by `*`. No list has all.
+/// Returns whether the media ranges in the header `name` match `media_type`, exactly or by
+/// wildcard. A missing header matches every type.
 pub(super) fn matches_media_type(headers: &HeaderMap, name: HeaderName, media_type: &str) -> bool {
     let (main_type, _) = media_type.split_once('/').unwrap_or((media_type, ""));
     let mut values = headers.get_all(name).iter().peekable();

@@ -1,54 +1,54 @@
-//! Answers: JSON, texts, and statuses without a body.
+//! Builders for JSON, plain-text and empty HTTP responses.
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 
-/// What a client gets.
+/// An HTTP response of the Chronos API.
 pub type ChronosResponse = Response<Bytes>;
 
 const JSON: &str = "application/json";
 
-/// 200 with JSON.
+/// Returns 200 with a JSON body.
 pub(super) fn ok(body: &(impl Serialize + ?Sized)) -> ChronosResponse {
     json(StatusCode::OK, body)
 }
 
-/// A body of JSON.
+/// Returns a response with a JSON body.
 pub(super) fn json(status: StatusCode, body: &(impl Serialize + ?Sized)) -> ChronosResponse {
-    // Plain data with texts as keys cannot fail.
+    // Serializing plain data with string keys cannot fail.
     with_content_type(status, JSON, serde_json::to_vec(body).unwrap_or_default())
 }
 
-/// 204. Chronos names a type also for nothing.
+/// Returns 204. Chronos sets `Content-Type` even though there is no body.
 pub(super) fn no_content() -> ChronosResponse {
     with_content_type(StatusCode::NO_CONTENT, JSON, Vec::new())
 }
 
-/// 200 with a text that is called JSON, as Chronos does.
+/// Returns 200 with a plain-text body labeled `application/json`, as Chronos does.
 pub(super) fn text_as_json(text: String) -> ChronosResponse {
     with_content_type(StatusCode::OK, JSON, text.into())
 }
 
-/// A body of text.
+/// Returns a `text/plain` response.
 pub(super) fn plain_text(status: StatusCode, text: String) -> ChronosResponse {
     with_content_type(status, "text/plain", text.into())
 }
 
-/// The answer to `/ping`.
+/// Returns the response to `/ping`.
 pub(super) fn pong() -> ChronosResponse {
     let content_type = "text/plain;charset=iso-8859-1";
     with_content_type(StatusCode::OK, content_type, b"pong\n".to_vec())
 }
 
-/// A status and nothing else.
+/// Returns a response without a body.
 pub(super) fn empty(status: StatusCode) -> ChronosResponse {
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = status;
     response
 }
 
-/// 302: what is asked for is there.
+/// Returns a 302 redirect to `location`.
 pub(super) fn redirect(location: &'static str) -> ChronosResponse {
     let mut response = empty(StatusCode::FOUND);
     let location = HeaderValue::from_static(location);
@@ -56,7 +56,7 @@ pub(super) fn redirect(location: &'static str) -> ChronosResponse {
     response
 }
 
-/// A status with what may be done there.
+/// Returns an empty response with `methods` in its `Allow` header.
 pub(super) fn with_allow_header(status: StatusCode, methods: &str) -> ChronosResponse {
     let mut response = empty(status);
     if let Ok(methods) = HeaderValue::from_str(methods) {

@@ -1,4 +1,4 @@
-//! Paths below the prefix, what may be done there, and who answers.
+//! Route tables: paths below the API prefix, with their methods and handlers.
 
 use super::{
     calendars, create_update, graph, jobs,
@@ -6,32 +6,32 @@ use super::{
     runs, stats, ui_handlers, versions,
 };
 
-/// Answers a request.
+/// A request handler.
 pub(super) type Handler = fn(&ApiRequest<'_>) -> HandlerResult;
 
-/// A path and what may be done there.
+/// A path with its handlers.
 pub(super) struct Route {
-    /// Segments in braces stand for any one.
+    /// A segment in braces matches any single segment.
     path: &'static str,
-    /// Who reads has HEAD, too.
+    /// A GET handler also serves HEAD.
     methods: &'static [MethodHandler],
     content_policy: ContentPolicy,
 }
 
-/// Who answers to a method, and whether only 2.4 had it.
+/// An HTTP method, its handler, and whether it exists only in Chronos 2.4.
 struct MethodHandler(&'static str, Handler, bool);
 
 #[derive(Clone, Copy, PartialEq)]
 enum ContentPolicy {
-    /// JSON in, JSON out.
+    /// The request and the response are JSON.
     Json,
-    /// The same, and other names for JSON are taken as well.
+    /// Like `Json`, but also accepts other JSON media types, such as `text/javascript` and `+json`.
     LenientJson,
-    /// Text out.
+    /// The response is plain text.
     TextResponse,
-    /// A body may be left out, and its type with it.
+    /// The body is optional; without one, so is `Content-Type`.
     OptionalBody,
-    /// Nobody looks at a body, whatever its type.
+    /// The body is ignored, whatever its type.
     IgnoreBody,
 }
 
@@ -58,7 +58,7 @@ const fn bodyless_route(path: &'static str, methods: &'static [MethodHandler]) -
     }
 }
 
-/// Below `/tepui/v1`.
+/// Routes under `/tepui/v1`.
 pub(super) const UI_ROUTES: &[Route] = &[
     route("coming/{name}", &[on("GET", ui_handlers::next_runs)]),
     route("timeline", &[on("GET", ui_handlers::timeline)]),
@@ -74,7 +74,7 @@ pub(super) const UI_ROUTES: &[Route] = &[
     ),
 ];
 
-/// Chronos' own. The first that fits counts.
+/// Routes of the Chronos API. The first match wins.
 pub(super) const CHRONOS_ROUTES: &[Route] = &[
     route("", &[]),
     route(
@@ -152,11 +152,11 @@ pub(super) const CHRONOS_ROUTES: &[Route] = &[
     bodyless_route("leader", &[on("GET", jobs::leader)]),
 ];
 
-/// In the order in which the original names them.
+/// The order in which Chronos lists methods in the `Allow` header.
 const ALLOW_HEADER_ORDER: [&str; 6] = ["HEAD", "DELETE", "POST", "GET", "OPTIONS", "PUT"];
 
 impl Route {
-    /// What answers to a method.
+    /// Returns the handler for an HTTP method.
     pub(super) fn handler(&self, method: &str, is_v2: bool) -> Option<Handler> {
         let method = if method == "HEAD" { "GET" } else { method };
         let mut handlers = self.methods.iter();
@@ -165,7 +165,7 @@ impl Route {
         found.map(|MethodHandler(_, handler, _)| *handler)
     }
 
-    /// What may be done there, as in the header `Allow`.
+    /// Returns the value of the `Allow` header.
     pub(super) fn allow_header(&self, is_v2: bool) -> String {
         let is_allowed = |it: &&&str| **it == "OPTIONS" || self.handler(it, is_v2).is_some();
         let allowed: Vec<&str> = ALLOW_HEADER_ORDER
@@ -176,7 +176,7 @@ impl Route {
         allowed.join(",")
     }
 
-    /// Whether bodies may be of this type.
+    /// Returns whether the route accepts a request body of this type.
     pub(super) fn accepts_content_type(&self, content_type: &str) -> bool {
         let name = content_type.split(';').next().unwrap_or_default().trim();
         let name = name.to_ascii_lowercase();
@@ -189,12 +189,12 @@ impl Route {
         }
     }
 
-    /// Whether who sends nothing need not say of what type that is.
+    /// Returns whether a POST with an empty body may omit `Content-Type`.
     pub(super) fn is_body_optional(&self) -> bool {
         self.content_policy == ContentPolicy::OptionalBody
     }
 
-    /// The type of its answers.
+    /// Returns the media type of the route's responses.
     pub(super) fn response_content_type(&self) -> &'static str {
         match self.content_policy {
             ContentPolicy::TextResponse => "text/plain",
@@ -202,7 +202,7 @@ impl Route {
         }
     }
 
-    /// What the path has for each name in braces, if it is one of this route.
+    /// Returns the path parameters if `path` matches this route.
     fn match_path(&self, path: &[&str]) -> Option<Vec<String>> {
         let parts = self.path.split('/').filter(|it| !it.is_empty());
         let parts: Vec<&str> = parts.collect();
@@ -221,7 +221,8 @@ impl Route {
     }
 }
 
-/// The route of a path, split into decoded segments without empty ones, and what the path says.
+/// Returns the matching route and its path parameters. `path` holds the decoded, non-empty
+/// segments.
 pub(super) fn find(
     routes: &'static [Route],
     path: &[&str],
@@ -229,7 +230,7 @@ pub(super) fn find(
 ) -> Option<(&'static Route, Vec<String>)> {
     routes.iter().find_map(|route| {
         let path_params = route.match_path(path)?;
-        // What only 2.4 had is not there at all in 3.0.
+        // A route with only Chronos 2.4 methods does not exist in 3.0.
         let mut handlers = route.methods.iter();
         let is_available = is_v2 || route.methods.is_empty() || handlers.any(|it| !it.2);
         is_available.then_some((route, path_params))

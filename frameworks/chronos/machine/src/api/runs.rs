@@ -1,4 +1,4 @@
-//! What was run, what runs and what waits; and what can be done about it.
+//! Handlers that list, start, retry and stop runs, and that accept reports from tasks.
 
 use super::{
     ChronosSnapshot,
@@ -18,8 +18,9 @@ use http::StatusCode;
 use serde_json::{Map, Value, json};
 use tepui_driver_machine::{Timestamp, storage_quota};
 
-/// `GET job/{name}/runs`: those that are remembered, the latest first, and why each one waits. One for which there is no
-/// room yet is shown, too; it gets its id when there is.
+/// `GET job/{name}/runs`: returns the retained runs, newest first, with the reason why each queued
+/// run is waiting. A due run that the storage quota defers is listed too; it gets its final ID once
+/// it is stored.
 pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     let job = request.job()?;
     let (view, name) = (request.view(), request.path_name());
@@ -49,7 +50,7 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
 }
 
 fn run_to_json(view: &ChronosView, job: &JobName, run: &Run) -> Value {
-    // Plain data with texts as keys cannot fail.
+    // Serializing plain data with string keys cannot fail.
     let mut value = serde_json::to_value(run).unwrap_or_default();
     value["status"] = run_status(run).into();
     if let (Some(object), false) = (value.as_object_mut(), run.given.is_empty()) {
@@ -76,7 +77,7 @@ fn run_to_json(view: &ChronosView, job: &JobName, run: &Run) -> Value {
     value
 }
 
-/// Adds where people see the run, and where the output of each attempt is.
+/// Adds the URLs of the run's UI page and of each attempt's stdout and stderr.
 fn add_links(value: &mut Value, run: &Run, snapshot: &ChronosSnapshot) {
     let url = &snapshot.settings.webui_url;
     let framework = snapshot.view.framework_id.as_deref();
@@ -92,7 +93,8 @@ fn add_links(value: &mut Value, run: &Run, snapshot: &ChronosSnapshot) {
     }
 }
 
-/// Why a run waits: `attempt`, `run`, `role` or `offers`, with what is known about it.
+/// Returns why a run is waiting, with details. The kind is `attempt` (retry delay), `run` (another
+/// run of the job), `role` (rejected role or storage quota) or `offers`.
 fn wait_reason(view: &ChronosView, job: &JobName, run: &Run, until: Option<Timestamp>) -> Value {
     if let Some(until) = until {
         return json!({ "kind": "attempt", "until": until });
@@ -117,8 +119,8 @@ fn wait_reason(view: &ChronosView, job: &JobName, run: &Run, until: Option<Times
     }
 }
 
-/// `POST job/{name}/runs`: runs a job now, with other `arguments` than its own, and with `environmentVariables` beside
-/// its own. Answers which run that is.
+/// `POST job/{name}/runs`: runs a job now and returns the run's ID. `arguments` replaces the job's
+/// arguments, and `environmentVariables` adds to its environment.
 pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
     let overrides = match request.http.body().is_empty() {
         true => RunOverrides::default(),
@@ -135,17 +137,17 @@ pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
     )
 }
 
-/// `PUT job/{name}/runs/{run}`: tries one again that did not end well. Its name is the time in its id.
+/// `PUT job/{name}/runs/{run}`: retries an unsuccessful run. `{run}` is the timestamp in its ID.
 pub(super) fn retry(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::RetryRun(request.path_id("run")?))
 }
 
-/// `DELETE job/{name}/runs/{run}`: ends one, or keeps it from beginning.
+/// `DELETE job/{name}/runs/{run}`: kills a run, or cancels it if it has not started.
 pub(super) fn stop(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::StopRun(request.path_id("run")?))
 }
 
-/// What else reports of progress may say of a task. Nothing comes of it.
+/// Other fields that a progress report may contain. They are accepted and ignored.
 const IGNORED_PROGRESS_FIELDS: [&str; 8] = [
     "taskId",
     "jobName",
@@ -191,7 +193,7 @@ pub(super) fn kill_tasks(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::KillTasks(request.path_name()))
 }
 
-/// `PUT task/{id}`: what came of an `async` run.
+/// `PUT task/{id}`: reports the result of an `async` run.
 pub(super) fn report_async_result(request: &ApiRequest<'_>) -> HandlerResult {
     let body: Value = request.parse_body()?;
     let Some(status) = body.get("statusCode").and_then(Value::as_i64) else {

@@ -1,4 +1,5 @@
-//! `job/stat` and `stats`: how long runs take. A time is from when a run was due to its end.
+//! Handlers for `job/stat` and `stats`: run duration statistics. A duration is measured from when
+//! the run was due until it ended.
 
 use super::{
     request::{ApiRequest, HandlerResult},
@@ -13,7 +14,7 @@ use serde_json::{Map, Value, json};
 use std::cmp::Ordering;
 use tepui_driver_machine::{Timestamp, wire::TaskState};
 
-/// What is said of a list of times, by its names in answers.
+/// The reported quantiles, by their names in the API.
 const QUANTILES: [(&str, f64); 5] = [
     ("75thPercentile", 0.75),
     ("95thPercentile", 0.95),
@@ -22,7 +23,7 @@ const QUANTILES: [(&str, f64); 5] = [
     ("median", 0.5),
 ];
 
-/// What a name stands for, in milliseconds.
+/// Returns the named quantile or the `mean`, in milliseconds.
 fn statistic(durations: &DurationStats, name: &str) -> Option<f64> {
     let quantile = QUANTILES.iter().find(|(known, _)| *known == name);
     match quantile {
@@ -49,7 +50,7 @@ pub(super) fn job_stats(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&stat).into())
 }
 
-/// Every task, the latest first.
+/// Returns all attempts of a job, newest first.
 fn attempt_history<'a>(
     view: &'a ChronosView,
     job: &'a JobName,
@@ -89,7 +90,7 @@ fn task_stat(run: &Run, attempt: &Attempt, counts_elements: bool) -> Value {
     task
 }
 
-/// `12/17/26 17:28:48`, in UTC.
+/// Formats a time in UTC, as in `12/17/26 17:28:48`.
 fn format_time(at: Option<Timestamp>) -> String {
     let time = at.and_then(|it| jiff::Timestamp::from_millisecond(it.0).ok());
     time.map_or_else(
@@ -98,7 +99,7 @@ fn format_time(at: Option<Timestamp>) -> String {
     )
 }
 
-/// `1h2m3s`, without what is zero but for the seconds.
+/// Formats a duration as in `1h2m3s`. Hours and minutes are omitted when zero.
 fn format_duration(seconds: u64) -> String {
     let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
     let part = |number: u64, unit: &str| match number {
@@ -113,7 +114,7 @@ fn format_duration(seconds: u64) -> String {
     )
 }
 
-/// `GET stats/{percentile}`: all jobs by how long they take, in seconds.
+/// `GET stats/{percentile}`: returns all jobs with their duration in seconds, longest first.
 pub(super) fn rank_jobs(request: &ApiRequest<'_>) -> HandlerResult {
     let (state, statistic_name) = (&request.view().state, request.path_name());
     let durations = state.jobs.keys().filter_map(|name| {

@@ -1,4 +1,5 @@
-//! What pages ask of single jobs beside Chronos' API, below `/tepui/v1/`. All jobs together are told by `browse`.
+//! Tepui-specific endpoints for the web UI, under `/tepui/v1/`. The list of all jobs is served by
+//! `ui_stream`.
 
 use super::{
     create_update,
@@ -20,18 +21,18 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use tepui_driver_machine::Timestamp;
 
-/// Jobs that are shown on one timeline.
+/// Maximum number of jobs in one timeline request.
 const MAX_TIMELINE_JOBS: usize = 100;
-/// Runs that come are left out where more than these would be in one lane: they would lie on each other.
+/// Upcoming runs are thinned out to about this many per job; more markers would overlap.
 const MAX_TIMELINE_MARKERS: u32 = 200;
 
-/// A run on a timeline, in seconds since the epoch.
+/// A run on the timeline. Times are in seconds since the epoch.
 #[derive(Serialize)]
 struct TimelineRun {
-    /// The time in its id.
+    /// The timestamp in the run's ID, in milliseconds.
     run: i64,
     state: &'static str,
-    /// When it should have begun.
+    /// When the run was due to start.
     due: f64,
     /// When its first task was launched.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,7 +61,8 @@ impl TimelineRun {
     }
 }
 
-/// `GET coming/{name}`: when a job is due next (`count`, 10), as the clock of its zone shows it.
+/// `GET coming/{name}`: returns the next `count` (default 10) due times of a job, formatted in its
+/// time zone.
 pub(super) fn next_runs(request: &ApiRequest<'_>) -> HandlerResult {
     let runs = format_next_runs(
         request.job()?,
@@ -76,8 +78,8 @@ fn format_next_runs(job: &Job, now: Timestamp, count: usize) -> Vec<String> {
     times.take(count).collect()
 }
 
-/// `GET timeline`: runs of some jobs (`job`, for each) between two moments (`from` and `to`, seconds since the
-/// epoch), and those that come.
+/// `GET timeline`: returns the past and upcoming runs of the jobs in the repeated `job` parameter,
+/// between `from` and `to` (seconds since the epoch).
 pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
     let job_params = request.query.iter().filter(|(it, _)| it == "job");
     let mut names: Vec<JobName> = job_params.map(|(_, name)| name.as_str().into()).collect();
@@ -99,8 +101,8 @@ pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
     }
     let now = request.snapshot.now;
     let state = &request.view().state;
-    // However many lanes there are. Some have thousands of excluded days between two runs, and of a schedule that ends all
-    // runs have to be walked through.
+    // All jobs share one search budget. A schedule may have thousands of excluded days between two
+    // runs, and a finite schedule has to be iterated run by run.
     let steps = SearchBudget::PER_REQUEST.split_among(names.len());
     let lanes = names.iter().filter_map(|name| {
         let job = state.jobs.get(name)?;
@@ -111,7 +113,7 @@ pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
         };
         let runs: Vec<TimelineRun> = timeline_runs.filter(is_in_range).collect();
         let schedule = job.schedule().filter(|_| !job.disabled);
-        // One that is due already waits for its turn.
+        // An overdue run is still waiting to start, so it is shown at `now`.
         let upcoming = schedule.map(|it| sample_due_times(it, now, (from, to), steps));
         let upcoming = upcoming.unwrap_or_default().into_iter().map(epoch_seconds);
         let upcoming: Vec<f64> = upcoming.collect();
@@ -121,7 +123,7 @@ pub(super) fn timeline(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&json!({ "jobs": lanes, "at": epoch_seconds(now) })).into())
 }
 
-/// A parameter that is a moment.
+/// Parses a query parameter in seconds since the epoch.
 fn query_timestamp(request: &ApiRequest<'_>, name: &str) -> Result<Timestamp, ChronosApiError> {
     let text = request.query_value(name).unwrap_or_default();
     let seconds: i64 = text.parse().map_err(|_| {
@@ -131,8 +133,8 @@ fn query_timestamp(request: &ApiRequest<'_>, name: &str) -> Result<Timestamp, Ch
     Ok(Timestamp(seconds.saturating_mul(1000)))
 }
 
-/// The runs that come between two moments, without those that would lie on the one before, and as far as they are found
-/// in so many steps.
+/// Returns the upcoming due times between `from` and `to`, omitting those whose markers would
+/// overlap the previous one. Stops early when the `steps` budget runs out.
 fn sample_due_times(
     schedule: &Schedule,
     now: Timestamp,
@@ -144,7 +146,7 @@ fn sample_due_times(
     let mut remaining = schedule.remaining_runs();
     let mut next = schedule.next_due_within(&mut steps).map(|it| it.max(now));
     if remaining.is_none() && next.is_some_and(|it| it < from) {
-        // However far away that is, it is found at once.
+        // An unlimited schedule can jump straight to `from`, however far away it is.
         next = schedule.next_after_within(Timestamp(from.0.saturating_sub(1)), &mut steps);
     }
     while let Some(at) = next.filter(|it| *it <= to && remaining != Some(0)) {
@@ -157,7 +159,8 @@ fn sample_due_times(
                 *remaining -= 1;
                 at
             }
-            // It is looked for behind a moment, and may be at this one.
+            // The search is exclusive, so start 1 ms early to include a run exactly `min_gap`
+            // later.
             None => Timestamp(at.after(min_gap).0 - 1).max(at),
         };
         next = schedule.next_after_within(after, &mut steps);
@@ -174,7 +177,7 @@ fn submit_definition(request: &ApiRequest<'_>, body: Value, mode: WriteMode) -> 
     request.submit_no_content(ChronosCommand::DefineJob(options, body))
 }
 
-/// `POST job`: a new job. One that is there already is left as it is.
+/// `POST job`: creates a job. Fails with 409 if it exists.
 pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
     submit_definition(
         request,
@@ -183,7 +186,7 @@ pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
     )
 }
 
-/// `PUT job/{name}`: a job is to be this, and what it has done stays.
+/// `PUT job/{name}`: replaces the definition of a job and keeps its counters.
 pub(super) fn replace(request: &ApiRequest<'_>) -> HandlerResult {
     let (body, name) = (create_update::parse_body(request)?, request.path_name());
     if job::job_name(&body).as_deref() != Some(&*name) {
@@ -193,18 +196,18 @@ pub(super) fn replace(request: &ApiRequest<'_>) -> HandlerResult {
     submit_definition(request, body, WriteMode::ReplaceKeepingCounters)
 }
 
-/// `PUT disabled/{name}`: a job does not run by itself any more.
+/// `PUT disabled/{name}`: disables the automatic runs of a job.
 pub(super) fn disable(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::SetDisabled(request.path_name(), true))
 }
 
-/// `DELETE disabled/{name}`: it does again.
+/// `DELETE disabled/{name}`: enables the automatic runs of a job.
 pub(super) fn enable(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::SetDisabled(request.path_name(), false))
 }
 
-/// `POST preview`: when the job in the body is due next (`count`, 10), and by field what is wrong in it, or is left
-/// out. Nothing is stored.
+/// `POST preview`: returns the next `count` (default 10) due times of the job in the body, and
+/// errors or warnings by field. Nothing is stored.
 pub(super) fn preview(request: &ApiRequest<'_>) -> HandlerResult {
     let body = create_update::parse_body(request)?;
     let count = create_update::preview_count(request)?;
@@ -218,7 +221,7 @@ pub(super) fn preview(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&preview).into())
 }
 
-/// As Marathon tells of fields: `/container/volumes(0)/mode`.
+/// Formats field errors as Marathon does, with paths such as `/container/volumes(0)/mode`.
 fn to_field_errors(errors: &[FieldIssue]) -> Vec<Value> {
     let to_json = |error: &FieldIssue| {
         let path = error.field.replace('.', "/");

@@ -1,8 +1,8 @@
-//! What the pages of jobs are told (`/tepui/v1/jobs`): a small row for each job, and from then on those alone that
-//! have changed.
+//! The live job list for the web UI (`/tepui/v1/jobs`): first a snapshot with a small row for each
+//! job, then deltas with only the changed rows.
 //!
-//! A copy of the state shares its nodes with the next one, so finding what has changed costs as much as has changed,
-//! however many jobs there are.
+//! Successive copies of the state share their unchanged nodes, so the cost of a delta depends on
+//! the size of the change and not on the number of jobs.
 
 use crate::{
     Job,
@@ -16,27 +16,27 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use tepui_driver_machine::Timestamp;
 
-/// What a process knows beside the jobs.
+/// Information from the process that the snapshot includes in addition to the jobs.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamContext {
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
-    /// Nobody leads: this is what was seen last.
+    /// There is no leader, and the view is the last known state.
     pub is_stale: bool,
-    /// Owners get mail when a run has failed.
+    /// Owners are notified of failed runs by email.
     pub is_mail_enabled: bool,
 }
 
-/// What there is, or what of it is different now.
+/// A full snapshot of the job list, or a delta.
 #[derive(Serialize)]
 struct JobListUpdate<'a> {
     jobs: Vec<JobRow<'a>>,
-    /// Jobs that are no more.
+    /// Deleted jobs.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     gone: BTreeSet<&'a JobName>,
     #[serde(skip_serializing_if = "Option::is_none")]
     framework: Option<&'a str>,
-    /// Only at first.
+    /// Whether email notifications are enabled. Set only in a full snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     mail: Option<bool>,
     #[serde(skip_serializing_if = "is_false")]
@@ -44,7 +44,7 @@ struct JobListUpdate<'a> {
     at: f64,
 }
 
-/// A job, without what is zero, empty or false.
+/// One row of the job list. Fields that are zero, empty or false are omitted.
 #[derive(Serialize)]
 struct JobRow<'a> {
     name: &'a str,
@@ -52,38 +52,39 @@ struct JobRow<'a> {
     schedule: Option<String>,
     #[serde(skip_serializing_if = "str::is_empty")]
     zone: &'a str,
-    /// Those after which it runs. One with a schedule can have some, too: it took that over from another.
+    /// The job's parents. A scheduled job can have parents too, if it inherited the schedule from a
+    /// deleted parent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     parents: Vec<&'a JobName>,
-    /// It runs after the first of them.
+    /// The job runs after any one of its parents, instead of all.
     #[serde(skip_serializing_if = "is_false")]
     any: bool,
-    /// On their days it does not run.
+    /// Calendars on whose days the job does not run.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     calendars: &'a [String],
     #[serde(skip_serializing_if = "str::is_empty")]
     owner: &'a str,
     #[serde(skip_serializing_if = "is_false")]
     disabled: bool,
-    /// Runs that wait.
+    /// Number of queued runs.
     #[serde(skip_serializing_if = "is_zero")]
     queued: u32,
     #[serde(skip_serializing_if = "is_zero")]
     running: u32,
-    /// When it is due next.
+    /// The next due time.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<f64>,
-    /// How its last run has ended, and when.
+    /// The outcome of the last run that was not skipped; `ended` is its end time.
     #[serde(skip_serializing_if = "Option::is_none")]
     last: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<f64>,
-    /// A [letter](letter) for each of the last runs, the latest last.
+    /// One [letter](outcome_letter) for each recent run, oldest first.
     #[serde(skip_serializing_if = "String::is_empty")]
     recent: String,
 }
 
-/// Runs that a row says something of.
+/// Maximum number of runs in [`JobRow::recent`].
 const MAX_RECENT_RUNS: usize = 10;
 
 fn is_zero(count: &u32) -> bool {
@@ -94,13 +95,13 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
-/// Seconds since the epoch.
+/// Converts a timestamp to seconds since the epoch.
 pub(super) fn epoch_seconds(at: Timestamp) -> f64 {
-    // Exact for some hundred thousand years.
+    // An `f64` holds the milliseconds exactly for a few hundred thousand years.
     at.0 as f64 / 1000.0
 }
 
-/// How far a run is, or how it has ended.
+/// Returns the API's name for the state of a run, or for its outcome once it has ended.
 pub(super) fn run_status(run: &Run) -> &'static str {
     match run.state {
         RunState::Waiting { .. } => "waiting",
@@ -126,7 +127,7 @@ fn outcome_letter(end: RunOutcome) -> char {
     }
 }
 
-/// Everything.
+/// Returns the whole job list as JSON.
 pub fn full_snapshot(view: &ChronosView, context: StreamContext) -> Vec<u8> {
     let jobs = view.state.jobs.iter();
     encode(&JobListUpdate {
@@ -141,10 +142,10 @@ pub fn full_snapshot(view: &ChronosView, context: StreamContext) -> Vec<u8> {
     })
 }
 
-/// What is different from `before`; `None` when nothing is.
+/// Returns the changes since `before` as JSON, or `None` if nothing changed.
 pub fn delta(before: &ChronosView, view: &ChronosView, now: Timestamp) -> Option<Vec<u8>> {
     let (old, new) = (&before.state, &view.state);
-    // Whatever changes who runs after whom changes the jobs, too.
+    // The graph needs no diff: any change to the dependencies also changes the jobs.
     let mut changed: BTreeSet<&JobName> = changed_keys(&old.jobs, &new.jobs).collect();
     changed.extend(changed_keys(&old.runs, &new.runs).map(|it| &it.job));
     let has_new_framework_id = before.framework_id != view.framework_id;
@@ -170,11 +171,11 @@ pub fn delta(before: &ChronosView, view: &ChronosView, now: Timestamp) -> Option
 }
 
 fn encode(update: &JobListUpdate<'_>) -> Vec<u8> {
-    // Into memory, with texts as keys: nothing can fail.
+    // Serializing to memory with string keys cannot fail.
     serde_json::to_vec(update).unwrap_or_default()
 }
 
-/// Keys of what is different.
+/// Returns the keys that were added, removed or updated.
 fn changed_keys<'a, K: Ord, V: PartialEq>(
     old: &'a OrdMap<K, V>,
     new: &'a OrdMap<K, V>,

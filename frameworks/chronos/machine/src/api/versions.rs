@@ -1,4 +1,4 @@
-//! What a job was before somebody changed it, what is different, and the way back.
+//! Handlers for the version history of a job: listing, diffs and rollback.
 
 use super::{
     error::ChronosApiError,
@@ -13,7 +13,7 @@ use crate::{
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
-/// What a job does changes these, and nobody has to.
+/// Fields that change as a job runs and are not part of its definition.
 const STATUS_FIELDS: [&str; 6] = [
     "successCount",
     "errorCount",
@@ -23,7 +23,8 @@ const STATUS_FIELDS: [&str; 6] = [
     "disabled",
 ];
 
-/// `GET job/{name}/versions`: the definitions that are remembered, the present one first, each with what it has `changed`.
+/// `GET job/{name}/versions`: returns the retained versions, newest first, each with its diff in
+/// `changed`.
 pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     let (current, name) = (request.job()?, request.path_name());
     let previous = request.view().state.versions_of(&name).rev();
@@ -34,7 +35,7 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
         .collect();
     let versions = definitions.iter().enumerate().map(|(index, job)| {
         let mut version = json!({ "version": job.version.0, "at": job.version });
-        // Of the oldest one nobody knows what was before.
+        // The oldest version has no predecessor to compare with.
         if let Some(before) = definitions.get(index + 1) {
             version["changed"] = diff_fields(before, job).into();
         }
@@ -44,7 +45,8 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&versions).into())
 }
 
-/// Fields that are not the same, with what they were and are; `null`: the field is not there.
+/// Returns the fields that differ, with their old and new values. `null` means that the field is
+/// absent.
 fn diff_fields(before: &Job, job: &Job) -> Vec<Value> {
     let (before, job) = (definition_fields(before), definition_fields(job));
     let names: BTreeSet<&String> = before.keys().chain(job.keys()).collect();
@@ -55,7 +57,7 @@ fn diff_fields(before: &Job, job: &Job) -> Vec<Value> {
     changed_names.map(to_change).collect()
 }
 
-/// As clients read them, but for what nobody has defined.
+/// Returns the job's JSON fields without [`STATUS_FIELDS`].
 fn definition_fields(job: &Job) -> Map<String, Value> {
     let json = JobJson {
         job,
@@ -66,7 +68,7 @@ fn definition_fields(job: &Job) -> Map<String, Value> {
         Ok(Value::Object(mut fields)) => {
             STATUS_FIELDS.iter().for_each(|it| drop(fields.remove(*it)));
             if let Some(schedule) = job.schedule() {
-                // It says how far it has come, too.
+                // Use the schedule as submitted: the serialized one also reflects its progress.
                 fields.insert("schedule".into(), schedule.original_expression().into());
             }
             fields
@@ -75,7 +77,7 @@ fn definition_fields(job: &Job) -> Map<String, Value> {
     }
 }
 
-/// `GET job/{name}/versions/{version}`: the job as it was defined then.
+/// `GET job/{name}/versions/{version}`: returns that version of the definition.
 pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
     let (current, id) = (request.job()?, request.path_id("version")?);
     let previous = request.view().state.versions.get(&id);
@@ -89,7 +91,7 @@ pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
     Ok(response::ok(&definition_fields(job)).into())
 }
 
-/// `PUT job/{name}/versions/{version}`: the job is that again from now on.
+/// `PUT job/{name}/versions/{version}`: rolls the job back to that version.
 pub(super) fn restore(request: &ApiRequest<'_>) -> HandlerResult {
     request.submit_no_content(ChronosCommand::RestoreVersion(request.path_id("version")?))
 }

@@ -1,25 +1,27 @@
-//! The graph as text: lines for scripts (`graph/csv`), and for Graphviz (`graph/dot`).
+//! Exports the dependency graph as CSV for scripts (`graph/csv`) and as DOT for Graphviz
+//! (`graph/dot`).
 
 use super::{DependencyGraph, JobName};
 use std::{cmp::Reverse, collections::BTreeMap, fmt::Write as _};
 
-/// What the lines say of a job.
+/// A job in the exported graph.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GraphNode {
-    /// Its name.
+    /// The job's name.
     pub name: JobName,
-    /// How its last run has ended: `success`, `failure` or `fresh`.
+    /// The result of the last run: `success`, `failure` or `fresh`.
     pub status: &'static str,
-    /// What it does now: `idle`, `queued` or `2 running`.
+    /// The current activity, such as `idle`, `queued` or `2 running`.
     pub activity: String,
 }
 
-/// `node,NAME,STATUS,ACTIVITY` for each job, then `link,PARENT,CHILD` for each edge between them.
+/// Returns a `node,NAME,STATUS,ACTIVITY` line for each job, then a `link,PARENT,CHILD` line for
+/// each edge between them.
 pub fn to_csv(graph: &DependencyGraph, mut nodes: Vec<GraphNode>) -> String {
     sort_like_chronos(&mut nodes);
     let mut output = String::new();
     for node in &nodes {
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(
             output,
             "node,{},{},{}",
@@ -32,7 +34,7 @@ pub fn to_csv(graph: &DependencyGraph, mut nodes: Vec<GraphNode>) -> String {
     output
 }
 
-/// A `digraph` with the jobs as numbered nodes.
+/// Returns a `digraph` with the jobs as numbered nodes.
 pub fn to_dot(graph: &DependencyGraph, mut nodes: Vec<GraphNode>) -> String {
     sort_like_chronos(&mut nodes);
     let mut output = String::from("digraph G {\n");
@@ -57,7 +59,7 @@ fn escape_label(name: &str) -> String {
     name.replace('\\', "\\\\").replace('"', "\\\"")
 }
 
-/// Edges whose both ends are there.
+/// Returns the edges whose parent and child are both in `nodes`.
 fn existing_edges<'a>(
     graph: &'a DependencyGraph,
     nodes: &'a [GraphNode],
@@ -72,10 +74,10 @@ fn existing_edges<'a>(
         .collect()
 }
 
-/// As the original names jobs: in the order of a Scala hash table, from its end. Scripts that compare these
-/// texts with older ones find the same.
+/// Sorts jobs as Chronos lists them: in reverse bucket order of a Scala hash table. Scripts that
+/// compare the output with that of Chronos then see no difference.
 fn sort_like_chronos(nodes: &mut [GraphNode]) {
-    // It doubles when it is three quarters full.
+    // The table doubles when it is three quarters full.
     let mut bits = 4;
     while nodes.len() > (3 << bits) / 4 {
         bits += 1;
@@ -83,7 +85,7 @@ fn sort_like_chronos(nodes: &mut [GraphNode]) {
     nodes.sort_by_cached_key(|it| (Reverse(scala_hash_bucket(&it.name, bits)), it.name.clone()));
 }
 
-/// Where Scala 2.11's mutable `HashMap` of `1 << bits` places keeps a string.
+/// Returns the bucket of a string in Scala 2.11's mutable `HashMap` with `1 << bits` buckets.
 fn scala_hash_bucket(name: &str, bits: u32) -> u32 {
     const HASH_MULTIPLIER: u32 = 0x9e37_75cd;
     let units = name.encode_utf16();

@@ -1,8 +1,9 @@
-//! Who runs after whom.
+//! The job dependency graph.
 //!
-//! Edges are kept by child, in the order in which a client named its parents, each with how often that
-//! parent has succeeded since. A parent need not be there: a job can be posted before those that it
-//! waits for. There is never a circle, also not through parents that are still to come.
+//! Edges are stored per child, in the order in which the client listed the parents. Each edge
+//! counts the parent's successes since the list was set. A parent need not exist, because a job may
+//! be submitted before its parents. The graph is always acyclic, including edges to parents that do
+//! not exist yet.
 
 mod export;
 
@@ -16,29 +17,29 @@ use std::{
     sync::Arc,
 };
 
-/// The name of a job: what it is known by everywhere.
+/// The name of a job, which is its unique key.
 pub type JobName = Arc<str>;
 
-/// All edges.
+/// The dependencies between jobs, indexed in both directions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DependencyGraph {
-    /// By child.
+    /// Edges by child.
     parents: OrdMap<JobName, Arc<[ParentEdge]>>,
-    /// The same edges from the other side: parent, child.
+    /// Reverse index of `(parent, child)` pairs.
     children: OrdSet<(JobName, JobName)>,
 }
 
-/// From a parent to the child that it is stored with.
+/// An edge from a parent to the child under which it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParentEdge {
-    /// Who has to run first.
+    /// The job that must run first.
     pub parent: JobName,
-    /// How often it has succeeded since the child has these parents.
+    /// Number of successes of the parent since the child's parents were set.
     pub successes: u64,
 }
 
 impl ParentEdge {
-    /// From a parent that has not succeeded since.
+    /// Creates an edge with no successes.
     pub fn new(parent: JobName) -> ParentEdge {
         ParentEdge {
             parent,
@@ -47,34 +48,34 @@ impl ParentEdge {
     }
 }
 
-/// A job would wait for itself.
+/// The error for a job that would depend on itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("parents: '{}' would be in a dependency cycle: {}", .0.first().map_or("", |it| it), .0.join(" -> "))]
 pub struct DependencyCycle(
-    /// The way around, with the same job at both ends.
+    /// The jobs on the cycle, starting and ending with the same job.
     pub Vec<JobName>,
 );
 
 impl DependencyGraph {
-    /// The edges to a job, in the order in which its parents were named.
+    /// Returns the edges to a job, in the order in which its parents were listed.
     pub fn parents(&self, child: &str) -> &[ParentEdge] {
         self.parents.get(child).map_or(&[], |it| it)
     }
 
-    /// Those that run after a job, by name.
+    /// Returns the direct children of a job, sorted by name.
     pub fn children<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = &'a JobName> {
-        // Nothing is before the empty name.
+        // The empty name sorts first.
         let first = (JobName::from(parent), JobName::from(""));
         let range = self.children.range(first..);
         let edges = range.take_while(move |(it, _)| **it == *parent);
         edges.map(|(_, child)| child)
     }
 
-    /// Makes these the parents of a job, and answers whether they were others. Counts stay as long as the
-    /// parents and their order do.
+    /// Sets the parents of a job and returns whether they changed. Success counts are kept only if
+    /// the parents and their order are unchanged.
     ///
     /// # Errors
-    /// There would be a circle; nothing is changed.
+    /// [`DependencyCycle`] if the edges would form a cycle. The graph is then left unchanged.
     pub fn set_parents(
         &mut self,
         child: &JobName,
@@ -95,7 +96,7 @@ impl DependencyGraph {
         Ok(true)
     }
 
-    /// Makes the edges to a job these, whatever they were.
+    /// Replaces the edges to a job without checking for cycles.
     pub fn set_edges(&mut self, child: &JobName, edges: Vec<ParentEdge>) {
         for edge in self.parents(child).to_vec() {
             self.children.remove(&(edge.parent, child.clone()));
@@ -110,8 +111,8 @@ impl DependencyGraph {
         }
     }
 
-    /// Counts a success of a parent. Answers whether the child's turn has come: this parent has succeeded
-    /// no more often than any other.
+    /// Counts a success of `parent`. Returns whether the child is triggered, that is, whether every
+    /// other parent has succeeded at least as often.
     pub fn record_success(&mut self, parent: &str, child: &JobName) -> bool {
         let mut edges = self.parents(child).to_vec();
         let min_successes = |edges: &[ParentEdge]| edges.iter().map(|it| it.successes).min();
@@ -125,9 +126,9 @@ impl DependencyGraph {
         is_triggered
     }
 
-    /// The way from a job down to one of others, both included, if there is one.
+    /// Returns a path from `from` down to any of `targets`, including both ends.
     fn find_path(&self, from: &str, targets: &[&JobName]) -> Option<Vec<JobName>> {
-        // Upwards: jobs have few parents, and perhaps very many children.
+        // Search upward: a job has few parents but may have very many children.
         let mut child_of: BTreeMap<&str, Option<&JobName>> =
             targets.iter().map(|it| (&***it, None)).collect();
         let mut stack = targets.to_vec();
@@ -146,13 +147,14 @@ impl DependencyGraph {
         None
     }
 
-    /// Of some jobs and all above them: `from`, and those that come after it.
+    /// Returns those of `targets` and their ancestors that are `from` or one of its descendants.
     pub fn reachable_from<'a>(
         &'a self,
         from: &str,
         targets: impl Iterator<Item = &'a JobName>,
     ) -> BTreeSet<JobName> {
-        // Each is looked at when it is found, and again when all above it are known.
+        // Post-order traversal: each job is popped once on discovery, and again after all its
+        // ancestors are resolved.
         let mut visited: BTreeMap<&JobName, bool> = BTreeMap::new();
         let mut stack: Vec<(&JobName, bool)> = targets.map(|it| (it, false)).collect();
         while let Some((job, parents_visited)) = stack.pop() {
@@ -175,8 +177,8 @@ impl DependencyGraph {
         reachable.map(|(job, _)| job.clone()).collect()
     }
 
-    /// What the parents of a child are when a job between it and others goes: the job's own parents take
-    /// its place, at the end.
+    /// Returns the parents that `child` has once its parent `removed` is deleted: its other
+    /// parents, followed by the parents of `removed`.
     pub fn parents_without(&self, removed: &str, child: &str) -> Vec<JobName> {
         let parent_names = |job: &str| self.parents(job).iter().map(|it| it.parent.clone());
         let others = parent_names(child).filter(|it| **it != *removed);
@@ -212,7 +214,7 @@ mod tests {
         let triggered = successes.map(|it| graph.record_success(it, &child));
         let expected = successes.map(|it| it == "b");
         assert_eq!(triggered, expected);
-        // Who says the same again starts nothing anew.
+        // Setting the same parents again keeps the counts.
         assert_eq!(graph.set_parents(&child, &names(&["a", "b"])), Ok(false));
         assert_eq!(graph.parents("c")[0].successes, 4);
         assert_eq!(graph.set_parents(&child, &names(&["b", "a"])), Ok(true));
@@ -227,7 +229,7 @@ mod tests {
         for (child, parents, path) in [
             ("a", &["a"][..], "a -> a"),
             ("a", &["y", "d"], "a -> b -> c -> d -> a"),
-            // It is not there yet, but others wait for it.
+            // `x` does not exist yet, but other jobs depend on it.
             ("x", &["d"], "x -> c -> d -> x"),
         ] {
             let error = graph
@@ -245,7 +247,8 @@ mod tests {
         );
     }
 
-    /// Layers in which each job comes after all of the one before: more ways than could ever be gone.
+    /// Each job depends on every job of the previous layer, so there are far too many paths to
+    /// enumerate.
     #[test]
     fn traversal_visits_each_job_once() {
         let mut graph = DependencyGraph::default();

@@ -1,9 +1,9 @@
-//! Where a job may run: the constraints of Chronos.
+//! Chronos placement constraints.
 
 use serde::{Deserialize, Serialize};
 use tepui_driver_machine::constraint;
 
-/// A rule about an attribute of agents.
+/// A placement constraint on an agent attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     from = "(String, JobConstraintOperator, String)",
@@ -12,26 +12,26 @@ use tepui_driver_machine::constraint;
 pub struct JobConstraint {
     /// The name of an attribute, or `hostname`.
     pub attribute: String,
-    /// What is demanded of it.
+    /// The comparison to apply.
     pub operator: JobConstraintOperator,
-    /// With what.
+    /// The string or regular expression to compare with.
     pub value: String,
 }
 
-/// What a constraint demands.
+/// The comparison of a [`JobConstraint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum JobConstraintOperator {
-    /// It is exactly this.
+    /// The attribute equals the value.
     Equals,
-    /// All of it matches this regular expression.
+    /// The whole attribute matches the regular expression.
     Like,
-    /// It is there and does not.
+    /// The attribute exists and does not match the regular expression.
     Unlike,
 }
 
 impl JobConstraintOperator {
-    /// All of them, by name.
+    /// All operators with their API names.
     pub const ALL: [(&'static str, JobConstraintOperator); 3] = [
         ("EQUALS", JobConstraintOperator::Equals),
         ("LIKE", JobConstraintOperator::Like),
@@ -40,7 +40,7 @@ impl JobConstraintOperator {
 }
 
 impl JobConstraint {
-    /// The same as rules of Marathon, which all must hold.
+    /// Returns the equivalent Marathon constraints, all of which must hold.
     pub fn to_marathon_constraints(&self) -> impl Iterator<Item = constraint::Constraint> {
         let rule = |operator, value: &str| constraint::Constraint {
             field: self.attribute.clone(),
@@ -48,7 +48,8 @@ impl JobConstraint {
             value: Some(value.to_owned()),
         };
         use constraint::ConstraintOperator as Rule;
-        // Marathon takes nothing for no value; here it is a text like others.
+        // Marathon treats an empty value as missing, whereas Chronos compares it like any other
+        // string.
         let pattern = if self.value.is_empty() {
             "()"
         } else {
@@ -60,7 +61,7 @@ impl JobConstraint {
             }
             JobConstraintOperator::Equals => (rule(Rule::Cluster, &self.value), None),
             JobConstraintOperator::Like => (rule(Rule::Like, pattern), None),
-            // For Marathon an agent without the attribute is unlike anything.
+            // In Marathon, UNLIKE also matches an agent that lacks the attribute.
             JobConstraintOperator::Unlike => {
                 let has_attribute = rule(Rule::Like, "(?s).*");
                 (rule(Rule::Unlike, pattern), Some(has_attribute))

@@ -1,50 +1,50 @@
-//! What a job runs in. Its JSON is that of Chronos, stored and shown.
+//! The container of a job. Storage and API responses both use Chronos' JSON format.
 
 use serde::{Deserialize, Serialize};
 
-/// A container.
+/// The container that a job's tasks run in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JobContainer {
-    /// Who runs it.
+    /// The containerizer.
     #[serde(rename = "type")]
     pub engine: ContainerEngine,
-    /// The name of its image.
+    /// The image name.
     pub image: String,
-    /// Its network.
+    /// The network mode.
     pub network: JobNetworkMode,
-    /// The name of a network of the user, as before `network_infos`.
+    /// The name of a user-defined network. Predates `network_infos`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_name: Option<String>,
-    /// The networks that it joins.
+    /// The networks to join.
     pub network_infos: Vec<JobNetwork>,
-    /// What is mounted.
+    /// The volumes to mount.
     pub volumes: Vec<JobVolume>,
-    /// The image is fetched each time.
+    /// Whether to pull the image on every launch.
     pub force_pull_image: bool,
-    /// Options of `docker run`.
+    /// Options for `docker run`.
     pub parameters: Vec<KeyValuePair>,
 }
 
-/// Who runs a container.
+/// The containerizer that runs a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum ContainerEngine {
-    /// Docker.
+    /// The Docker containerizer.
     Docker,
-    /// The agent itself.
+    /// The agent's built-in Mesos containerizer.
     Mesos,
 }
 
-/// The network of a container.
+/// The network mode of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum JobNetworkMode {
-    /// A bridge of its machine.
+    /// A bridge on the host.
     Bridge,
-    /// That of its machine.
+    /// The host's network.
     Host,
-    /// One that has a name.
+    /// A named, user-defined network.
     User,
 }
 
@@ -52,18 +52,18 @@ pub enum JobNetworkMode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JobNetwork {
-    /// Its name.
+    /// The network's name.
     pub name: String,
-    /// The kind of address that is wanted.
+    /// The IP version of the requested address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<IpVersion>,
-    /// For whoever gives out addresses.
+    /// Labels for the IP address manager (IPAM).
     pub labels: Vec<KeyValuePair>,
-    /// Ports of the machine that lead into the container.
+    /// Host ports forwarded into the container.
     pub port_mappings: Vec<JobPortMapping>,
 }
 
-/// A kind of addresses.
+/// An IP version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IpVersion {
     /// `IPv4`
@@ -72,73 +72,73 @@ pub enum IpVersion {
     IPv6,
 }
 
-/// A port of the machine that leads into a container.
+/// A host port forwarded into a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JobPortMapping {
-    /// On the machine.
+    /// The port on the host.
     #[serde(with = "port")]
     pub host_port: u16,
-    /// In the container.
+    /// The port in the container.
     #[serde(with = "port")]
     pub container_port: u16,
-    /// `tcp`, `udp`.
+    /// `tcp` or `udp`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<String>,
 }
 
-/// Something that is mounted.
+/// A volume mounted into a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct JobVolume {
-    /// Where it is in the container.
+    /// The mount point in the container.
     pub container_path: String,
-    /// Where it is on the machine.
+    /// The source path on the host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_path: Option<String>,
-    /// Whether it may be written to; without it the engine decides.
+    /// The access mode. If unset, the volume is mounted read-write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<JobVolumeMode>,
-    /// It is of a volume driver.
+    /// Set if a volume driver provides the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external: Option<JobExternalVolume>,
 }
 
-/// Whether a volume may be written to.
+/// The access mode of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum JobVolumeMode {
-    /// It may only be read.
+    /// Read-only.
     Ro,
-    /// It may be written to.
+    /// Read-write.
     Rw,
 }
 
-/// A volume of a volume driver.
+/// A volume provided by a volume driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobExternalVolume {
-    /// Its name.
+    /// The volume's name.
     pub name: String,
-    /// The kind of driver: `dvdi`.
+    /// The driver type, such as `dvdi`.
     pub provider: String,
-    /// For the driver.
+    /// Driver options.
     pub options: Vec<KeyValuePair>,
 }
 
-/// A key and what it stands for.
+/// A key-value pair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyValuePair {
     /// The key.
     pub key: String,
-    /// What it stands for.
+    /// The value.
     pub value: String,
 }
 
-/// Ports are texts in the answers of Chronos.
+/// Serializes ports as strings, as Chronos does in its responses.
 mod port {
     use serde::{Deserialize, Deserializer, Serializer, de::Error as _};
 
-    // Serde calls it with a reference.
+    // Serde passes the field by reference.
     #[allow(clippy::trivially_copy_pass_by_ref)]
     pub fn serialize<S: Serializer>(port: &u16, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(port)

@@ -1,13 +1,13 @@
-//! What people define: jobs.
+//! Job definitions.
 //!
 //! ```text
-//! JSON ──read──▶ Job ──Shown──▶ JSON as clients read it
-//!                 │
-//!                 └── serde ──▶ the stored row
+//! JSON ──parse_job──▶ Job ──JobJson──▶ JSON in API responses
+//!                      │
+//!                      └── serde ──▶ the stored record
 //! ```
 //!
-//! A [`Job`] has every default filled in. What Chronos takes for a value is taken here as well, however
-//! odd; what it silently leaves out is told as a [notice](Reading::notices).
+//! A [`Job`] has every default filled in. The parser accepts every value that Chronos accepts,
+//! however odd, and reports what Chronos silently ignores as a [warning](ParsedJob::warnings).
 
 mod constraint;
 mod container;
@@ -35,133 +35,136 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_driver_machine::Timestamp;
 
-/// A job as somebody defined it, with what it has done. Most fields of most jobs say nothing, and are not stored: a new
-/// leader reads all jobs before it leads.
+/// A job definition with its counters. Most fields of most jobs have their default value and are
+/// not stored, because a new leader must read all jobs before it can serve.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Job {
-    /// Unique: letters, digits and `_ . -`; jobs of Chronos 2 also have blanks and `#`.
+    /// Unique name of letters, digits and `_ . -`. Chronos 2 jobs may also use spaces and `#`.
     pub name: String,
-    /// When it was defined as it is now; later than each definition before.
+    /// When this definition was submitted. Strictly later than all earlier versions.
     #[serde(default)]
     pub version: Timestamp,
-    /// What starts it.
+    /// The schedule or the parents that start the job.
     pub trigger: JobTrigger,
-    /// A line for the shell, or a program when `shell` is off. One that starts with `http` or `ftp` is
-    /// fetched and run.
+    /// A shell command, or a program if `shell` is false. A command that starts with `http` or
+    /// `ftp` is fetched and executed.
     pub command: String,
-    /// The command is a line for `/bin/sh`.
+    /// Whether the command is run by `/bin/sh`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shell: bool,
-    /// Go behind the command.
+    /// Arguments appended to the command.
     #[serde(default, skip_serializing_if = "is_default")]
     pub arguments: Vec<String>,
-    /// The path of a custom executor; empty: that of Mesos.
+    /// The path of a custom executor. Empty for the default command executor.
     #[serde(default, skip_serializing_if = "is_default")]
     pub executor: String,
     /// Arguments of the custom executor.
     #[serde(default, skip_serializing_if = "is_default")]
     pub executor_flags: String,
-    /// Goes to the executor as it is.
+    /// Data passed to the executor unchanged.
     #[serde(default, skip_serializing_if = "is_default")]
     pub task_info_data: String,
-    /// How often a failed run is tried again; less than one: not at all.
+    /// Maximum number of retries of a failed run. Zero or negative disables retries.
     pub retries: i32,
-    /// When it is tried again.
+    /// The delay between retries.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retry: RetryPolicy,
-    /// Mail addresses, with commas between them.
+    /// Comma-separated email addresses.
     #[serde(default, skip_serializing_if = "is_default")]
     pub owner: String,
-    /// Who that is.
+    /// The owner's display name.
     #[serde(default, skip_serializing_if = "is_default")]
     pub owner_name: String,
-    /// What it is for.
+    /// Free-form description.
     #[serde(default, skip_serializing_if = "is_default")]
     pub description: String,
-    /// What it has done. Always stored: a full store has room for it from the beginning.
+    /// Success and failure counters. Always stored, so that their space is already accounted for
+    /// when the storage quota is full.
     #[serde(default)]
     pub tally: JobCounters,
-    /// Cores. Less than nothing is shown as it was sent; see [`Job::demand`].
+    /// CPU cores. A negative value is returned as submitted; see [`Job::resources`].
     pub cpus: f64,
-    /// Megabytes of memory, in the same way.
+    /// Memory in MB. Negative values are treated as for `cpus`.
     pub mem: f64,
-    /// Megabytes of disk, in the same way.
+    /// Disk space in MB. Negative values are treated as for `cpus`.
     pub disk: f64,
-    /// Graphics processors.
+    /// Number of GPUs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gpus: i32,
-    /// It is not started, neither by its schedule nor by its parents.
+    /// Whether automatic runs, by schedule or by parents, are turned off.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disabled: bool,
-    /// When it fails, its children run as if it had succeeded.
+    /// Whether the children run even if the job fails.
     #[serde(default, skip_serializing_if = "is_default")]
     pub soft_error: bool,
-    /// It reports its progress.
+    /// Whether the job reports the number of elements that it has processed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub data_processing: bool,
-    /// Its end is what `PUT /scheduler/task/ID` reports, and not that of its task: Chronos 2.
+    /// The `async` field of Chronos 2: the result of a run comes from `PUT /scheduler/task/ID`, not
+    /// from its task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reported: bool,
-    /// A run may start while another one is under way.
+    /// Whether a run may start while another is in progress.
     #[serde(default, skip_serializing_if = "is_default")]
     pub concurrent: bool,
-    /// Seconds after which a run is killed.
+    /// Timeout in seconds after which a run is killed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub max_completion_time: Option<u32>,
-    /// It goes first.
+    /// Whether the job's runs are matched with offers before those of other jobs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub high_priority: bool,
-    /// The user whose processes its tasks are.
+    /// The user that the tasks run as.
     #[serde(default, skip_serializing_if = "is_default")]
     pub run_as_user: String,
-    /// Files for the sandbox, as Chronos 2 has them.
+    /// URIs to fetch into the sandbox, in the format of Chronos 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub uris: Vec<String>,
-    /// Files for the sandbox.
+    /// URIs to fetch into the sandbox.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fetch: Vec<FetchUri>,
-    /// Variables of its environment, in order.
+    /// Environment variables, in order.
     #[serde(default, skip_serializing_if = "is_default")]
     pub environment: Vec<EnvironmentVariable>,
-    /// Where it may run. All must hold.
+    /// Placement constraints, all of which must hold.
     #[serde(default, skip_serializing_if = "is_default")]
     pub constraints: Vec<JobConstraint>,
-    /// What it runs in.
+    /// The container that the tasks run in.
     #[serde(default, skip_serializing_if = "is_default")]
     pub container: Option<JobContainer>,
-    /// What happens to due times that passed.
+    /// How missed due times are handled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub misfire: MisfireConfig,
-    /// The role whose resources it uses; `None`: that of the scheduler.
+    /// The role whose resources the job uses. `None` means the scheduler's role.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: Option<String>,
-    /// How late a run may start, as sent to Chronos 2. Kept for its clients, without effect.
+    /// The `epsilon` field of Chronos 2 (how late a run may start). Stored for its clients, but has
+    /// no effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub epsilon: Option<String>,
 }
 
-/// Whether a field is not stored.
+/// Returns whether a field has its default value, in which case it is not stored.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// What starts a job.
+/// The condition that starts a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum JobTrigger {
-    /// The calendar.
+    /// The job runs on a schedule.
     Schedule(Box<Schedule>),
-    /// Other jobs.
+    /// The job runs after other jobs.
     Parents(ParentJobs),
 }
 
-/// The jobs after which a job runs.
+/// The jobs that a job depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ParentJobs {
-    /// Their names: at least one, each once, in the order in which they were sent.
+    /// The parents' names in submission order: at least one, without duplicates.
     pub names: Vec<String>,
-    /// How many it waits for.
+    /// Whether the job waits for all parents or for any one.
     pub rule: ParentRule,
 }
 
@@ -169,78 +172,79 @@ pub struct ParentJobs {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum ParentRule {
-    /// It runs when the last of them has ended.
+    /// The job runs once all parents have succeeded.
     #[default]
     All,
-    /// It runs when the first of them has.
+    /// The job runs once any parent has succeeded.
     Any,
 }
 
-/// What a job has done, as its clients read it and send it back.
+/// The success and failure counters of a job. Clients read them and send them back with the
+/// definition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JobCounters {
-    /// Runs that succeeded.
+    /// Number of successful runs.
     pub success_count: i64,
-    /// Runs that failed with all their retries.
+    /// Number of runs that failed after all retries.
     pub error_count: i64,
-    /// When the last run succeeded; empty: never. Any text that a client sent.
+    /// Time of the last success, or empty if there was none. Clients can set it to any string.
     pub last_success: String,
-    /// When the last one failed, in the same way.
+    /// Time of the last failure, in the same format.
     pub last_error: String,
-    /// Runs that failed since one succeeded.
+    /// Number of failed runs since the last success.
     pub errors_since_last_success: i64,
 }
 
-/// The pause before a failed run is tried again.
+/// Exponential backoff between the attempts of a failed run.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RetryPolicy {
-    /// The first one; `None`: the scheduler's flag `--failure_retry`.
+    /// The initial delay. `None` means the scheduler's `--failure_retry`.
     pub delay: Option<Duration>,
-    /// By what it is multiplied from one time to the next; at least 1.
+    /// The multiplier applied after each retry; at least 1.
     pub backoff: f64,
-    /// The longest one.
+    /// The maximum delay.
     pub most: Duration,
 }
 
-/// A pause does not grow beyond an hour unless a job says so.
+/// Limit of the retry delay for jobs that do not set `retryMaxDelay`.
 const DEFAULT_MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
 
-/// A file or an archive for the sandbox.
+/// A file or archive to fetch into the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchUri {
-    /// From where.
+    /// The source URI.
     pub uri: String,
-    /// It may be run.
+    /// Whether to make the file executable.
     pub executable: bool,
-    /// It may be taken from a cache.
+    /// Whether the fetcher cache may be used.
     pub cache: bool,
-    /// It is unpacked.
+    /// Whether to extract an archive.
     pub extract: bool,
-    /// Its name in the sandbox; empty: the last part of the URI.
+    /// The file name in the sandbox. If empty, the last segment of the URI is used.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub output_file: String,
 }
 
-/// A variable of the environment.
+/// An environment variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnvironmentVariable {
-    /// Its name.
+    /// The variable's name.
     pub name: String,
-    /// What it is.
+    /// The variable's value.
     pub value: String,
 }
 
-/// What a run needs of an offer.
+/// The resources that a run needs from an offer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct JobResources {
-    /// Cores.
+    /// CPU cores.
     pub cpus: f64,
-    /// Megabytes of memory.
+    /// Memory in MB.
     pub mem: f64,
-    /// Megabytes of disk.
+    /// Disk space in MB.
     pub disk: f64,
-    /// Graphics processors.
+    /// Number of GPUs.
     pub gpus: u32,
 }
 
@@ -255,21 +259,21 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// The pause after an attempt, counted from 0, where the first one is `flag` unless the job says
-    /// otherwise.
+    /// Returns the delay after the given attempt, counted from 0. `default_delay` is the initial
+    /// delay for jobs that set none.
     pub fn delay_after(&self, attempt: u32, default_delay: Duration) -> Duration {
         let first = self.delay.unwrap_or(default_delay);
         let factor = self
             .backoff
             .powi(i32::try_from(attempt).unwrap_or(i32::MAX));
         let delay = Duration::try_from_secs_f64(first.as_secs_f64() * factor);
-        // The first pause is what was asked for, however long.
+        // The configured initial delay applies even if it exceeds the maximum.
         delay.unwrap_or(Duration::MAX).min(self.most.max(first))
     }
 }
 
 impl Job {
-    /// The schedule, if it has one.
+    /// Returns the schedule, or `None` for a dependent job.
     pub fn schedule(&self) -> Option<&Schedule> {
         match &self.trigger {
             JobTrigger::Schedule(schedule) => Some(schedule),
@@ -277,7 +281,7 @@ impl Job {
         }
     }
 
-    /// The schedule, to take its turn.
+    /// Returns the schedule mutably, for advancing it.
     pub fn schedule_mut(&mut self) -> Option<&mut Schedule> {
         match &mut self.trigger {
             JobTrigger::Schedule(schedule) => Some(schedule),
@@ -285,7 +289,7 @@ impl Job {
         }
     }
 
-    /// The names of its parents; none for a scheduled job.
+    /// Returns the names of the parents. Empty for a scheduled job.
     pub fn parents(&self) -> &[String] {
         match &self.trigger {
             JobTrigger::Schedule(_) => &[],
@@ -293,7 +297,8 @@ impl Job {
         }
     }
 
-    /// What a run needs. What makes no sense as an amount is the default, as zero is for Chronos.
+    /// Returns the resources that a run needs. An amount that is not positive is replaced by the
+    /// default, as Chronos does for zero.
     pub fn resources(&self, defaults: &JobDefaults) -> JobResources {
         let or_default = |amount: f64, default| if amount > 0.0 { amount } else { default };
         JobResources {
@@ -304,7 +309,7 @@ impl Job {
         }
     }
 
-    /// Whether two jobs are defined alike, whatever they have done since, and whether they may run.
+    /// Returns whether two jobs are equal apart from their version, counters and `disabled` flag.
     pub fn has_same_definition(&self, other: &Job) -> bool {
         let definition_of = |job: &Job| Job {
             version: Timestamp::default(),
@@ -315,10 +320,11 @@ impl Job {
         definition_of(self) == definition_of(other)
     }
 
-    /// This definition, which was given up, once more: with what the job has done since, and from now on.
+    /// Returns this earlier version as the replacement for `current`. It takes over the counters
+    /// and the `disabled` flag of `current`, and its schedule continues from `now`.
     ///
     /// # Errors
-    /// A calendar of it is gone, or leaves it no day.
+    /// Fails if a calendar that the version uses has been deleted or excludes all its days.
     pub fn restored(
         &self,
         current: &Job,
@@ -336,10 +342,10 @@ impl Job {
         Ok(job)
     }
 
-    /// This job in the place of an older one of its name.
+    /// Returns this job as the replacement for `old`, which has the same name.
     ///
-    /// Counters are what the body says, and zero without: as in Chronos. A schedule that only says again
-    /// what the old one says goes on where that one is.
+    /// As in Chronos, the counters come from the request body and default to zero. An unchanged
+    /// schedule keeps the progress of the old one.
     #[must_use]
     pub fn replacing(mut self, old: &Job) -> Job {
         if let (JobTrigger::Schedule(new), JobTrigger::Schedule(old)) =

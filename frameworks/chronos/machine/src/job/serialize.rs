@@ -1,4 +1,4 @@
-//! A job as clients read it.
+//! Serializes a job for API responses.
 
 use super::{ChronosApiVersion, FetchUri, Job, JobContainer, JobTrigger, ParentRule, RetryPolicy};
 use crate::schedule::{MisfireConfig, MisfirePolicy};
@@ -9,23 +9,24 @@ use serde::{
 use serde_json::Value;
 use std::time::Duration;
 
-/// A job in the words of Chronos. What Chronos does not have is there when it is not the default.
+/// A job in Chronos' JSON format. Fields that Chronos lacks are included only if they differ from
+/// their default.
 #[derive(Clone, Copy, Debug)]
 pub struct JobJson<'a> {
-    /// The job.
+    /// The job to serialize.
     pub job: &'a Job,
-    /// Whose words.
+    /// The API version whose format is used.
     pub api_version: ChronosApiVersion,
-    /// What its files are shown as.
+    /// How `uris` and `fetch` are serialized.
     pub uri_format: UriFormat,
 }
 
-/// How `uris` and `fetch` are shown.
+/// How `uris` and `fetch` are serialized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UriFormat {
-    /// As somebody sent them.
+    /// Both as submitted.
     Stored,
-    /// One that is empty is made of the other, as in the list of all jobs.
+    /// If one is empty, it is derived from the other, as in `GET jobs`.
     Filled,
 }
 
@@ -80,7 +81,7 @@ impl Serialize for JobJson<'_> {
     }
 }
 
-/// A container with its type in small letters, as before Chronos 3: clients compare it.
+/// A container with its type in lowercase, as before Chronos 3. Clients compare the string.
 struct ContainerV2Json<'a>(&'a JobContainer);
 
 impl Serialize for ContainerV2Json<'_> {
@@ -96,7 +97,7 @@ impl Serialize for ContainerV2Json<'_> {
 impl JobJson<'_> {
     fn serialize_uris_and_fetch<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         let Job { uris, fetch, .. } = self.job;
-        // Before Chronos 3 there was no `fetch`, and clients send back what they have read.
+        // `fetch` did not exist before Chronos 3, and clients send back what they read.
         let is_filled =
             self.uri_format == UriFormat::Filled && self.api_version == ChronosApiVersion::V3;
         if is_filled && fetch.is_empty() {
@@ -138,7 +139,7 @@ impl JobJson<'_> {
         Ok(())
     }
 
-    /// What Chronos 3.0.2 does not have.
+    /// Serializes the fields that Chronos 3.0.2 does not have.
     fn serialize_extensions<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         let job = self.job;
         if job.gpus != 0 {
@@ -171,7 +172,7 @@ impl JobJson<'_> {
     }
 }
 
-/// A file as Chronos fetches one of `uris`.
+/// Returns the `fetch` entry that Chronos uses for an entry of `uris`.
 fn default_fetch(uri: &str) -> FetchUri {
     FetchUri {
         uri: uri.to_owned(),
@@ -182,7 +183,7 @@ fn default_fetch(uri: &str) -> FetchUri {
     }
 }
 
-/// Whole seconds as a whole number.
+/// Converts a duration to seconds, as an integer if it has no fractional part.
 fn seconds_to_json(duration: Duration) -> serde_json::Number {
     let fraction = serde_json::Number::from_f64(duration.as_secs_f64());
     let fraction = fraction.filter(|_| duration.subsec_nanos() != 0);

@@ -1,22 +1,22 @@
-//! What is wrong with a definition, by field.
+//! Validation errors and warnings for job definitions, by field.
 
 use std::fmt;
 use tepui_model::truncate::truncate_str;
 
-/// Bytes of a sentence: it may repeat what was sent.
+/// Maximum length of a message, which may quote the client's input.
 const MAX_MESSAGE_BYTES: usize = 1_000;
 
-/// Something about a field: what is wrong and what would be right, or what is left out.
+/// An error or a warning about one field of a job definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldIssue {
-    /// `container.volumes[0].mode`; empty for the whole.
+    /// The path of the field, such as `container.volumes[0].mode`. Empty for the whole body.
     pub field: String,
-    /// As a predicate: `is missing`.
+    /// The message without the field's name, such as `is missing`.
     pub message: String,
 }
 
 impl FieldIssue {
-    /// Something about a field.
+    /// Creates an issue, truncating a long message.
     pub fn new(field: impl Into<String>, message: impl Into<String>) -> FieldIssue {
         FieldIssue {
             field: field.into(),
@@ -34,7 +34,7 @@ impl fmt::Display for FieldIssue {
     }
 }
 
-/// Why a body is no job: everything that is wrong with it.
+/// All errors found in an invalid job definition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct JobValidationError(pub Vec<FieldIssue>);
 

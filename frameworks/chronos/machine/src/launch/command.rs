@@ -1,11 +1,11 @@
-//! What a task executes, and in which surroundings.
+//! Builds the `CommandInfo` of a task: command line, URIs, environment and user.
 
 use super::RunLaunch;
 use crate::job::ContainerEngine;
 use std::{collections::BTreeMap, iter};
 use tepui_model::wire::{CommandInfo, Environment, command_info::Uri, environment::Variable};
 
-/// The command of a task.
+/// Builds the command of a task.
 pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     let job = launch.job;
     let mut command = base_command_info(launch);
@@ -18,7 +18,7 @@ pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     };
     let engine = job.container.as_ref().map(|it| it.engine);
     if program.is_empty() && engine.is_some() {
-        // The image knows what to run, and gets the arguments.
+        // Run the image's entrypoint with the arguments.
         command.shell = Some(false);
         command.arguments = arguments;
         return command;
@@ -31,27 +31,31 @@ pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
         command.arguments = arguments;
         return command;
     }
-    // Only the address of a program has something behind it, which would be for a shell.
+    // Without a shell, only a fetched command is split into the program and the words that follow
+    // its URI.
     let mut words = program.split_whitespace().map(str::to_owned);
     let program = match is_fetched {
         true => words.next().unwrap_or_default(),
         false => program.clone(),
     };
     let arguments = words.filter(|_| is_fetched).chain(arguments);
-    // Docker gets a list; whoever executes a file itself wants its name beside that.
+    // Docker takes only the argument list. The Mesos containerizer executes the file itself and
+    // also needs its path in `value`.
     command.value = (engine != Some(ContainerEngine::Docker)).then(|| program.clone());
     command.arguments = iter::once(program).chain(arguments).collect();
     command
 }
 
-/// A program that is somewhere else: the file that it becomes in the sandbox, with what stands behind its address.
+/// Adds the URI at the start of `command` to `uris`. Returns the command with the URI replaced by
+/// the file's path in the sandbox.
 fn fetch_program(command: &str, uris: &mut Vec<Uri>) -> String {
     let end = command.find(char::is_whitespace).unwrap_or(command.len());
     let (uri, rest) = command.split_at(end);
     let path = uri.split(['?', '#']).next().unwrap_or_default();
     let name = path.rsplit('/').next().unwrap_or_default();
     let is_safe = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
-    // It goes through a shell, and has to be a name of its own.
+    // The name is passed to a shell, so keep only safe characters. It must not be empty, `.` or
+    // `..`.
     let name: String = name.chars().filter(|it| is_safe(*it)).collect();
     let name = match name.trim_matches('.') {
         "" => "command".to_owned(),
@@ -66,7 +70,7 @@ fn fetch_program(command: &str, uris: &mut Vec<Uri>) -> String {
     format!("./{name}{rest}")
 }
 
-/// A command with everything but what it executes: files, variables, and the user.
+/// Returns a `CommandInfo` with the URIs, environment and user, but no command line.
 pub(super) fn base_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     let job = launch.job;
     let from_uris = job.uris.iter().map(|it| Uri {
@@ -80,7 +84,7 @@ pub(super) fn base_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
         cache: Some(it.cache),
         output_file: Some(it.output_file.clone()).filter(|it| !it.is_empty()),
     });
-    // Chronos takes files without an address. There is nothing to fetch.
+    // Chronos accepts entries with an empty URI. There is nothing to fetch for them.
     let uris = from_uris
         .chain(from_fetch)
         .filter(|it| !it.value.is_empty());
@@ -100,7 +104,8 @@ pub(super) fn base_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     }
 }
 
-/// The job's variables, those that this run was given, and those that say which run it is. The latter win.
+/// Returns the job's variables, the run's overrides and the built-in variables that identify the
+/// run. Later ones take precedence.
 fn environment_variables(launch: &RunLaunch<'_>) -> BTreeMap<String, String> {
     let job = launch.job;
     let resources = job.resources(&launch.settings.defaults);
@@ -114,7 +119,7 @@ fn environment_variables(launch: &RunLaunch<'_>) -> BTreeMap<String, String> {
         ("CHRONOS_JOB_OWNER", job.owner.clone()),
         ("CHRONOS_JOB_NAME", job.name.clone()),
         ("HOST", launch.offer.agent.hostname.to_string()),
-        // As Java writes them: `128.0`.
+        // Formatted as in Java: `128.0`.
         ("CHRONOS_RESOURCE_MEM", format!("{:?}", resources.mem)),
         ("CHRONOS_RESOURCE_CPU", format!("{:?}", resources.cpus)),
         ("CHRONOS_RESOURCE_DISK", format!("{:?}", resources.disk)),

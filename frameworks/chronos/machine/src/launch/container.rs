@@ -1,4 +1,4 @@
-//! What a task runs in: engine, image, volumes, networks.
+//! Builds the `ContainerInfo` of a task: containerizer, image, volumes and networks.
 
 use crate::job::{
     ContainerEngine, IpVersion, JobContainer, JobNetwork, JobNetworkMode, JobPortMapping,
@@ -11,13 +11,13 @@ use tepui_model::wire::{
     volume::{Mode, Source, source},
 };
 
-/// Its ports, on all of its networks.
+/// Returns the container's port mappings on all networks.
 pub(super) fn all_port_mappings(container: &JobContainer) -> impl Iterator<Item = &JobPortMapping> {
     let networks = container.network_infos.iter();
     networks.flat_map(|it| &it.port_mappings)
 }
 
-/// What the agent is told of a container that was given these ports of the machine.
+/// Builds the `ContainerInfo`, filling the assigned host `ports` into the port mappings.
 pub(super) fn build_container_info(
     mut container: JobContainer,
     ports: &[Option<u16>],
@@ -86,7 +86,7 @@ fn to_parameters(pairs: &[KeyValuePair]) -> Vec<Parameter> {
     parameters.collect()
 }
 
-/// Networks that have a name. Before `networkInfos` there was one, and only its name.
+/// Returns the named networks. Without `networkInfos`, falls back to the older `networkName`.
 fn to_network_infos(container: &JobContainer) -> Vec<wire::NetworkInfo> {
     let named_network = |name: &String| wire::NetworkInfo {
         name: Some(name.clone()),

@@ -1,4 +1,4 @@
-//! The task of a run: its job in its place, as agents understand it.
+//! Builds the `TaskInfo` for a run from its job and the matched offer.
 
 mod command;
 mod container;
@@ -21,35 +21,35 @@ use tepui_model::{
     wire::{self, CommandInfo, ExecutorId, ExecutorInfo, Label, Labels, TaskId, TaskInfo},
 };
 
-/// A run that has found its place.
+/// The inputs for launching one attempt of a run.
 pub(crate) struct RunLaunch<'a> {
-    /// What it runs.
+    /// The job to run.
     pub job: &'a Job,
-    /// Beside what the job says.
+    /// Per-run overrides of arguments and environment.
     pub overrides: &'a RunOverrides,
-    /// Names its task.
+    /// The ID of the task.
     pub task_id: &'a str,
-    /// The time in that name.
+    /// The timestamp in the task ID.
     pub task_timestamp: Timestamp,
-    /// How many attempts have failed before.
+    /// Number of earlier failed attempts.
     pub attempt_number: u32,
-    /// Where.
+    /// The offer that the task is launched on.
     pub offer: &'a OfferRemainder,
-    /// What it was given of the agent.
+    /// The resources taken from the offer.
     pub resources: Vec<wire::Resource>,
-    /// For each port mapping of its container, in order.
+    /// The host port for each port mapping of the container, in order.
     pub ports: Vec<Option<u16>>,
-    /// Flags.
+    /// The scheduler's configuration.
     pub settings: &'a ChronosSettings,
 }
 
-/// What a run needs of an agent, and which agents will do.
+/// Returns the resource requirements and placement constraints of a job's runs.
 pub(crate) fn requirements(
     job: &Job,
     settings: &ChronosSettings,
 ) -> (ResourceRequirements, Vec<Constraint>) {
     let resources = job.resources(&settings.defaults);
-    // What an agent could never have is more than any has.
+    // An amount that `Scalar` cannot represent becomes the maximum, which no agent has.
     let amount = |name, value| Scalar::from_f64(name, value).unwrap_or(Scalar::MAX);
     let role = job.role.as_ref().unwrap_or(&settings.role);
     let demand = ResourceRequirements {
@@ -75,7 +75,7 @@ pub(crate) fn requirements(
     (demand, constraints.collect())
 }
 
-/// The task, ready for LAUNCH.
+/// Builds the task for a LAUNCH operation.
 pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
     let job = launch.job;
     let container = job.container.as_ref();
@@ -105,7 +105,8 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
             ..task
         };
     }
-    // An executor of its own gets the command as data, behind its flags, unless the job has data for it.
+    // A custom executor receives `executorFlags|command` as task data, unless the job sets
+    // `taskInfoData`.
     let data = match job.task_info_data.is_empty() {
         true => format!("{}|{}", job.executor_flags, job.command),
         false => job.task_info_data.clone(),
@@ -113,7 +114,7 @@ pub(crate) fn build_task_info(launch: RunLaunch<'_>) -> TaskInfo {
     TaskInfo {
         executor: Some(ExecutorInfo {
             executor_id: ExecutorId {
-                // One for each task: none is told to run what another job needs.
+                // One executor per task, so that an executor is never reused for another job.
                 value: launch.task_id.to_owned(),
             },
             command: Some(CommandInfo {

@@ -1,14 +1,14 @@
-//! Ids of tasks, as tools know them: `ct:1797000000123:0:backup:--full`.
+//! Task IDs in the Chronos format that tools expect: `ct:1797000000123:0:backup:--full`.
 
 use crate::{Job, runs::RunOverrides};
 use tepui_driver_machine::Timestamp;
 use tepui_model::hash;
 
-/// Agents make folders of ids: no file system takes longer names.
+/// Agents use task IDs as directory names, which file systems limit to this length.
 const MAX_TASK_ID_BYTES: usize = 255;
 
-/// The id of an attempt's task: when it was queued, how many attempts have failed before, the job, and its
-/// arguments without what no id can have.
+/// Returns the task ID of an attempt: its timestamp, the number of earlier failed attempts, the job
+/// name and the arguments. Characters that are invalid in an ID are removed.
 pub(crate) fn format_task_id(
     timestamp: Timestamp,
     attempt_number: u32,
@@ -26,13 +26,13 @@ pub(crate) fn format_task_id(
     if id.len() <= MAX_TASK_ID_BYTES {
         return id;
     }
-    // What is cut off still tells ids apart.
+    // Append a hash of the full ID, so that truncated IDs stay distinct.
     let suffix = format!("~{:016x}", hash::bytes(hash::SEED, id.as_bytes()));
     let end = id.floor_char_boundary(MAX_TASK_ID_BYTES - suffix.len());
     format!("{}{suffix}", &id[..end])
 }
 
-/// Whether a text looks like an id of ours, arguments or not.
+/// Returns whether a string has the format of a Chronos task ID, with or without arguments.
 pub(crate) fn is_task_id(text: &str) -> bool {
     let is_number = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
     let parts: Vec<&str> = text.splitn(5, ':').collect();

@@ -1,54 +1,55 @@
-//! One task of a run, and what was heard of it.
+//! An attempt: one task of a run, with its latest status.
 
 use super::output;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use tepui_driver_machine::{Timestamp, task_outcome::TaskOutcome};
 use tepui_model::wire::{TaskState, TaskStatus};
 
-/// Characters of a message that are remembered.
+/// Maximum number of characters stored from a status message.
 const MAX_MESSAGE_CHARS: usize = 500;
 
-/// A task of a run.
+/// One attempt of a run. Each attempt launches one task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Attempt {
-    /// Its task's id.
+    /// The ID of the task.
     pub task_id: String,
-    /// How many have failed before it.
+    /// The number of failed attempts before this one.
     pub number: u32,
-    /// Its agent.
+    /// The ID of the agent that the task was launched on.
     pub agent_id: String,
-    /// The agent's name.
+    /// The host name of that agent.
     pub hostname: String,
-    /// When it was sent there.
+    /// When the task was launched.
     pub launched_at: Timestamp,
-    /// When it ran; `None`: it has not yet, or nobody heard of it.
+    /// When the task was first reported as running; `None` if no such update has arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
-    /// What its last status said.
+    /// The latest status of the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<AttemptStatus>,
-    /// What it wrote last.
+    /// The tail of the task's output.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_lines: String,
-    /// What came of it, as somebody has reported. Only for `async` jobs.
+    /// The result reported by a client, `true` for success. Only for `async` jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<bool>,
-    /// So many elements it has processed, as it said itself. Only for `dataProcessingJobType`.
+    /// The number of processed elements that the task has reported. Only for
+    /// `dataProcessingJobType`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub processed: u64,
 }
 
-/// A status of a task.
+/// The stored part of a task status update.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AttemptStatus {
-    /// `TASK_RUNNING`
+    /// The task state, serialized by name, such as `TASK_RUNNING`.
     #[serde(with = "state_name")]
     pub state: TaskState,
-    /// Since when.
+    /// When the first update with this state was received.
     pub since: Timestamp,
-    /// What was said about it.
+    /// The status message, truncated to 500 characters.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -58,7 +59,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Attempt {
-    /// Takes a status in. Answers whether it is news.
+    /// Applies a status update. Returns whether the task state changed.
     pub fn apply_status(&mut self, status: &TaskStatus, now: Timestamp) -> bool {
         let state = status.state();
         if self.last.as_ref().is_some_and(|it| it.state == state) {
@@ -79,7 +80,7 @@ impl Attempt {
         true
     }
 
-    /// Whether its agent is not reached.
+    /// Returns whether the latest state is TASK_UNREACHABLE or TASK_LOST.
     pub fn is_lost(&self) -> bool {
         let state = self.last.as_ref().map(|it| it.state);
         matches!(
@@ -88,7 +89,8 @@ impl Attempt {
         )
     }
 
-    /// What its command has exited with, as agents say it.
+    /// Returns the command's exit status: 0 for TASK_FINISHED, otherwise parsed from the agent's
+    /// status message.
     pub fn exit_status(&self) -> Option<i32> {
         let last = self.last.as_ref()?;
         if last.state == TaskState::TaskFinished {
@@ -100,7 +102,7 @@ impl Attempt {
     }
 }
 
-/// Task states by their names.
+/// Serializes task states by name.
 mod state_name {
     use super::*;
 

@@ -1,37 +1,38 @@
-//! How long the runs of a job take: from when each was made to its end.
+//! Run duration statistics of a job. A duration is measured from the creation of a run to its end.
 
 use crate::{graph::JobName, state::ChronosState};
 
-/// The times of those that are remembered, in milliseconds, the shortest first.
+/// The durations of a job's retained runs, in milliseconds, sorted in ascending order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DurationStats(Vec<f64>);
 
 impl DurationStats {
-    /// Of a job.
+    /// Collects the durations of the retained runs of `job`.
     pub fn for_job(state: &ChronosState, job: &JobName) -> DurationStats {
         let durations = state.runs_of(job).filter_map(|it| it.duration());
         durations.map(|it| it.as_secs_f64() * 1000.0).collect()
     }
 
-    /// How many there are.
+    /// Returns the number of samples.
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// The shortest and the longest; zero without any.
+    /// Returns the minimum and maximum, or zeros if there are no samples.
     pub fn min_max(&self) -> (f64, f64) {
         let or_zero = |it: Option<&f64>| it.copied().unwrap_or_default();
         (or_zero(self.0.first()), or_zero(self.0.last()))
     }
 
-    /// What a part of them, 0.75 for three of four, is not above. Between two neighbours it is as in the original, whose
-    /// library takes n + 1 for the whole.
+    /// Returns the quantile for `fraction`, such as 0.75 for the 75th percentile. Interpolates
+    /// between neighboring samples at position `fraction * (n + 1)`, like the metrics library that
+    /// Chronos uses.
     pub fn quantile(&self, fraction: f64) -> f64 {
         let Some(last) = self.0.last() else {
             return 0.0;
         };
         let position = fraction * (self.0.len() + 1) as f64;
-        // A place in a list is small, and above zero.
+        // The position is small and not negative, so the cast is safe.
         let below = position.floor() as usize;
         match below {
             0 => self.0[0],
@@ -40,13 +41,13 @@ impl DurationStats {
         }
     }
 
-    /// Their mean; zero without any.
+    /// Returns the mean, or zero if there are no samples.
     pub fn mean(&self) -> f64 {
         let sum: f64 = self.0.iter().sum();
         sum / self.0.len().max(1) as f64
     }
 
-    /// Their standard deviation, as of a sample; zero of fewer than two.
+    /// Returns the sample standard deviation, or zero if there are fewer than two samples.
     pub fn std_dev(&self) -> f64 {
         let mean = self.mean();
         let sum: f64 = self.0.iter().map(|it| (it - mean).powi(2)).sum();

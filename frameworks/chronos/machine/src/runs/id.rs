@@ -1,18 +1,18 @@
-//! Names of runs.
+//! Run IDs.
 
 use crate::graph::JobName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::{fmt, str::FromStr};
 use tepui_driver_machine::Timestamp;
 
-/// Names a run by its job, and by when it was made. Of those of one job each has another time.
+/// Identifies a run by its job and creation time, which is unique among the runs of that job.
 ///
-/// Its text is `backup@1797000000123`.
+/// The string form is `backup@1797000000123`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunId {
-    /// Its job.
+    /// The name of the job.
     pub job: JobName,
-    /// When it was made; later than all others of the job.
+    /// The creation time. Strictly increases from one run of a job to the next.
     pub at: Timestamp,
 }
 
@@ -22,7 +22,7 @@ impl fmt::Display for RunId {
     }
 }
 
-/// A text that names no run.
+/// The error for a string that is not a valid run ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid run ID '{0}': expected JOB@MILLISECONDS, such as backup@1797000000123")]
 pub struct InvalidRunId(pub String);

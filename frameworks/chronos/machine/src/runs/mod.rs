@@ -1,7 +1,7 @@
-//! A run of a job: its record, from when it was due until it has ended.
+//! The record of one run of a job, from its due time until it ends.
 //!
 //! ```text
-//!            ┌──────── another attempt, after a while ────────┐
+//!            ┌────────────── retry, after a delay ────────────┐
 //!            ▼                                                │
 //!  due ─▶ Waiting ─▶ Active: an attempt has a task ───────────┤
 //!            │                   │                            │
@@ -11,10 +11,10 @@
 //!          with its reason
 //! ```
 //!
-//! The record is stored together with the schedule that moves past the due time, and each task of it before
-//! it is launched. So a due time is never forgotten and never starts two runs, and whoever leads next knows
-//! which tasks there may be. A run has one task at a time: the next attempt begins when the task of the last
-//! one is over, or has been out of reach for too long.
+//! The record is stored atomically with the schedule that advances past the due time, and each task
+//! is recorded before it is launched. A due time is therefore never lost and never starts two runs,
+//! and the next leader knows which tasks may exist. A run has one task at a time: the next attempt
+//! starts only after the previous task has terminated or has been unreachable for too long.
 
 mod attempt;
 mod duration_stats;
@@ -34,38 +34,39 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_driver_machine::Timestamp;
 
-/// A run can be tried very often; so many of its attempts are remembered, the last ones.
+/// Number of most recent attempts that a run retains. The number of retries can be much larger.
 const MAX_RETAINED_ATTEMPTS: usize = 10;
 
-/// Everything that is known of a run.
+/// One run of a job, with its attempts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Run {
-    /// Its name.
+    /// The run's ID.
     pub id: RunId,
-    /// Why it is there.
+    /// What triggered the run.
     pub cause: RunCause,
-    /// The workflow run that it is a part of, called by the run that began it: itself, when no parent did.
+    /// The workflow run that this run belongs to, identified by its first run. Equals `id` for a
+    /// run that starts a workflow run.
     pub flow: RunId,
-    /// What it was given beside what its job says.
+    /// Per-run overrides of the job's arguments and environment.
     #[serde(default, skip_serializing_if = "RunOverrides::is_empty")]
     pub given: RunOverrides,
-    /// Somebody wants it, too: it runs also when its job is disabled, and however late.
+    /// A user also requested this run, so it starts even if the job is disabled or the run is late.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_wanted: bool,
-    /// How far it is.
+    /// The run's lifecycle state.
     pub state: RunState,
-    /// Its task is to end, and why.
+    /// Set if the run's task is to be killed, with the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopReason>,
-    /// The time in the id of its last task. No two tasks of a job have the same, so that no word about one
-    /// is ever taken for a word about another.
+    /// The timestamp in the ID of the latest task. It is unique among the tasks of a job, so a
+    /// status update is never attributed to the wrong task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Timestamp>,
-    /// So many attempts have failed.
+    /// Number of failed attempts.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub failures: u32,
-    /// The last ones, in order.
+    /// The most recent attempts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,
 }
@@ -74,112 +75,115 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-/// Why a run is there.
+/// What triggered a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum RunCause {
-    /// Its time came.
+    /// A due time of the schedule.
     Schedule(DueTimes),
-    /// The same by a clock that was far ahead. These times are due again when they really come.
+    /// A due time reached by a clock that was far ahead. Such times become due again when they
+    /// really arrive.
     Early(DueTimes),
-    /// This run of a parent has ended well.
+    /// This run of a parent succeeded, or failed with `softError`.
     Parent(RunId),
-    /// Somebody started it.
+    /// A user started the run.
     Manual,
-    /// Somebody said that the job has succeeded, without a run.
+    /// A user marked the job as successful without running it.
     Marked,
-    /// Somebody wants this one, which did not end well, to be tried again.
+    /// A user retried this unsuccessful run.
     Repeat(RunId),
 }
 
-/// The due times that a run, or an entry about skipped ones, stands for.
+/// The range of due times that a run, or a record of skipped runs, covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DueTimes {
-    /// The first one.
+    /// The first due time.
     pub first: Timestamp,
-    /// The last one.
+    /// The last due time.
     pub last: Timestamp,
-    /// How many.
+    /// Number of due times.
     pub count: u64,
-    /// The schedule ends with it.
+    /// Whether `last` is the final due time of the schedule.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends: bool,
 }
 
-/// How far a run is.
+/// The lifecycle state of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum RunState {
-    /// For resources, for another run of its job, or for the time of its next attempt.
+    /// Waiting for resources, for another run of the job, or for the retry delay.
     Waiting {
-        /// Not before this time.
+        /// The earliest time of the next attempt.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Timestamp>,
     },
-    /// The last attempt has a task, as far as anybody knows.
+    /// The latest attempt has a task that is not known to have terminated.
     Active,
-    /// Its task has ended well; what came of it is still to be reported. Only for `async` jobs.
+    /// The task finished, but the result has not been reported yet. Used for `async` jobs, and
+    /// while the storage quota has no space for the runs of the children.
     Reporting,
-    /// Nothing more happens.
+    /// The terminal state.
     Over {
-        /// Since when.
+        /// When the run ended.
         at: Timestamp,
-        /// How it has ended.
+        /// How the run ended.
         end: RunOutcome,
     },
 }
 
-/// How a run has ended.
+/// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum RunOutcome {
-    /// Well.
+    /// The run succeeded.
     Succeeded,
-    /// All its attempts have failed.
+    /// All attempts failed.
     Failed,
-    /// The same, but its job has `softError`: its children run as if it had succeeded.
+    /// All attempts failed, but the job has `softError`, so its children run as if it had
+    /// succeeded.
     Excused,
-    /// Somebody ended it.
+    /// The run was killed.
     Killed,
-    /// It never began.
+    /// The run never started.
     Skipped(SkipReason),
 }
 
-/// Why a due time, or a run that waited, came to nothing.
+/// Why a due time or a queued run was skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum SkipReason {
-    /// A later one was due as well, and its run is for both.
+    /// Another run covers this one too.
     Merged,
-    /// It could not start within the time that its job allows.
+    /// The run could not start within the job's misfire window.
     TooLate,
     /// The job was disabled.
     Disabled,
-    /// Somebody emptied the queue.
+    /// A user canceled the run or cleared the queue.
     Cancelled,
-    /// Its time has not come: the clock was far ahead.
+    /// The due time has not arrived yet: the clock was far ahead.
     Early,
-    /// Too many runs of the job were not over.
+    /// The job had too many unfinished runs.
     TooMany,
-    /// The masters kept no more.
+    /// The storage quota was exhausted.
     NoRoom,
 }
 
-/// Why a task is to end.
+/// Why a task is being killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum StopReason {
-    /// Somebody wants it to.
+    /// A user requested it.
     Killed,
-    /// Its job is gone.
+    /// The job was deleted.
     Removed,
-    /// It runs for longer than its job allows.
+    /// The run exceeded the job's `maxCompletionTime`.
     TimedOut,
 }
 
 impl DueTimes {
-    /// One time.
+    /// Returns the range that holds a single due time.
     pub fn at(time: Timestamp) -> DueTimes {
         DueTimes {
             first: time,
@@ -191,7 +195,7 @@ impl DueTimes {
 }
 
 impl Run {
-    /// One that waits from now on.
+    /// Creates a queued run. Without `workflow`, it starts a new workflow run.
     pub fn new(id: RunId, cause: RunCause, workflow: Option<RunId>) -> Run {
         Run {
             flow: workflow.unwrap_or_else(|| id.clone()),
@@ -207,7 +211,7 @@ impl Run {
         }
     }
 
-    /// The same as an entry of what has already ended.
+    /// Returns this run, ended at `at` with the given outcome.
     #[must_use]
     pub fn into_finished(self, at: Timestamp, outcome: RunOutcome) -> Run {
         Run {
@@ -216,7 +220,7 @@ impl Run {
         }
     }
 
-    /// How it has ended, if it has.
+    /// Returns the outcome, or `None` if the run has not ended.
     pub fn outcome(&self) -> Option<RunOutcome> {
         match self.state {
             RunState::Over { end: outcome, .. } => Some(outcome),
@@ -224,29 +228,30 @@ impl Run {
         }
     }
 
-    /// Whether nothing more happens.
+    /// Returns whether the run has ended.
     pub fn is_finished(&self) -> bool {
         self.outcome().is_some()
     }
 
-    /// Whether there may be a task of it.
+    /// Returns whether the run may have a live task.
     pub fn has_task(&self) -> bool {
         self.state == RunState::Active
     }
 
-    /// Whether it has had a task. From then on it keeps others of its job waiting, also between attempts.
+    /// Returns whether the run has ever had a task. From then on it blocks other runs of a
+    /// non-concurrent job, even between attempts.
     pub fn has_started(&self) -> bool {
-        // Those that failed may be forgotten.
+        // Failed attempts may have been pruned.
         !self.attempts.is_empty() || self.failures > 0
     }
 
-    /// The last attempt.
+    /// Returns the most recent attempt.
     pub fn last_attempt(&self) -> Option<&Attempt> {
         self.attempts.last()
     }
 
-    /// From when it was made to its end, as the statistics of Chronos have it; `None` while it is not over, and
-    /// for what never ran.
+    /// Returns the time from creation to end, as in Chronos' statistics. `None` if the run has not
+    /// ended or never started.
     pub fn duration(&self) -> Option<Duration> {
         match self.state {
             RunState::Over { at, .. } if self.has_started() => Some(at.since(self.created_at())),
@@ -254,13 +259,14 @@ impl Run {
         }
     }
 
-    /// When it was made. Ids only grow: after a clock was ahead they are, too, until their time comes.
+    /// Returns when the run was created. IDs increase monotonically, so after a clock was ahead
+    /// they can lie in the future; the first launch time is then used instead.
     pub fn created_at(&self) -> Timestamp {
         let first = self.attempts.first();
         first.map_or(self.id.at, |it| it.launched_at.min(self.id.at))
     }
 
-    /// An attempt begins, with this time in the id of its task.
+    /// Starts an attempt whose task ID contains `task_timestamp`.
     pub fn start_attempt(&mut self, task_timestamp: Timestamp, attempt: Attempt) {
         self.stamp = Some(task_timestamp);
         self.state = RunState::Active;
@@ -268,7 +274,7 @@ impl Run {
         self.prune_attempts(MAX_RETAINED_ATTEMPTS);
     }
 
-    /// Only so many attempts are remembered, the last ones.
+    /// Drops all but the latest `max_attempts` attempts.
     pub fn prune_attempts(&mut self, max_attempts: usize) {
         let excess = self.attempts.len().saturating_sub(max_attempts);
         self.attempts.drain(..excess);

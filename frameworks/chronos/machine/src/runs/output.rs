@@ -1,15 +1,16 @@
-//! What a task wrote last, as its record keeps it.
+//! The tail of a task's output, as stored in its run record.
 
 use anstream::adapter::strip_str;
 
-/// Bytes of it that are remembered: some ten lines.
+/// Maximum number of output bytes stored per attempt: about ten lines.
 pub const MAX_OUTPUT_TAIL_BYTES: usize = 1000;
 
-/// As text for people: without colours, and of a line that was written over and over what was seen last.
+/// Returns the tail of `output` as plain text. Strips ANSI escapes, and keeps only the final
+/// version of a line that was overwritten with `\r`.
 pub(super) fn sanitize_tail(output: &[u8]) -> String {
     let start = output.len().saturating_sub(MAX_OUTPUT_TAIL_BYTES);
     let text = String::from_utf8_lossy(&output[start..]);
-    // A character that was cut in two.
+    // Truncation may have split a multi-byte character.
     let text = text.trim_start_matches(char::REPLACEMENT_CHARACTER);
     let text = strip_str(text).to_string();
     let visible_part = |line: &str| {

@@ -1,32 +1,33 @@
-//! What somebody gives a single run.
+//! Per-run overrides of a job's arguments and environment.
 
 use crate::job::EnvironmentVariable;
 use serde::{Deserialize, Serialize};
 
-/// In the place of what its job says, or beside it.
+/// Arguments and environment variables that a client supplies for a single run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct RunOverrides {
-    /// In the place of the job's own arguments.
+    /// Replaces the job's arguments.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arguments: Option<Vec<String>>,
-    /// Beside the job's own variables; of those with the same name these count.
+    /// Added to the job's environment. These take precedence over variables of the same name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub environment_variables: Vec<EnvironmentVariable>,
 }
 
 impl RunOverrides {
-    /// Whether the job alone says what runs.
+    /// Returns whether nothing is overridden.
     pub fn is_empty(&self) -> bool {
         *self == RunOverrides::default()
     }
 
-    /// Bytes that it has in a row; 0: it is nothing.
+    /// Returns the number of bytes that the overrides take in a stored record, or 0 if they are
+    /// empty.
     pub fn encoded_len(&self) -> usize {
         if self.is_empty() {
             return 0;
         }
-        // Plain data with texts as keys cannot fail.
+        // Serializing plain data with string keys cannot fail.
         serde_json::to_vec(self).map_or(0, |it| it.len())
     }
 }

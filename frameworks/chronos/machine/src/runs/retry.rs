@@ -1,38 +1,39 @@
-//! What follows when the task of an attempt is over: the run has ended, or is tried again.
+//! Retry logic: decides whether a run ends or is retried when the task of an attempt terminates.
 
 use super::{Run, RunOutcome, RunState, StopReason};
 use std::time::Duration;
 use tepui_driver_machine::{Timestamp, task_outcome::TaskOutcome};
 use tepui_model::wire::{TaskStatus, task_status::Reason};
 
-/// What a job says about the ends of its runs.
+/// The job settings that determine when a run is retried and how it ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompletionPolicy {
-    /// So many attempts follow the first one, if it fails.
+    /// Maximum number of retries after the first attempt fails.
     pub retries: u32,
-    /// The pause before the next one.
+    /// The delay before the next attempt.
     pub retry_delay: Duration,
-    /// Its tasks only begin something; somebody reports what came of it.
+    /// Whether tasks only start the work, and a client reports the result later (`async`).
     pub is_async: bool,
-    /// Its children run also when it fails.
+    /// Whether child jobs run even if this job fails (`softError`).
     pub is_soft_error: bool,
 }
 
-/// How an attempt has ended.
+/// The outcome of an attempt.
 enum AttemptOutcome {
     Success,
-    /// It counts as one of the attempts.
+    /// The attempt failed and counts against the retry limit.
     Failure,
-    /// Somebody ended it.
+    /// The task was killed on request.
     Killed,
-    /// It did not run to its end, and neither the job nor anybody who asked for that is to blame.
+    /// The task did not complete, through no fault of the job and without a kill request. It is
+    /// relaunched without using a retry.
     NotCounted,
-    /// It began something that goes on elsewhere.
+    /// The task of an `async` job finished, and its result has not been reported yet.
     AwaitingReport,
 }
 
 impl Run {
-    /// Takes a status of the last attempt's task in. Answers whether it is news.
+    /// Applies a status update for the latest attempt's task. Returns whether the run changed.
     pub fn apply_status(
         &mut self,
         status: &TaskStatus,
@@ -45,7 +46,7 @@ impl Run {
             .is_terminal()
             .then(|| self.classify_attempt(task_outcome, reason, policy));
         let had_status = self.last_attempt().is_some_and(|it| it.last.is_some());
-        // What never was has no last word.
+        // Record no terminal status for a task that never existed.
         let never_existed = matches!(outcome, Some(AttemptOutcome::NotCounted)) && !had_status;
         let has_changed = match self.attempts.last_mut() {
             Some(attempt) if !never_existed => attempt.apply_status(status, now),
@@ -58,13 +59,14 @@ impl Run {
         true
     }
 
-    /// Nobody waits for the task of the last attempt any more: it has failed, as far as the run goes.
+    /// Stops waiting for the latest attempt's task and treats it as gone.
     pub fn abandon_attempt(&mut self, policy: &CompletionPolicy, now: Timestamp) {
         let outcome = self.classify_attempt(TaskOutcome::Gone, None, policy);
         self.apply_outcome(outcome, policy, now);
     }
 
-    /// Somebody says what came of an `async` run. Before its task is over that only is remembered.
+    /// Applies the result that a client reports for an `async` run. If the task has not finished
+    /// yet, the result is only recorded.
     pub fn apply_report(&mut self, is_success: bool, policy: &CompletionPolicy, now: Timestamp) {
         if let Some(attempt) = self.attempts.last_mut() {
             attempt.report.get_or_insert(is_success);
@@ -91,15 +93,15 @@ impl Run {
                 None if self.stop.is_some() => AttemptOutcome::Killed,
                 None => AttemptOutcome::AwaitingReport,
             },
-            // Also when it was to be killed: it was quicker.
+            // This includes a task that finished before a requested kill took effect.
             (TaskOutcome::Finished, _) => AttemptOutcome::Success,
             _ if matches!(self.stop, Some(StopReason::Killed | StopReason::Removed)) => {
                 AttemptOutcome::Killed
             }
             _ if self.stop == Some(StopReason::TimedOut) => AttemptOutcome::Failure,
-            // The offer was void, or the machine is taken down.
+            // The offer was no longer valid, or the agent is draining.
             (_, Some(Reason::InvalidOffers | Reason::AgentDraining)) => AttemptOutcome::NotCounted,
-            // It was written down, and whoever led then did not live to say it.
+            // The attempt was stored, but the leader failed before it sent the launch.
             (TaskOutcome::Unknown | TaskOutcome::Gone, Some(Reason::Reconciliation))
                 if !has_status =>
             {
@@ -122,13 +124,13 @@ impl Run {
             AttemptOutcome::Killed => over(RunOutcome::Killed),
             AttemptOutcome::AwaitingReport => RunState::Reporting,
             AttemptOutcome::NotCounted => {
-                // A task that nobody has heard of never was.
+                // A task without any status update never existed.
                 self.attempts.pop_if(|it| it.last.is_none());
                 RunState::Waiting { until: None }
             }
             AttemptOutcome::Failure => {
                 self.failures = self.failures.saturating_add(1);
-                // Who took too long once is not given the same time again.
+                // A run that timed out is not retried.
                 let is_last =
                     self.failures > policy.retries || self.stop == Some(StopReason::TimedOut);
                 match (is_last, policy.is_soft_error) {
@@ -165,7 +167,8 @@ mod tests {
         }
     }
 
-    /// A run of which so many attempts have failed, with or without a word from the task of the next one.
+    /// Returns an active run with `failures` failed attempts. If `has_status`, its current task has
+    /// reported TASK_RUNNING.
     fn active_run(failures: u32, has_status: bool) -> Run {
         let id = RunId {
             job: "a".into(),
@@ -228,7 +231,7 @@ mod tests {
             let case = format!("{state:?} {reason:?} {failures}");
             assert!(run.apply_status(&status(state, reason), &POLICY, NOW));
             assert_eq!(run.state, expected, "{case}");
-            // Nobody is to blame for what never ran.
+            // A task that never ran does not count as a failure.
             let counts_as_failure = expected == retry_later || expected == over(RunOutcome::Failed);
             assert_eq!(
                 run.failures,

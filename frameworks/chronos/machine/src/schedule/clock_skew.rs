@@ -1,25 +1,27 @@
-//! The way back of a schedule that a clock has taken along which was far ahead.
+//! Rewinds a schedule that was advanced by a wall clock running far ahead.
 //!
-//! Whoever leads takes the due times that have passed by its clock, and a schedule never names one twice. So it would be
-//! silent until that time really comes.
+//! The leader consumes the due times that have passed by its own clock, and a schedule never yields
+//! a due time twice. Without a rewind, the job would not run again until the real time caught up.
 
 use super::{Recurrence, Schedule, iso8601::PartialDateTime, millisecond_before};
 use std::time::Duration;
 use tepui_driver_machine::Timestamp;
 
-/// Clocks that differ by no more than this are not far apart: what began so much too early has had its run.
+/// Tolerated clock skew. A run that started at most this much too early still counts for its due
+/// time.
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(3_600);
-/// A start without a date is within it.
+/// A start without a date is at most this far in the future.
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 impl Schedule {
-    /// Whether due times are behind it that are still far away.
+    /// Returns whether the schedule has advanced more than [`MAX_CLOCK_SKEW`] past `now`.
     pub fn is_ahead(&self, now: Timestamp) -> bool {
         if self.remaining_runs == Some(0) {
             return false;
         }
         match &self.recurrence {
-            // Nothing of it has come yet. A start with a date may be as far away as somebody wants.
+            // The first start has not been consumed yet. A start with an explicit date may be
+            // arbitrarily far away.
             Recurrence::Repetition(it) if self.consumed_until < it.first => {
                 it.first > now.after(MAX_CLOCK_SKEW + DAY) && !self.has_start_date()
             }
@@ -27,8 +29,8 @@ impl Schedule {
         }
     }
 
-    /// Goes on as if that clock had been right. `from` is the first due time up to `now` that has to be taken again, and
-    /// `back` repetitions are given back.
+    /// Rewinds the schedule as if the clock had been correct. `from` is the first due time up to
+    /// `now` that must be taken again, and `refunded_runs` is added to the remaining runs.
     pub fn rewind(&mut self, now: Timestamp, from: Option<Timestamp>, refunded_runs: u64) {
         if let Recurrence::Repetition(it) = &self.recurrence
             && it.first > now
@@ -43,7 +45,8 @@ impl Schedule {
             .map(|it| it.saturating_add(refunded_runs));
     }
 
-    /// Whether the text says on which day it starts. Otherwise that depends on when it was read.
+    /// Returns whether the expression has a start date. Without one, the start depends on when it
+    /// was parsed.
     fn has_start_date(&self) -> bool {
         let start = self
             .expression

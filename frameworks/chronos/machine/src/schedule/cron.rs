@@ -1,24 +1,24 @@
-//! Cron texts: five fields, or six with seconds before them.
+//! Cron expressions: five fields, or six with a leading seconds field.
 
 use super::{ScheduleError, zone::ScheduleZone};
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::civil::date;
 use tepui_driver_machine::Timestamp;
 
-/// A pattern of the wall clock.
+/// A parsed cron expression, matched against wall-clock time.
 ///
-/// Where the clock is set, it does as cron does: a pattern that names its hour comes once on such a night
-/// (at the end of what is skipped, and the first time of what is shown twice), one with `*` or steps
-/// follows the clock.
+/// Daylight saving transitions are handled as in cron. An expression with a fixed hour fires once:
+/// at the end of a skipped interval, or at the first occurrence of a repeated time. An expression
+/// with `*` or steps follows the wall clock.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CronExpression(Box<croner::Cron>);
 
 impl CronExpression {
-    /// `30 7 * * MON-FRI`, `0 0 L * *`, `@daily`. Days of the month and of the week are alternatives when
-    /// both are restricted.
+    /// Parses an expression such as `30 7 * * MON-FRI`, `0 0 L * *` or `@daily`. If both the day of
+    /// month and the day of week are restricted, either one may match.
     ///
     /// # Errors
-    /// What is wrong, and in which field; or it never comes, like 30 February.
+    /// A field is invalid, or the expression never matches (such as February 30).
     pub fn parse(text: &str) -> Result<CronExpression, ScheduleError> {
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
@@ -31,8 +31,9 @@ impl CronExpression {
                 text: text.to_owned(),
                 reason: error.to_string(),
             })?;
-        // A search goes on to the year 5000. Begun near its end it is short, and what comes at all comes
-        // within these years: 29 February has been each day of the week.
+        // The library searches up to the year 5000, so starting near that limit keeps the search
+        // short. Any expression that can match does so in these 40 years, in which February 29
+        // falls on every day of the week.
         let search_start = date(4960, 1, 1).at(0, 0, 0, 0);
         match pattern.find_next_occurrence(&search_start, true) {
             Ok(_) => Ok(CronExpression(Box::new(pattern))),
@@ -40,13 +41,13 @@ impl CronExpression {
         }
     }
 
-    /// The first moment after this one.
+    /// Returns the first occurrence after `after`.
     pub fn next_after(&self, after: Timestamp, zone: &ScheduleZone) -> Option<Timestamp> {
         let next = self.0.find_next_occurrence(&to_zoned(after, zone)?, false);
         next.ok().map(|it| to_timestamp(&it))
     }
 
-    /// The last moment that is not after this one.
+    /// Returns the last occurrence at or before `until`.
     pub fn last_at_or_before(&self, until: Timestamp, zone: &ScheduleZone) -> Option<Timestamp> {
         let last = self
             .0

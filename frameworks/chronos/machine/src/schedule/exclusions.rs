@@ -1,4 +1,4 @@
-//! Days on which nothing is due: weekends, holidays, a pause.
+//! Excluded days, on which a job is not due: weekends, holidays or date ranges.
 
 use super::ScheduleError;
 use imbl::OrdMap;
@@ -6,39 +6,40 @@ use jiff::civil::{Date, Weekday};
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr, sync::Arc};
 
-/// So many belong to one calendar, and to all of a job's.
+/// Maximum number of entries in one calendar, and in all calendars of a job together.
 pub const MAX_EXCLUSIONS: usize = 1_000;
 
-/// Days that several jobs share, by name.
+/// Named sets of excluded days that jobs share.
 pub type Calendars = OrdMap<Arc<str>, Arc<ExcludedDays>>;
 
-/// Excluded days, in the order in which they were given. A copy costs next to nothing.
+/// A list of excluded days in the order the client gave them. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct ExcludedDays(Arc<ExclusionIndex>);
 
-/// The same, ready for use: schedules ask about day after day.
+/// The entries of [`ExcludedDays`], indexed for fast lookup because schedules check many
+/// consecutive days.
 #[derive(Debug, Default, PartialEq)]
 struct ExclusionIndex {
     entries: Vec<Exclusion>,
-    /// From Monday on.
+    /// Indexed by weekday, starting with Monday.
     weekdays: [bool; 7],
-    /// In order, as are the ranges.
+    /// Sorted (month, day) pairs.
     yearly: Vec<(i8, i8)>,
-    /// First and last days, also of single dates. None has a day of another one.
+    /// Sorted, non-overlapping (first, last) ranges. A single date is a range of one day.
     ranges: Vec<(Date, Date)>,
 }
 
-/// Some days.
+/// One entry of an exclusion list.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Exclusion {
     /// `SAT`
     Weekday(Weekday),
     /// `2026-12-25`
     Date(Date),
-    /// `12-25`: month and day of each year.
+    /// `12-25`: this month and day in every year.
     Yearly(i8, i8),
-    /// `2026-12-24/2027-01-06`: both are among them.
+    /// `2026-12-24/2027-01-06`: both ends are inclusive.
     Range(Date, Date),
 }
 
@@ -53,10 +54,10 @@ const WEEKDAYS: [(&str, Weekday); 7] = [
 ];
 
 impl ExcludedDays {
-    /// Reads `["SAT", "SUN", "12-25", "2026-12-24/2027-01-06"]`.
+    /// Parses entries such as `["SAT", "SUN", "12-25", "2026-12-24/2027-01-06"]`.
     ///
     /// # Errors
-    /// A text that is no day, or more than [`MOST`] of them.
+    /// An entry is invalid, or there are more than [`MAX_EXCLUSIONS`].
     pub fn parse<T: AsRef<str>>(texts: &[T]) -> Result<ExcludedDays, ScheduleError> {
         match texts.len() > MAX_EXCLUSIONS {
             true => Err(ScheduleError::TooManyDays),
@@ -64,7 +65,8 @@ impl ExcludedDays {
         }
     }
 
-    /// Days that were taken once are read, however many are taken now.
+    /// Parses without the entry limit, so that a stored list remains readable if the limit is
+    /// lowered.
     fn parse_unlimited<T: AsRef<str>>(texts: &[T]) -> Result<ExcludedDays, ScheduleError> {
         let days = texts.iter().map(|it| it.as_ref().parse());
         Ok(ExcludedDays::new(days.collect::<Result<_, _>>()?))
@@ -93,7 +95,8 @@ impl ExcludedDays {
         ExcludedDays(Arc::new(index))
     }
 
-    /// The first and the last day of the longest pause with this day in it, if it is excluded.
+    /// Returns the first and last day of the longest excluded range that contains `date`, or `None`
+    /// if `date` is not excluded.
     pub fn range_containing(&self, date: Date) -> Option<(Date, Date)> {
         let ExclusionIndex {
             weekdays,
@@ -112,10 +115,10 @@ impl ExcludedDays {
             .or_else(|| is_excluded().then_some((date, date)))
     }
 
-    /// All days of some calendars.
+    /// Returns the union of the named calendars.
     ///
     /// # Errors
-    /// There is no calendar of a name, or together they have more than [`MOST`].
+    /// A calendar does not exist, or together they have more than [`MAX_EXCLUSIONS`] entries.
     pub(super) fn from_calendars(
         names: &[String],
         calendars: &Calendars,
@@ -138,18 +141,18 @@ impl ExcludedDays {
         Ok(ExcludedDays::new(days))
     }
 
-    /// Whether none is.
+    /// Returns whether no day is excluded.
     pub fn is_empty(&self) -> bool {
         self.0.entries.is_empty()
     }
 
-    /// As they are written.
+    /// Returns the entries in their string form.
     pub fn to_strings(&self) -> impl Iterator<Item = String> {
         self.0.entries.iter().map(Exclusion::to_string)
     }
 }
 
-/// From 0 for Monday on.
+/// Returns 0 for Monday through 6 for Sunday.
 fn weekday_index(day: Weekday) -> usize {
     day.to_monday_zero_offset().unsigned_abs().into()
 }
@@ -166,7 +169,7 @@ impl FromStr for Exclusion {
             let range = date(first).zip(date(last)).filter(|it| it.0 <= it.1);
             range.map(|(first, last)| Exclusion::Range(first, last))
         } else if text.len() == 5 {
-            // Of a leap year: it has every day that some year has.
+            // Use a leap year so that `02-29` is valid.
             let date = date(&format!("2000-{text}"));
             date.map(|it| Exclusion::Yearly(it.month(), it.day()))
         } else {

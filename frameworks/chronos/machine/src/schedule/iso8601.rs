@@ -1,4 +1,4 @@
-//! Moments as people write them in ISO 8601, with as much left out as Chronos lets them.
+//! Parses ISO 8601 timestamps, allowing the same omissions as Chronos.
 
 use super::zone::parse_offset;
 use jiff::{
@@ -7,19 +7,20 @@ use jiff::{
     tz::Offset,
 };
 
-/// A text like `2026-12-17T07:30:00+01:00`.
+/// A timestamp such as `2026-12-17T07:30:00+01:00`, in which components may be omitted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct PartialDateTime {
     /// `2026-12-17`, `2026-12`, `2026`, `2026-351` or `2026-W51-4`.
     pub day: Option<Date>,
-    /// `07:30:00.5`, `07:30`, `07`; also `07.5`, half past seven.
+    /// `07:30:00.5`, `07:30`, `07`, or with a fractional hour `07.5` (07:30).
     pub time: Option<Time>,
-    /// `Z`, `+01:00`, `+0100` or `+01`; only behind a time.
+    /// `Z`, `+01:00`, `+0100` or `+01`. Only valid after the `T` separator.
     pub offset: Option<Offset>,
 }
 
 impl PartialDateTime {
-    /// What a text means, if it is of this form, in letters of any case. A day or a time is there.
+    /// Parses `text`, ignoring case. Returns `None` if it is malformed or has neither a date nor a
+    /// time.
     pub fn parse(text: &str) -> Option<PartialDateTime> {
         let text = text.to_ascii_uppercase();
         let (day, rest) = match text.split_once('T') {
@@ -49,7 +50,8 @@ impl PartialDateTime {
     }
 }
 
-/// Whether hours and minutes of an offset have two digits each, which names of zones need not have.
+/// Returns whether the hours and minutes of an offset have two digits each. Timestamps require
+/// this; time zone names do not.
 fn has_two_digit_fields(offset: &str) -> bool {
     match offset.split_once(':') {
         Some((hours, minutes)) => (hours.len(), minutes.len()) == (3, 2),
@@ -115,7 +117,8 @@ fn parse_time(text: &str) -> Option<Time> {
         .ok()
 }
 
-/// How many thousandths a fraction of a unit of so many is: `5` of 1,000 is 500. Finer is cut off.
+/// Converts the decimal digits `fraction` of a unit of `unit` milliseconds to milliseconds,
+/// truncating the rest. For example, `5` of 1,000 is 500.
 pub(super) fn parse_fraction(fraction: &str, unit: i64) -> Option<i64> {
     if fraction.is_empty() || !fraction.bytes().all(|it| it.is_ascii_digit()) {
         return None;
@@ -126,13 +129,13 @@ pub(super) fn parse_fraction(fraction: &str, unit: i64) -> Option<i64> {
     Some(value * unit / scale)
 }
 
-/// A number of one or two digits.
+/// Parses a number of one or two digits.
 fn parse_two_digits(text: &str) -> Option<i8> {
     (text.len() <= 2).then_some(())?;
     i8::try_from(parse_digits(text)?).ok()
 }
 
-/// A number of digits alone.
+/// Parses a number that consists only of ASCII digits.
 fn parse_digits(text: &str) -> Option<i16> {
     let is_number = !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
     text.parse().ok().filter(|_| is_number)

@@ -1,79 +1,82 @@
-//! What becomes of due times that passed: nobody led, no resources came, or the run before took long.
+//! Misfire handling: due times that were missed because there was no leader, no resources were
+//! offered, or the previous run took too long.
 
 use super::{Recurrence, Schedule, millisecond_before};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_driver_machine::Timestamp;
 
-/// What a job wants to happen with runs that could not start in time.
+/// A job's settings for runs that could not start on time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MisfireConfig {
-    /// Which of them start later.
+    /// Which missed runs start late.
     pub policy: MisfirePolicy,
-    /// How late a run may start. Without it a minute for [`Policy::Skip`], and else any time.
+    /// How late a run may start. Defaults to one minute for [`MisfirePolicy::Skip`], and to no
+    /// limit otherwise.
     pub window: Option<Duration>,
 }
 
-/// Which of several due times that have passed get their run.
+/// Selects which of several missed due times get a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum MisfirePolicy {
-    /// The last, for all of them: as in Chronos 3.
+    /// Runs once, for the latest due time, as Chronos 3 does.
     #[default]
     Once,
-    /// Each, in order.
+    /// Runs once for each due time, in order.
     All,
-    /// The last, if it is hardly late.
+    /// Runs for the latest due time only if it is within the window, which defaults to one minute.
     Skip,
 }
 
-/// How late "hardly" is: what Chronos 2 allowed by itself.
+/// The default window of [`MisfirePolicy::Skip`]. Matches the default of Chronos 2.
 const DEFAULT_SKIP_WINDOW: Duration = Duration::from_secs(60);
 
-/// Due times that get no run.
+/// Consecutive due times that get no run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkippedDueTimes {
-    /// The first of them.
+    /// The first skipped due time.
     pub first: Timestamp,
-    /// The last.
+    /// The last skipped due time.
     pub last: Timestamp,
-    /// How many they are; of a cron text or with excluded days [`MOST_COUNTED`] can be more.
+    /// The number of skipped due times. Capped at [`MAX_COUNTED_DUE_TIMES`] for cron expressions
+    /// and schedules with excluded days.
     pub count: u64,
-    /// Why.
+    /// Why they were skipped.
     pub reason: MisfireReason,
 }
 
-/// Why a due time gets no run.
+/// The reason why a due time gets no run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum MisfireReason {
-    /// It could not start within its window.
+    /// The run could not start within the misfire window.
     TooLate,
-    /// A later one was due as well, and its run is for both.
+    /// A later time was also due, and one run covers both.
     Merged,
 }
 
-/// What is to be done about due times.
+/// The result of [`Schedule::take_due_times`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct DueTimeOutcome {
-    /// A run starts for this one. There may be more: take turns until there is none.
+    /// The due time to start a run for. More may be due, so call again until this is `None`.
     pub run: Option<Timestamp>,
-    /// These have none.
+    /// The due times that get no run.
     pub skipped: Vec<SkippedDueTimes>,
 }
 
-/// Where due times must be walked through to be counted, more than these are not counted.
+/// Counting stops here for schedules whose due times can only be counted by iterating over them.
 pub const MAX_COUNTED_DUE_TIMES: u64 = 1_000;
 
 impl MisfireConfig {
-    /// How late a run may start; `None`: any time.
+    /// Returns how late a run may start; `None` means no limit.
     pub fn effective_window(&self) -> Option<Duration> {
         let default_window = (self.policy == MisfirePolicy::Skip).then_some(DEFAULT_SKIP_WINDOW);
         self.window.or(default_window)
     }
 
-    /// Whether a run that was due then may not start any more.
+    /// Returns whether a run that was due at `due` has missed its window.
     pub fn is_too_late(&self, due: Timestamp, now: Timestamp) -> bool {
         let lateness = now.since(due);
         self.effective_window()
@@ -82,10 +85,11 @@ impl MisfireConfig {
 }
 
 impl Schedule {
-    /// Takes the due times up to `now`: from then on they are behind it.
+    /// Consumes the due times up to `now`, and returns which one runs and which are skipped.
     ///
-    /// With [`Policy::All`] it takes the first alone. A job that may not run twice at once takes its turn
-    /// when the run before has ended; until then its due times wait here, however many they are.
+    /// With [`MisfirePolicy::All`], only the first due time that can run is consumed. For a job
+    /// without concurrent runs, the scheduler calls this after the previous run has ended; until
+    /// then any number of due times stay pending in the schedule.
     pub fn take_due_times(&mut self, now: Timestamp, misfire: &MisfireConfig) -> DueTimeOutcome {
         let mut outcome = DueTimeOutcome::default();
         let Some(mut first) = self.due_by(now) else {
@@ -116,7 +120,7 @@ impl Schedule {
             outcome
                 .skipped
                 .push(self.skip(first, millisecond_before(run), MisfireReason::Merged));
-            // One run for all of them is one repetition, as in Chronos.
+            // As in Chronos, a run that covers several due times uses one repetition.
             self.remaining_runs = remaining_runs;
         }
         self.consume(run, 1);
@@ -124,8 +128,8 @@ impl Schedule {
         outcome
     }
 
-    /// Takes the due times up to `now` for a run that was made for an earlier one and still waits: they are no more
-    /// repetitions than that one, unless that was made before the schedule was written.
+    /// Consumes the due times up to `now` on behalf of a queued run that was created for an earlier
+    /// due time. They use no additional repetition, unless that run predates this schedule.
     pub fn merge_due_times(&mut self, now: Timestamp) -> DueTimeOutcome {
         let remaining_before = self.remaining_runs.filter(|_| self.has_advanced);
         let outcome = self.take_due_times(now, &MisfireConfig::default());
@@ -133,7 +137,7 @@ impl Schedule {
         outcome
     }
 
-    /// Leaves out what was due while nobody wanted it to run, but for the last.
+    /// Skips all but the latest of the due times that passed while the job was disabled.
     pub fn resume(&mut self, now: Timestamp) -> Option<SkippedDueTimes> {
         let first = self.due_by(now)?;
         let last = self.last_at_or_before(now).filter(|it| *it > first)?;
@@ -152,7 +156,7 @@ impl Schedule {
         self.has_advanced = true;
     }
 
-    /// Leaves out what is due from `first`, a due time, to `until`.
+    /// Skips the due times from `first`, which must be a due time, through `until`.
     fn skip(
         &mut self,
         first: Timestamp,
@@ -166,7 +170,7 @@ impl Schedule {
                 self.consume(last, count);
                 (last, count)
             }
-            // One run for all of them is one repetition, as in Chronos.
+            // As in Chronos, a run that covers several due times uses one repetition.
             MisfireReason::Merged => self.count_due_times(first, until, u64::MAX),
         };
         SkippedDueTimes {
@@ -177,7 +181,8 @@ impl Schedule {
         }
     }
 
-    /// The last due time from `first` to `until`, and how many they are: `most` at most.
+    /// Returns the last of the due times from `first` through `until`, and their count. Stops after
+    /// `limit` of them.
     fn count_due_times(&self, first: Timestamp, until: Timestamp, limit: u64) -> (Timestamp, u64) {
         let until = self.end_time.map_or(until, |end| until.min(end));
         if let Recurrence::Repetition(repetition) = &self.recurrence

@@ -1,11 +1,12 @@
-//! When a job is due.
+//! Job schedules: computes when a job is due.
 //!
-//! A [`Schedule`] is a repetition in ISO 8601 (`R5/2026-12-17T07:30:00Z/P1D`) or a cron text
-//! (`30 7 * * MON-FRI`) in a zone, without some days and up to an end. It remembers up to where its due
-//! times are behind it, so it can be asked at any time, after any pause, and by a clock that was set.
+//! A [`Schedule`] is an ISO 8601 repeating interval (`R5/2026-12-17T07:30:00Z/P1D`) or a cron
+//! expression (`30 7 * * MON-FRI`) in a time zone, with optional excluded days and an optional end.
+//! It stores the time up to which its due times have been consumed, so it can be queried at any
+//! time, including after downtime or a clock adjustment.
 //!
 //! ```text
-//! now ──▶ turn ──▶ a due time to run for, and those that are skipped, with the reason
+//! now ──▶ take_due_times ──▶ the due time to run, and the skipped ones with the reason
 //! ```
 
 mod clock_skew;
@@ -36,49 +37,50 @@ use repeating_interval::RepeatingInterval;
 use std::{iter, time::Duration};
 use tepui_driver_machine::Timestamp;
 
-/// When a job runs by itself, and how far it has come.
+/// The times at which a job starts automatically, and the progress through them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schedule {
-    /// As a client wrote it.
+    /// The expression as the client wrote it.
     expression: String,
-    /// As a client wrote it; empty: the offset of the start counts.
+    /// The time zone name as the client wrote it. If empty, the offset of the start time applies.
     zone_name: String,
     zone: ScheduleZone,
     recurrence: Recurrence,
-    /// Nothing is due after it.
+    /// Nothing is due after this time.
     end_time: Option<Timestamp>,
     excluded_days: ExcludedDays,
-    /// Their days are excluded, too.
+    /// Names of the calendars whose days are also excluded.
     calendars: Vec<String>,
-    /// What these days are.
+    /// The days of those calendars.
     calendar_days: ExcludedDays,
-    /// Due times up to here are behind it.
+    /// Due times up to and including this time have been consumed.
     consumed_until: Timestamp,
-    /// How many runs there still are; `None`: no limit.
+    /// The number of remaining runs; `None` means unlimited.
     remaining_runs: Option<u64>,
-    /// A run was started by it, or skipped.
+    /// Whether the schedule has started or skipped a run.
     has_advanced: bool,
 }
 
-/// What a search may still look at: excluded days, and due times, each of which is as much work as [`DUE`] days.
+/// Limits the work of a search for due times. An excluded day costs 1, and a due time costs
+/// [`DUE_TIME_COST`].
 #[derive(Clone, Copy, Debug)]
 pub struct SearchBudget(u32);
 
-/// To find a due time takes so much longer than to look at a day.
+/// The cost of computing a due time, relative to checking one day.
 const DUE_TIME_COST: u32 = 10;
 
 impl Default for SearchBudget {
-    /// As many as anything takes.
+    /// Returns an effectively unlimited budget.
     fn default() -> SearchBudget {
         SearchBudget(u32::MAX)
     }
 }
 
 impl SearchBudget {
-    /// As many as one answer may take: enough for a thousand runs with only leap days left to them.
+    /// The budget for one request: enough for 1,000 runs of a job that can only run on leap days.
     pub const PER_REQUEST: SearchBudget = SearchBudget(2_000_000);
 
-    /// The share of one of so many.
+    /// Returns one of `count` equal shares of this budget.
     #[must_use]
     pub fn split_among(self, count: usize) -> SearchBudget {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
@@ -97,23 +99,25 @@ enum Recurrence {
     Cron(CronExpression),
 }
 
-/// So many excluded days in a row are a mistake: thirteen years. A range counts as one. So are so many pauses.
+/// Maximum number of consecutive excluded days (13 years; a range counts as one), and of excluded
+/// intervals that one search skips. More is treated as a configuration mistake, and the search
+/// gives up.
 const MAX_EXCLUSION_STEPS: u32 = 5_000;
-/// So is what is left of a range that goes on for a century.
+/// The search also gives up at an exclusion that continues for more than a century.
 const MAX_EXCLUSION_LENGTH: Duration = Duration::from_secs(100 * 366 * 24 * 3_600);
-/// A day that ends before time does, in each zone.
+/// A day that ends within the supported time range in every time zone.
 const LAST_DAY: Date = jiff::civil::date(9999, 12, 1);
 
 impl Schedule {
-    /// Reads a repetition or a cron text, as somebody sends it `now`.
+    /// Parses a repeating interval or cron expression that a client submitted at `now`.
     ///
-    /// Of a start in the past only the last due time counts, which is due at once, as in Chronos. A start
-    /// without a date is the next moment at which the clock shows it. `zone` is a name that
-    /// [`Zone::named`] takes, or empty; the fields of a start are its wall clock, whatever offset is
-    /// written behind them.
+    /// If the start is in the past, only the latest due time counts and it is due immediately, as
+    /// in Chronos. A start without a date means the next occurrence of that time of day. `zone` is
+    /// a name accepted by [`ScheduleZone::from_name`], or empty. With a named zone, the start is
+    /// read as wall-clock time in that zone, regardless of the offset it is written with.
     ///
     /// # Errors
-    /// What is wrong, and what would be right.
+    /// The expression is invalid. The error describes the expected form.
     pub fn parse(text: &str, zone: &str, now: Timestamp) -> Result<Schedule, ScheduleError> {
         match text.strip_prefix('R') {
             Some(rest) => Schedule::parse_repetition(text, rest, zone, now),
@@ -121,7 +125,8 @@ impl Schedule {
         }
     }
 
-    /// What Chronos makes of a job without a schedule: it runs once, now.
+    /// Returns a schedule that runs once, immediately. Chronos uses this for a job without a
+    /// schedule.
     pub fn once(now: Timestamp) -> Schedule {
         let zone = ScheduleZone::fixed(Offset::UTC);
         let repetition = RepeatingInterval {
@@ -136,7 +141,7 @@ impl Schedule {
         Schedule::new(text, "", zone, repetition, Some(1), now)
     }
 
-    /// One that starts nothing: the job runs when somebody starts it.
+    /// Returns a schedule that is never due, so the job only runs when started manually.
     pub fn manual_only(now: Timestamp) -> Schedule {
         Schedule {
             expression: format!("R0/{now}/PT24H"),
@@ -231,18 +236,20 @@ impl Schedule {
         })
     }
 
-    /// Nothing is due on these days of its zone. They do not count as repetitions.
+    /// Excludes `days`, interpreted in the schedule's time zone. Due times on excluded days do not
+    /// use up repetitions.
     ///
     /// # Errors
-    /// No day is left.
+    /// The exclusions leave no day on which the job is due.
     pub fn with_excluded_days(self, days: ExcludedDays) -> Result<Schedule, ScheduleError> {
         self.update_exclusions(|it| it.excluded_days = days)
     }
 
-    /// The same for the days of some calendars, as they are now.
+    /// Excludes the current days of the named calendars, like [`Schedule::with_excluded_days`].
     ///
     /// # Errors
-    /// There is no calendar of a name, or no day is left.
+    /// A calendar does not exist, the calendars have too many entries, or no day is left on which
+    /// the job is due.
     pub fn with_calendars(
         self,
         names: Vec<String>,
@@ -264,11 +271,11 @@ impl Schedule {
         }
     }
 
-    /// Nothing is due after this: a day (with all of it) or a moment, by the wall clock of its zone or
-    /// with an offset.
+    /// Sets the end, after which nothing is due. `text` is a date (inclusive) or a timestamp,
+    /// either with an offset or in the schedule's time zone.
     ///
     /// # Errors
-    /// The text is neither.
+    /// `text` is neither a date nor a timestamp.
     pub fn with_end(mut self, text: &str) -> Result<Schedule, ScheduleError> {
         let end = || {
             let PartialDateTime { day, time, offset } = PartialDateTime::parse(text)?;
@@ -282,11 +289,11 @@ impl Schedule {
         Ok(self)
     }
 
-    /// This schedule in the place of an older one of the same job.
+    /// Returns the schedule to use when this one replaces `old` in a job update.
     ///
-    /// When it only says again what the old one says, it goes on where that one is: a job that is read,
-    /// changed and sent back neither runs again nor leaves anything out, and keeps the day of its first
-    /// start.
+    /// If this schedule only restates `old`, it keeps the progress of `old`. A job that is read,
+    /// modified and written back therefore neither repeats nor misses a run, and keeps the day of
+    /// its first start.
     #[must_use]
     pub fn replacing(self, old: &Schedule) -> Schedule {
         match self.zone_name == old.zone_name && self.is_restatement_of(old) {
@@ -301,11 +308,12 @@ impl Schedule {
         }
     }
 
-    /// This schedule, which was given up for `present` some time ago, from now on. What was due meanwhile was not due
-    /// by it, and the days of its calendars are those of today.
+    /// Returns this earlier schedule, reactivated at `now` in place of the job's `current` one. Due
+    /// times from the period when it was not in effect are not made up, and its calendars are
+    /// resolved to their current days.
     ///
     /// # Errors
-    /// As for [`Schedule::closed_by`].
+    /// See [`Schedule::with_calendars`].
     pub fn restored(
         &self,
         current: Option<&Schedule>,
@@ -333,7 +341,8 @@ impl Schedule {
         else {
             return false;
         };
-        // Read before the last run and sent after it, or the text with which it began.
+        // The client either read the schedule before the latest run and wrote it back afterwards,
+        // or resent the original expression.
         let is_earlier_state = match (self.remaining_runs, old.remaining_runs) {
             (None, None) => self.expression == old.expression || new.first <= old.consumed_until,
             (Some(new_remaining), Some(old_remaining)) => {
@@ -347,12 +356,13 @@ impl Schedule {
             && old_repetition.last_at_or_before(new.first, &old.zone) == Some(new.first)
     }
 
-    /// The next due time. It may have passed: then it waits for its [turn](Schedule::turn).
+    /// Returns the next due time. It may be in the past, in which case it is waiting for
+    /// [`Schedule::take_due_times`].
     pub fn next_due(&self) -> Option<Timestamp> {
         self.next_due_within(&mut SearchBudget::default())
     }
 
-    /// The same, unless it takes too long to find.
+    /// Returns the next due time, or `None` if the search exhausts `budget`.
     pub fn next_due_within(&self, budget: &mut SearchBudget) -> Option<Timestamp> {
         match self.remaining_runs {
             Some(0) => None,
@@ -360,12 +370,12 @@ impl Schedule {
         }
     }
 
-    /// The first due time after any moment, however many runs are left.
+    /// Returns the first due time after `after`, regardless of the number of remaining runs.
     pub fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
         self.next_after_within(after, &mut SearchBudget::default())
     }
 
-    /// The same, unless it takes too long to find.
+    /// Returns the first due time after `after`, or `None` if the search exhausts `budget`.
     pub fn next_after_within(
         &self,
         after: Timestamp,
@@ -387,7 +397,7 @@ impl Schedule {
         None
     }
 
-    /// The last due time that is not after this moment, however many runs are left.
+    /// Returns the last due time at or before `until`, regardless of the number of remaining runs.
     fn last_at_or_before(&self, until: Timestamp) -> Option<Timestamp> {
         let mut until = self.end_time.map_or(until, |end| until.min(end));
         for _ in 0..MAX_EXCLUSION_STEPS {
@@ -401,8 +411,9 @@ impl Schedule {
         None
     }
 
-    /// The first and the last moment of all excluded days around this one, if its day is excluded. To look from day to
-    /// day costs less than to look for what is due on each.
+    /// If `at` falls on an excluded day, returns the first and last instant of the consecutive
+    /// excluded days around it. Stepping from day to day is cheaper than computing the due times of
+    /// each day.
     fn excluded_interval(
         &self,
         at: Timestamp,
@@ -430,7 +441,7 @@ impl Schedule {
             remaining_steps -= 1;
             first = start;
         }
-        // Whoever has none left does not go on from here.
+        // If this exhausts the budget, the caller stops at its next step.
         budget.0 = budget
             .0
             .saturating_sub(MAX_EXCLUSION_STEPS - remaining_steps);
@@ -439,7 +450,8 @@ impl Schedule {
         Some((start, end))
     }
 
-    /// The first and the last of the excluded days that were given together with this one, if it is among them.
+    /// Returns the first and last day of the excluded range that contains `day`, or `None` if `day`
+    /// is not excluded.
     fn excluded_range(&self, day: Date) -> Option<(Date, Date)> {
         let ranges = [
             self.excluded_days.range_containing(day),
@@ -453,7 +465,8 @@ impl Schedule {
         !self.excluded_days.is_empty() || !self.calendar_days.is_empty()
     }
 
-    /// The runs that come, as far as is known `now`, and found in a moment. One that is due already comes now.
+    /// Returns the times of the upcoming runs as of `now`, as far as they can be found within
+    /// [`SearchBudget::PER_REQUEST`]. An overdue run is listed at `now`.
     pub fn upcoming_runs(&self, now: Timestamp) -> impl Iterator<Item = Timestamp> {
         let mut budget = SearchBudget::PER_REQUEST;
         let first = self.next_due_within(&mut budget).map(|it| it.max(now));
@@ -462,8 +475,9 @@ impl Schedule {
         iter::successors(first, next).take(remaining.unwrap_or(usize::MAX))
     }
 
-    /// As clients read it: what was written, and once it has moved the next start with the runs that are
-    /// left, as in Chronos.
+    /// Returns the expression shown to clients. As in Chronos, a repeating interval that has
+    /// advanced shows the next start and the remaining runs; otherwise this is the original
+    /// expression.
     pub fn current_expression(&self) -> String {
         let (Recurrence::Repetition(repetition), true) = (&self.recurrence, self.has_advanced)
         else {
@@ -479,22 +493,23 @@ impl Schedule {
         format!("R{remaining}/{start}/{period}")
     }
 
-    /// As a client wrote it, however far it has come since.
+    /// Returns the expression as the client wrote it, regardless of progress.
     pub fn original_expression(&self) -> &str {
         &self.expression
     }
 
-    /// The zone as a client named it; empty when the start's offset counts.
+    /// Returns the time zone name as the client wrote it. If it is empty, the offset of the start
+    /// time applies.
     pub fn zone_name(&self) -> &str {
         &self.zone_name
     }
 
-    /// The zone that counts.
+    /// Returns the effective time zone.
     pub fn zone(&self) -> &ScheduleZone {
         &self.zone
     }
 
-    /// The moment from which a repetition is counted.
+    /// Returns the first start of a repeating interval, or `None` for a cron expression.
     pub fn start(&self) -> Option<Timestamp> {
         match &self.recurrence {
             Recurrence::Repetition(repetition) => Some(repetition.first),
@@ -502,22 +517,22 @@ impl Schedule {
         }
     }
 
-    /// The last moment at which something may be due, as clients read it.
+    /// Returns the last instant at which a run may be due, formatted in the schedule's time zone.
     pub fn formatted_end(&self) -> Option<String> {
         self.end_time.map(|end| self.zone.format(end))
     }
 
-    /// The days on which nothing is due, beside those of its calendars.
+    /// Returns the job's own excluded days, without those of its calendars.
     pub fn excluded_days(&self) -> &ExcludedDays {
         &self.excluded_days
     }
 
-    /// The calendars on whose days nothing is due.
+    /// Returns the names of the calendars whose days are excluded.
     pub fn calendars(&self) -> &[String] {
         &self.calendars
     }
 
-    /// How many runs it still starts; `None`: no limit.
+    /// Returns the number of remaining runs; `None` means unlimited.
     pub fn remaining_runs(&self) -> Option<u64> {
         self.remaining_runs
     }
@@ -539,18 +554,17 @@ impl Recurrence {
     }
 }
 
-/// The millisecond before.
 fn millisecond_before(at: Timestamp) -> Timestamp {
     Timestamp(at.0.saturating_sub(1))
 }
 
-/// How often, as Chronos counts: up to 2^63 - 1.
+/// Parses the repeat count. The maximum is 2^63 - 1, as in Chronos.
 fn parse_repeat_count(text: &str) -> Option<u64> {
     let is_number = text.bytes().all(|it| it.is_ascii_digit());
     u64::try_from(text.parse::<i64>().ok().filter(|_| is_number)?).ok()
 }
 
-/// The zone of a start, what its wall clock shows then, and the moment.
+/// Parses the start of a repeating interval into its time zone, wall-clock time and timestamp.
 fn parse_start(
     text: &str,
     named_zone: Option<ScheduleZone>,
@@ -558,7 +572,7 @@ fn parse_start(
 ) -> Option<(ScheduleZone, DateTime, Timestamp)> {
     if text.is_empty() {
         let zone = named_zone.unwrap_or_else(|| ScheduleZone::fixed(Offset::UTC));
-        // Chronos' second, so that it is due at once.
+        // As in Chronos, start one second ago so that the job is due immediately.
         let first = Timestamp(now.0.saturating_sub(1_000));
         let wall_time = zone.wall_time(first)?;
         return Some((zone, wall_time, first));

@@ -1,25 +1,27 @@
-//! Periods in ISO 8601: calendar steps, and hours that are hours.
+//! ISO 8601 periods, made of calendar units (months, days) and elapsed time.
 
 use super::{ScheduleError, iso8601::parse_fraction};
 
-/// From one repetition to the next.
+/// The interval between two repetitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Period {
-    /// Calendar months; a year has twelve.
+    /// Calendar months. A year counts as 12.
     pub months: i64,
-    /// Calendar days, which may have 23 or 25 hours; a week has seven.
+    /// Calendar days, which have 23 or 25 hours at a daylight saving transition. A week counts as
+    /// 7.
     pub days: i64,
-    /// Milliseconds of the clock that never jumps.
+    /// Elapsed milliseconds, unaffected by daylight saving.
     pub millis: i64,
 }
 
 const DAY_MILLIS: i64 = 24 * 3_600_000;
 
 impl Period {
-    /// `P1D`, `PT1H30M`, `P1Y2M3W4DT5H6M7.5S`. `P` alone is no time at all, as in Chronos.
+    /// Parses a period such as `P1D`, `PT1H30M` or `P1Y2M3W4DT5H6M7.5S`. A bare `P` is a zero
+    /// period, as in Chronos.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The period is malformed, or mixes positive and negative amounts.
     pub fn parse(text: &str) -> Result<Period, ScheduleError> {
         let invalid = |hint| ScheduleError::InvalidPeriod {
             text: text.to_owned(),
@@ -55,17 +57,19 @@ impl Period {
         })
     }
 
-    /// Whether it leads to a later moment.
+    /// Returns whether the period is greater than zero.
     pub fn is_positive(self) -> bool {
         self.months > 0 || self.days > 0 || self.millis > 0
     }
 
-    /// Whether it is the same time everywhere and always.
+    /// Returns whether the period has no calendar units, so that its length is the same on any date
+    /// and in any time zone.
     pub fn is_fixed_length(self) -> bool {
         self.months == 0 && self.days == 0
     }
 
-    /// The shortest and the longest time that it may take on a clock that is never set, in milliseconds.
+    /// Returns the shortest and longest possible length in milliseconds, ignoring time zone
+    /// transitions.
     pub fn length_range(self) -> (i64, i64) {
         let rest = self
             .days
@@ -80,7 +84,8 @@ impl Period {
     }
 }
 
-/// Numbers with their units, in the order of the units and each at most once. Of `S` in thousandths.
+/// Parses numbers followed by their units. Units must appear in the order of `units`, each at most
+/// once. The amount for `S` is returned in milliseconds.
 fn parse_amounts<const N: usize>(mut text: &str, units: [char; N]) -> Option<[i64; N]> {
     let mut amounts = [0; N];
     let mut next = 0;

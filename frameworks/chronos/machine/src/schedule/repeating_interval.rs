@@ -1,28 +1,29 @@
-//! Moments at equal steps from a first one, by the calendar of a zone.
+//! ISO 8601 repeating intervals, evaluated in the calendar of a time zone.
 
 use super::{period::Period, zone::ScheduleZone};
 use jiff::{Span, civil::DateTime};
 use tepui_driver_machine::Timestamp;
 
-/// A start and what is added to it again and again.
+/// A start time and a period that repeats from it.
 ///
-/// Each moment is counted from the first start and not from the one before, so a job of the 31st has the
-/// last day of shorter months and the 31st again after them.
+/// Each occurrence is computed from the first start, not from the previous occurrence. A monthly
+/// job on the 31st therefore runs on the last day of shorter months and returns to the 31st
+/// afterwards.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct RepeatingInterval {
-    /// What the wall clock shows at the first start.
+    /// The wall-clock time of the first start.
     pub first_wall_time: DateTime,
-    /// The first start.
+    /// The timestamp of the first start.
     pub first: Timestamp,
-    /// The step. One that leads nowhere names the first start alone.
+    /// The period. If it is zero or negative, the first start is the only occurrence.
     pub period: Period,
 }
 
-/// No zone was ever set further, in milliseconds.
+/// An upper limit on how far the UTC offset of any time zone has ever shifted.
 const MAX_ZONE_SHIFT_MILLIS: i64 = 2 * 24 * 3_600_000;
 
 impl RepeatingInterval {
-    /// The first moment after this one.
+    /// Returns the first occurrence after `after`.
     pub fn next_after(&self, after: Timestamp, zone: &ScheduleZone) -> Option<Timestamp> {
         match self.count_until(after, zone) {
             0 => Some(self.first),
@@ -31,7 +32,7 @@ impl RepeatingInterval {
         }
     }
 
-    /// The last moment that is not after this one.
+    /// Returns the last occurrence at or before `until`.
     pub fn last_at_or_before(&self, until: Timestamp, zone: &ScheduleZone) -> Option<Timestamp> {
         match self.count_until(until, zone) {
             0 => None,
@@ -39,7 +40,7 @@ impl RepeatingInterval {
         }
     }
 
-    /// How many of its moments are not after this one.
+    /// Returns the number of occurrences at or before `until`.
     pub fn count_until(&self, until: Timestamp, zone: &ScheduleZone) -> i64 {
         if until < self.first {
             return 0;
@@ -52,7 +53,8 @@ impl RepeatingInterval {
         if self.period.is_fixed_length() {
             return elapsed / shortest + 1;
         }
-        // The moment of `low` has come, that of `high` has not.
+        // Binary search. Occurrence `low` is at or before `until`, and occurrence `high` is after
+        // it.
         let mut low = (elapsed - MAX_ZONE_SHIFT_MILLIS).max(0) / longest;
         let mut high = elapsed.saturating_add(MAX_ZONE_SHIFT_MILLIS) / shortest + 1;
         while high - low > 1 {
@@ -65,7 +67,8 @@ impl RepeatingInterval {
         low + 1
     }
 
-    /// The moment so many steps after the first; none after the year 9999.
+    /// Returns the occurrence `steps` periods after the first start, or `None` if it is beyond the
+    /// year 9999.
     pub fn nth(&self, steps: i64, zone: &ScheduleZone) -> Option<Timestamp> {
         let Period {
             months,

@@ -1,4 +1,4 @@
-//! A schedule as it is stored.
+//! The stored format of a schedule.
 
 use super::{
     ExcludedDays, Recurrence, Schedule, ScheduleError, cron::CronExpression, period::Period,
@@ -8,14 +8,14 @@ use jiff::tz::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use tepui_driver_machine::Timestamp;
 
-/// Everything that is not made again from it.
+/// The fields of a [`Schedule`] that cannot be derived from the others.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct StoredSchedule {
     text: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     zone: String,
-    /// Seconds east of UTC, where no zone is named.
+    /// The offset in seconds east of UTC, used if no time zone is named.
     #[serde(default, skip_serializing_if = "is_zero")]
     offset: i32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -34,14 +34,15 @@ struct StoredSchedule {
     has_moved: bool,
 }
 
-/// The first start of a repetition. It need not be in the text: `R//PT1H` starts when it is sent.
+/// The first start of a repeating interval. It is stored because the expression may omit it:
+/// `R//PT1H` starts when it is submitted.
 #[derive(Serialize, Deserialize)]
 struct StoredStart {
     clock: String,
     at: Timestamp,
 }
 
-// Serde calls it with a reference.
+// Serde's `skip_serializing_if` passes a reference.
 #[allow(clippy::trivially_copy_pass_by_ref)]
 fn is_zero(number: &i32) -> bool {
     *number == 0

@@ -1,4 +1,4 @@
-//! Zones: whose wall clock a schedule goes by.
+//! Time zones in which schedules are evaluated.
 
 use jiff::{
     civil::{Date, DateTime},
@@ -10,15 +10,15 @@ use std::{
 };
 use tepui_driver_machine::Timestamp;
 
-/// The rules by which the wall clock of a place is set.
+/// The time zone of a schedule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ScheduleZone {
     rules: TimeZone,
     is_known: bool,
 }
 
-/// Names that Java has beside those of the zone database, as its `ZoneId.SHORT_IDS` lists them. `EST` and `MST` are
-/// in the database, too, but have summer time in Chronos.
+/// Java's `ZoneId.SHORT_IDS`, which Chronos accepts in addition to the names in the tz database.
+/// `EST` and `MST` are also in the database, but observe daylight saving time in Chronos.
 const JAVA_SHORT_IDS: &[(&str, &str)] = &[
     ("ACT", "Australia/Darwin"),
     ("AET", "Australia/Sydney"),
@@ -49,12 +49,12 @@ const JAVA_SHORT_IDS: &[(&str, &str)] = &[
     ("VST", "Asia/Ho_Chi_Minh"),
 ];
 
-/// Zones that were read. They are constants, but large: all jobs of a zone share one.
+/// Cache of parsed time zones. They are immutable but large, so all jobs in a zone share one copy.
 static ZONE_CACHE: Mutex<BTreeMap<&'static str, TimeZone>> = Mutex::new(BTreeMap::new());
 
 impl ScheduleZone {
-    /// The zone of a name: `Europe/Rome`, `CET`, `GMT+2`, `+02:00`. Any other name is UTC, as in
-    /// Chronos.
+    /// Returns the time zone for a name such as `Europe/Rome`, `CET`, `GMT+2` or `+02:00`. Unknown
+    /// names fall back to UTC, as in Chronos.
     pub fn from_name(name: &str) -> ScheduleZone {
         let short = JAVA_SHORT_IDS.iter().find(|(short, _)| *short == name);
         let rules = load_rules(short.map_or(name, |(_, long)| long)).or_else(|| {
@@ -67,7 +67,7 @@ impl ScheduleZone {
         }
     }
 
-    /// Always as far from UTC.
+    /// Returns a time zone with a fixed UTC offset.
     pub fn fixed(offset: Offset) -> ScheduleZone {
         ScheduleZone {
             rules: TimeZone::fixed(offset),
@@ -75,30 +75,31 @@ impl ScheduleZone {
         }
     }
 
-    /// Whether its name means something. UTC stands in for those that do not.
+    /// Returns whether the name was recognized. If not, the zone is UTC.
     pub fn is_known(&self) -> bool {
         self.is_known
     }
 
-    /// As the date library has it.
+    /// Returns the underlying `jiff` time zone.
     pub(super) fn rules(&self) -> &TimeZone {
         &self.rules
     }
 
-    /// What the wall clock shows.
+    /// Converts a timestamp to wall-clock time.
     pub(super) fn wall_time(&self, at: Timestamp) -> Option<DateTime> {
         let at = jiff::Timestamp::from_millisecond(at.0).ok()?;
         Some(self.rules.to_datetime(at))
     }
 
-    /// When the wall clock shows this. What it shows twice is meant the first time; what it skips is
-    /// as much later as it skips.
+    /// Converts wall-clock time to a timestamp. A repeated time resolves to its first occurrence,
+    /// and a skipped time is moved forward by the length of the gap.
     pub(super) fn resolve(&self, wall_time: DateTime) -> Option<Timestamp> {
         let at = self.rules.to_ambiguous_timestamp(wall_time).compatible();
         at.ok().map(|it| Timestamp(it.as_millisecond()))
     }
 
-    /// The same for a clock that was written with an offset: of two moments it is the one that has it.
+    /// Like [`ScheduleZone::resolve`], but a repeated time resolves to the occurrence with the
+    /// written offset.
     pub(super) fn resolve_with_offset(
         &self,
         wall_time: DateTime,
@@ -114,20 +115,22 @@ impl ScheduleZone {
         }
     }
 
-    /// The first and the last moment of a day.
+    /// Returns the first and last instant of `day`.
     pub(super) fn day_bounds(&self, day: Date) -> Option<(Timestamp, Timestamp)> {
         let start = |it: Date| self.resolve(it.at(0, 0, 0, 0));
         let next = start(day.tomorrow().ok()?)?;
         Some((start(day)?, Timestamp(next.0 - 1)))
     }
 
-    /// A moment with the offset that the zone has then: `2026-12-18T02:30:00.000+01:00`, or with `Z`.
+    /// Formats a timestamp with the zone's offset at that time: `2026-12-18T02:30:00.000+01:00`, or
+    /// with `Z`.
     pub fn format(&self, at: Timestamp) -> String {
         let Ok(time) = jiff::Timestamp::from_millisecond(at.0) else {
             return at.to_string();
         };
         let offset = self.rules.to_offset(time);
-        // Before there were zones, clocks went by the sun: their offsets have seconds, which no text can say.
+        // Local mean time, in use before time zones, has offsets with seconds, which ISO 8601
+        // cannot express.
         match offset.is_zero() || offset.seconds() % 60 != 0 {
             true => at.to_string(),
             false => format!("{:.3}", time.display_with_offset(offset)),
@@ -146,7 +149,7 @@ fn load_rules(name: &str) -> Option<TimeZone> {
     Some(rules)
 }
 
-/// `+2`, `+02:00` or `-0330`.
+/// Parses an offset such as `+2`, `+02:00` or `-0330`.
 pub(super) fn parse_offset(text: &str) -> Option<Offset> {
     let (sign, offset_text) = match text.split_at_checked(1)? {
         ("+", offset_text) => (1, offset_text),

@@ -1,4 +1,5 @@
-//! A clock was far ahead, and is right again: of this leader, or of the one before.
+//! Recovery after a wall clock, of this leader or the previous one, was far ahead and has been
+//! corrected.
 
 use super::ChronosScheduler;
 use crate::{
@@ -11,7 +12,8 @@ use std::sync::Arc;
 use tepui_driver_machine::Now;
 
 impl ChronosScheduler {
-    /// Looks at all jobs when the clock was set back far since the last step: nothing else would wake them.
+    /// Marks all jobs dirty if the wall clock jumped far back since the last step. Nothing else
+    /// would wake them.
     pub(super) fn detect_clock_rewind(&mut self, now: Now) {
         let expected = self.now.wall.after(now.monotonic - self.now.monotonic);
         if expected > now.wall.after(MAX_CLOCK_SKEW) {
@@ -19,10 +21,11 @@ impl ChronosScheduler {
         }
     }
 
-    /// A job whose due times were taken long before they come goes on from the present.
+    /// Rewinds a schedule that has advanced far beyond the current time.
     ///
-    /// What was made of these times stays, as something that came too early. Each of them has its run or its entry when it
-    /// really comes, and what came while the clock was wrong is seen to now.
+    /// Runs created for those future due times are kept and marked as early. Each such time gets
+    /// its own run or skip record when it really arrives. Due times that were skipped because of
+    /// the wrong clock, and have really passed, are handled now.
     pub(super) fn rewind_schedule(&mut self, name: &JobName, job: &Arc<Job>) {
         let now = self.now.wall;
         if !job.schedule().is_some_and(|it| it.is_ahead(now)) {
@@ -46,7 +49,7 @@ impl ChronosScheduler {
             };
             if let Some(RunOutcome::Skipped(reason)) = early.outcome() {
                 first_missed = first_missed.or(Some(due.first).filter(|it| *it <= now));
-                // One run for several due times was one repetition.
+                // Merged due times did not use up a repetition of their own.
                 restored_repetitions += if reason == SkipReason::Merged {
                     0
                 } else {

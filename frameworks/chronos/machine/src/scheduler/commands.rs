@@ -1,4 +1,4 @@
-//! What clients want.
+//! Applies client commands.
 
 use super::{ChronosScheduler, reconcile::MAX_UNFINISHED_RUNS, records};
 use crate::{
@@ -18,19 +18,19 @@ use serde_json::Value;
 use std::{sync::Arc, time::Duration};
 use tepui_driver_machine::{RecordWrite, StorageLimitError, StoredRecord, storage_quota};
 
-/// Bytes that a job may have as it is stored. The state service takes a row of 1 MiB, and a leader whose rows are not
-/// taken has to make way.
+/// Maximum size of a stored job. The state service limits a record to 1 MiB, and a leader whose
+/// writes are rejected must step down.
 const MAX_JOB_BYTES: usize = 900 << 10;
-/// Bytes that a single run may be given: they are in each row of it.
+/// Maximum size of a run's overrides, which are part of every write of that run.
 const MAX_OVERRIDES_BYTES: usize = 100 << 10;
-/// No two definitions of a job are of the same time.
+/// Minimum gap between two versions of a job, which keeps their timestamps unique.
 const MIN_VERSION_GAP: Duration = Duration::from_millis(1);
-/// Bytes that the children of a removed job may take over from it, all together.
+/// Maximum total size of the schedule or parents that the children of a deleted job inherit.
 const MAX_INHERITED_BYTES: usize = 32 << 20;
-/// What a parent costs beside its name, in the row that counts its successes.
+/// Bytes per parent, in addition to its name, in the record that counts its successes.
 const EDGE_OVERHEAD_BYTES: usize = 40;
 
-/// A refusal is the answer.
+/// The result of a command. An error becomes [`ChronosReply::Rejected`].
 type ChronosCommandResult = Result<ChronosReply, ChronosRejection>;
 
 fn invalid(message: impl Into<String>) -> ChronosRejection {
@@ -79,25 +79,26 @@ impl ChronosScheduler {
         result.unwrap_or_else(ChronosReply::Rejected)
     }
 
-    /// A job that a client names.
+    /// Returns the job, or a rejection if it does not exist.
     fn require_job(&self, job: &JobName) -> Result<Arc<Job>, ChronosRejection> {
         let found = self.state.jobs.get(job).cloned();
         found.ok_or_else(|| invalid(format!("Job '{job}' not found")))
     }
 
-    /// A run that a client names.
+    /// Returns the run, or a rejection if it does not exist.
     fn require_run(&self, id: &RunId) -> Result<Arc<Run>, ChronosRejection> {
         let found = self.state.runs.get(id).cloned();
         found.ok_or_else(|| invalid(format!("run {id} not found; it may have been pruned")))
     }
 
-    /// Those that are not over, the oldest first.
+    /// Returns the job's unfinished runs, oldest first.
     pub(super) fn unfinished_runs(&self, job: &JobName) -> Vec<Arc<Run>> {
         let runs = self.state.runs_of(job);
         runs.filter(|it| !it.is_finished()).cloned().collect()
     }
 
-    /// A job is to be this from now on. What runs goes on, and its end counts for the new text.
+    /// Creates or replaces a job. Runs in progress continue, and their results count toward the new
+    /// definition.
     fn define_job(&mut self, options: DefineOptions, body: &Value) -> ChronosCommandResult {
         let name = JobName::from(job::job_name(body).unwrap_or_default());
         let old = self.state.jobs.get(&name).cloned();
@@ -129,7 +130,8 @@ impl ChronosScheduler {
         if let (WriteMode::ReplaceKeepingCounters, Some(old)) = (options.mode, &old) {
             job.tally = old.tally.clone();
         }
-        // In 3.0 a new job can come before its parents, and counts as new until they are there.
+        // Chronos 3.0 accepts a new job before its parents exist. The job counts as new until they
+        // all do.
         let is_new = old
             .as_ref()
             .is_none_or(|it| !self.state.has_all_parents(it));
@@ -137,7 +139,7 @@ impl ChronosScheduler {
         self.install_definition(job, old, allow_missing_parents)
     }
 
-    /// A former definition takes the place of the present one.
+    /// Replaces the current definition with an earlier version.
     fn restore_version(&mut self, id: &VersionId) -> ChronosCommandResult {
         let current = self.require_job(&id.job)?;
         let previous = self.state.versions.get(id).ok_or_else(|| {
@@ -152,7 +154,7 @@ impl ChronosScheduler {
         self.install_definition(job, Some(current), false)
     }
 
-    /// Puts a job into its place, if its parents allow that.
+    /// Stores a definition after checking its size, the storage quota and its parents.
     fn install_definition(
         &mut self,
         mut job: Job,
@@ -162,7 +164,7 @@ impl ChronosScheduler {
         let name = JobName::from(job.name.as_str());
         let parents = job.parents().iter().map(|it| JobName::from(it.as_str()));
         let parents: Vec<JobName> = parents.collect();
-        // Plain data with texts as keys cannot fail.
+        // Serializing plain data with string keys cannot fail.
         let bytes =
             serde_json::to_vec(&job).map_or(0, |it| it.len()) + EDGE_OVERHEAD_BYTES * parents.len();
         if bytes > MAX_JOB_BYTES {
@@ -198,7 +200,7 @@ impl ChronosScheduler {
         Ok(ChronosReply::Done)
     }
 
-    /// A calendar has these days from now on, and none without any. Jobs that use it follow.
+    /// Sets the days of a calendar and updates the jobs that use it. `None` deletes the calendar.
     fn set_calendar(
         &mut self,
         name: &Arc<str>,
@@ -244,7 +246,8 @@ impl ChronosScheduler {
                 Some(&job),
             ));
             changed.push(job);
-            // Each has all days in its row. What never fits is not made as a whole first.
+            // Each job's record holds a copy of the days. Check the quota along the way, so that an
+            // oversized update fails before it is fully built.
             if writes.len().is_power_of_two() {
                 self.quota.check_writes(&writes)?;
             }
@@ -272,7 +275,8 @@ impl ChronosScheduler {
         Ok(ChronosReply::Done)
     }
 
-    /// Of what was due while a job was disabled the last is enough, also where each is wanted otherwise.
+    /// Resumes the schedule of a re-enabled job and returns the skipped due times. Only the last
+    /// time missed while it was disabled can run, even with the `ALL` misfire policy.
     fn resume_schedule(&self, job: &mut Job, before: &Job) -> Vec<SkippedDueTimes> {
         let is_reenabled = before.disabled && !job.disabled;
         let schedule = job.schedule_mut().filter(|_| is_reenabled);
@@ -287,7 +291,7 @@ impl ChronosScheduler {
             let message = format!("job '{name}' is a parent of {}", children.join(", "));
             return Err(ChronosRejection::Conflict(message));
         }
-        // Plain data with texts as keys cannot fail.
+        // Serializing plain data with string keys cannot fail.
         let trigger_bytes = serde_json::to_vec(&job.trigger).map_or(0, |it| it.len());
         let links_bytes = self
             .quota
@@ -303,7 +307,7 @@ impl ChronosScheduler {
             );
             return Err(ChronosRejection::Conflict(message));
         }
-        // The rows of all children are written anew.
+        // The records of all children are rewritten.
         let extra_bytes = if orphan_policy == OrphanPolicy::Inherit {
             bytes_per_child
         } else {
@@ -350,7 +354,7 @@ impl ChronosScheduler {
         Ok(ChronosReply::Done)
     }
 
-    /// A parent of a job goes.
+    /// Updates a child whose parent `removed` is being deleted.
     fn reparent_child(
         &mut self,
         child: &JobName,
@@ -359,7 +363,7 @@ impl ChronosScheduler {
         orphan_policy: OrphanPolicy,
     ) {
         let Some(mut job) = self.state.jobs.get(child).map(|it| (**it).clone()) else {
-            // It was never there itself.
+            // The child does not exist as a job.
             return;
         };
         let graph = &mut self.state.graph;
@@ -368,12 +372,12 @@ impl ChronosScheduler {
         let schedule = match (orphan_policy, &parent.trigger) {
             (OrphanPolicy::Inherit, JobTrigger::Schedule(schedule)) => Some(schedule.clone()),
             (OrphanPolicy::Inherit, JobTrigger::Parents(_)) => {
-                // The way is shorter than before, and no circle was there: nobody has to look for one.
+                // This only shortens paths in an acyclic graph, so no cycle check is needed.
                 let parents = graph.parents_without(removed, child).into_iter();
                 graph.set_edges(child, parents.map(ParentEdge::new).collect());
                 None
             }
-            // Without any parent it waits for somebody to start it.
+            // A child without parents runs only when started manually.
             _ => others
                 .is_empty()
                 .then(|| Box::new(Schedule::manual_only(self.now.wall))),
@@ -392,7 +396,8 @@ impl ChronosScheduler {
         self.put_job(job);
     }
 
-    /// Starts a job. When a run that was given the same waits already, that is the one.
+    /// Queues a manual run. If a run with the same overrides is already queued, returns that run
+    /// instead.
     fn start_manual_run(
         &mut self,
         name: &JobName,
@@ -408,7 +413,7 @@ impl ChronosScheduler {
             return Err(invalid(message));
         }
         if bytes > 0 {
-            // Each that waits has a row with it.
+            // Every queued run stores its overrides in its record.
             let record = StoredRecord {
                 name: format!("{}{name}", records::RUNS_PREFIX),
                 value: vec![0; bytes].into(),
@@ -434,7 +439,7 @@ impl ChronosScheduler {
         }))
     }
 
-    /// Whether a job of which so many runs are not over may have one more.
+    /// Checks that a job with `unfinished` runs may have another.
     fn admit_run(&self, name: &JobName, unfinished: usize) -> Result<(), ChronosRejection> {
         if unfinished >= MAX_UNFINISHED_RUNS {
             let message = format!(
@@ -493,7 +498,8 @@ impl ChronosScheduler {
         ChronosReply::Done
     }
 
-    /// Ends what a job does, also what is left of a removed one. Runs that have not begun still will.
+    /// Kills the job's started runs, including those left over from a deleted job. Queued runs that
+    /// have not started are unaffected.
     fn kill_job_tasks(&mut self, name: &JobName) -> ChronosCommandResult {
         let unfinished = self.unfinished_runs(name);
         if unfinished.is_empty() {
@@ -513,7 +519,7 @@ impl ChronosScheduler {
         Ok(ChronosReply::Done)
     }
 
-    /// Ends one run, however far it is.
+    /// Kills or cancels one run, depending on its state.
     fn stop_run(&mut self, id: &RunId) -> ChronosCommandResult {
         let run = self.require_run(id)?;
         let outcome = match run.state {
@@ -534,7 +540,8 @@ impl ChronosScheduler {
     }
 
     fn request_task_kill(&mut self, run: &Run, reason: StopReason) {
-        // What is left of a job that was removed has nothing to do with one that has its name now.
+        // Keep `Removed`: a leftover run of a deleted job must not be attributed to a new job of
+        // the same name.
         let removed = run.stop.filter(|it| *it == StopReason::Removed);
         self.put_run(Run {
             stop: removed.or(Some(reason)),

@@ -1,4 +1,4 @@
-//! What follows from the end of a run: the job's counters, its children, and what is kept.
+//! Handles the end of a run: job counters, dependent jobs and history retention.
 
 use super::{ChronosScheduler, reconcile::MAX_UNFINISHED_RUNS, workflows::triggers_children};
 use crate::{
@@ -12,24 +12,26 @@ use crate::{
 };
 use std::{collections::BTreeSet, mem, sync::Arc};
 
-/// So many times more runs of a job than usual are kept for others that failed after them.
+/// Successful runs that a retry in their workflow run would need are retained up to this multiple
+/// of the usual history length.
 const RETRY_RETENTION_FACTOR: usize = 10;
 
-/// From so many of a hundred bytes of the quota on only the last run of a job is kept, and the last attempt of a run: others
-/// need the room to run.
+/// Storage quota usage, in percent, above which only the last run of a job and the last attempt of
+/// a run are retained, to leave space for new runs.
 pub(super) const SHRINK_HISTORY_QUOTA_PERCENT: u64 = 70;
-/// From here on a run that has succeeded and has children does not end: they need room to wait for their turn.
+/// Storage quota usage, in percent, above which a successful run with children is not completed
+/// yet, because the children's runs would need space.
 const DELAY_CHILDREN_QUOTA_PERCENT: u64 = 92;
-/// From here on it is not even written down that there was no place for a child.
+/// Storage quota usage, in percent, above which a skipped child run is not even recorded.
 const DROP_SKIPS_QUOTA_PERCENT: u64 = 98;
 
 impl ChronosScheduler {
-    /// Does everything that a run's end is the reason for. It is done in the step that stores the end: once.
+    /// Applies all effects of a run's end. Called exactly once, in the step that stores the end.
     pub(super) fn handle_run_finished(&mut self, run: &Arc<Run>) {
         let name = &run.id.job;
         let job = self.state.jobs.get(name).cloned();
         let Some(job) = job.filter(|_| run.stop != Some(StopReason::Removed)) else {
-            // Its job was removed, and one that has its name now has nothing to do with it.
+            // The job was deleted, and a new job of the same name is unrelated to this run.
             return self.remove_run(&run.id);
         };
         match run.outcome() {
@@ -60,8 +62,9 @@ impl ChronosScheduler {
         }
     }
 
-    /// Whether the schedule has started nothing else that is under way, and its last run has succeeded: this one, or one
-    /// that was quicker.
+    /// Returns whether the schedule is complete: `run` was scheduled, no scheduled run is
+    /// unfinished, and the final one has succeeded. That is either `run` or a later run that
+    /// finished sooner.
     fn is_schedule_complete(&self, run: &Run) -> bool {
         let is_final = |it: &Run| {
             matches!(
@@ -95,7 +98,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// Whether the children of a job had better start later.
+    /// Returns whether the job has children and the storage quota is too full for their runs.
     pub(super) fn should_delay_children(&self, job: &JobName) -> bool {
         let is_full = self
             .quota
@@ -103,7 +106,7 @@ impl ChronosScheduler {
         is_full && self.state.graph.children(job).next().is_some()
     }
 
-    /// Starts those whose turn has come.
+    /// Counts the run's success for each child and starts the children that it triggers.
     fn start_children(&mut self, run: &Run) {
         let parent = &run.id.job;
         let graph = &self.state.graph;
@@ -126,8 +129,8 @@ impl ChronosScheduler {
         }
     }
 
-    /// One run that waits to begin is enough for a job: a later one that would do the same is only written down. So is one
-    /// for which there is no place.
+    /// Marks a new child run as skipped if an equivalent run is already queued, if the job has too
+    /// many unfinished runs, or if the storage quota is exhausted.
     fn skip_if_redundant_or_over_limit(&mut self, id: &RunId) {
         let mut others = self.unfinished_runs(&id.job);
         others.retain(|it| it.id != *id);
@@ -137,7 +140,8 @@ impl ChronosScheduler {
         } else if others.len() >= MAX_UNFINISHED_RUNS {
             SkipReason::TooMany
         } else if self.quota.launch_blocker(self.pending_bytes()).is_some() {
-            // It could wait, but in the end all would, and nobody could be launched.
+            // The run could wait, but waiting runs would eventually fill the quota and block every
+            // launch.
             SkipReason::NoRoom
         } else {
             return;
@@ -153,12 +157,14 @@ impl ChronosScheduler {
         }
     }
 
-    /// Whether a child starts after this run of a parent. `after`: the parents to which its workflow run comes.
+    /// Returns whether `child` starts after this run of a parent. `reachable` holds the parents
+    /// that the workflow run can reach.
     ///
-    /// Where one workflow run comes by all parents, it starts once in each: after the first of them has
-    /// succeeded in it, or after all have, as its job says. Parents that run on their own are counted, as in
-    /// Chronos: it starts when the last one has caught up with the others. So are those whose run in it became one
-    /// with that of another workflow run.
+    /// If the workflow run reaches all parents, the child starts once per workflow run: after the
+    /// first parent succeeds in it, or after all do, depending on its [`ParentRule`]. Independently
+    /// triggered parents are counted as in Chronos: the child starts when the slowest has caught up
+    /// with the others. Counting also applies to a parent whose run was merged into a run of
+    /// another workflow run.
     fn should_start_child(
         &self,
         run: &Run,
@@ -189,7 +195,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// Makes a run that waits from now on.
+    /// Creates a queued run.
     pub(super) fn create_run(
         &mut self,
         job: &JobName,
@@ -208,12 +214,12 @@ impl ChronosScheduler {
         id
     }
 
-    /// Writes down that due times have no run. When the last entry of the job says the same of those right before,
-    /// it says it of these, too.
+    /// Records skipped due times. If the job's latest record skips the immediately preceding times
+    /// for the same reason, that record is extended.
     pub(super) fn record_skip(&mut self, job: &JobName, due: DueTimes, reason: SkipReason) {
         let outcome = RunOutcome::Skipped(reason);
         let last = self.state.runs_of(job).next_back().cloned();
-        // A run that somebody wanted, and that waited already, may be for one in between.
+        // A manual run that was already queued may have taken over a due time in between.
         let has_between = |previous: DueTimes| {
             let is_between = |it: DueTimes| previous.last < it.first && it.first < due.first;
             let mut runs = self.state.runs_of(job);
@@ -242,10 +248,12 @@ impl ChronosScheduler {
         self.put_run(entry.into_finished(self.now.wall, outcome));
     }
 
-    /// Forgets the oldest runs that are over of jobs that have one more, but none of a workflow run that goes on: what
-    /// has happened in it decides what still will. Successes before a failure are kept longer, as far as there is room.
+    /// Prunes the oldest finished runs of the jobs in `jobs_to_prune`. Runs of an unfinished
+    /// workflow run are kept, because they determine which children still start. Successes that
+    /// precede a failure are kept longer, within a limit, for a retry.
     ///
-    /// Where something waits for room, it is made by all jobs: those whose runs took it may never run again.
+    /// If work is blocked on the storage quota, all jobs are pruned, because the jobs that use the
+    /// space may never run again.
     pub(super) fn prune_history(&mut self) {
         if !self.jobs_to_prune.is_empty()
             && (self.is_launch_blocked || !self.deferred_jobs.is_empty())
@@ -272,7 +280,8 @@ impl ChronosScheduler {
         let excess = finished.len().saturating_sub(max_retained);
         let is_within_limit =
             finished.len() <= RETRY_RETENTION_FACTOR * self.settings.retained_runs;
-        // Where nothing comes after a job, and it comes after one alone, nothing is decided by it.
+        // The runs of a job with no children and at most one parent never decide whether another
+        // run starts.
         let graph = &self.state.graph;
         let affects_dependents =
             graph.children(job).next().is_some() || graph.parents(job).len() > 1;
@@ -288,7 +297,8 @@ impl ChronosScheduler {
 }
 
 impl Run {
-    /// Whether somebody started it by hand: then it runs also when its job is disabled.
+    /// Returns whether a user requested the run, in which case it starts even if its job is
+    /// disabled.
     pub(super) fn is_manually_requested(&self) -> bool {
         self.is_wanted
             || matches!(
@@ -297,7 +307,7 @@ impl Run {
             )
     }
 
-    /// Whether it has never had a task, and could.
+    /// Returns whether the run is queued and has never had a task.
     pub(super) fn awaits_first_attempt(&self) -> bool {
         matches!(self.state, RunState::Waiting { .. }) && !self.has_started()
     }

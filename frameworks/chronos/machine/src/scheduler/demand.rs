@@ -1,4 +1,4 @@
-//! What runs need of an agent, and why offers were of no use to them.
+//! The resource demand of runs, and the reasons why offers did not match it.
 
 use crate::{ChronosSettings, Job, graph::JobName, launch};
 use imbl::OrdMap;
@@ -10,7 +10,7 @@ use tepui_driver_machine::{
 };
 use tepui_model::Scalar;
 
-/// What a run of some jobs needs.
+/// The resources and constraints of a run, shared by all jobs with the same key.
 #[derive(Debug)]
 pub(super) struct RunDemand {
     pub key: DemandKey,
@@ -18,57 +18,59 @@ pub(super) struct RunDemand {
     pub constraint_tracker: ConstraintTracker,
 }
 
-/// What tells needs apart.
+/// Identifies a demand. Runs with equal keys match the same offers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DemandKey {
     pub role: String,
-    /// cpus, mem, disk and gpus.
+    /// `cpus`, `mem`, `disk` and `gpus`.
     amounts: [Scalar; 4],
     ports: Vec<PortRequest>,
     constraints: Vec<Constraint>,
 }
 
-/// Why offers were of no use, when they were looked at last.
+/// Why the most recent offers did not match a demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OfferMismatch {
     /// The most frequent reason.
     pub reason: MismatchReason,
-    /// Of so many offers.
+    /// Number of offers that were rejected for this reason.
     pub offers: u32,
-    /// When.
+    /// When the offers were evaluated.
     pub at: Timestamp,
 }
 
-/// The needs of all jobs that had something to launch. Jobs that need the same share it.
+/// Caches the demand of each job that has had a run to launch. Jobs with equal demands share one
+/// entry.
 #[derive(Clone, Debug, Default)]
 pub struct DemandCache {
     by_job: OrdMap<JobName, Arc<RunDemand>>,
     by_key: OrdMap<DemandKey, Arc<RunDemand>>,
     mismatches: OrdMap<DemandKey, OfferMismatch>,
-    /// So many kinds there may be before those are forgotten that nobody needs any more.
+    /// The size of `by_key` at which entries that no job uses are evicted.
     eviction_threshold: usize,
 }
 
-/// Kinds are not looked at before there are so many.
+/// No entries are evicted while the cache has fewer keys than this.
 const MIN_EVICTION_THRESHOLD: usize = 1000;
 
 impl DemandCache {
-    /// Why the last offers were of no use to a job; `None`: there were none since, or it got its place.
+    /// Returns why the latest offers did not match the job. `None` if there were no offers yet or
+    /// the job was placed.
     pub fn last_mismatch(&self, job: &str) -> Option<&OfferMismatch> {
         self.mismatches.get(&self.by_job.get(job)?.key)
     }
 
-    /// The role under which a job runs that has had something to launch.
+    /// Returns the role of a job, if its demand is cached.
     pub fn role(&self, job: &str) -> Option<&str> {
         Some(&self.by_job.get(job)?.key.role)
     }
 
-    /// What a run of a job needs, if somebody asked before.
+    /// Returns the cached demand of a job.
     pub(super) fn get(&self, job: &JobName) -> Option<&Arc<RunDemand>> {
         self.by_job.get(job)
     }
 
-    /// What a job needs, and whether that was not known.
+    /// Returns the demand of a job, and whether it was newly cached.
     pub(super) fn get_or_compute(
         &mut self,
         name: &JobName,
@@ -92,7 +94,7 @@ impl DemandCache {
         };
         let run_demand = self.by_key.get(&key).cloned().unwrap_or_else(|| {
             Arc::new(RunDemand {
-                // Definitions are checked: their constraints can be used.
+                // Definitions are validated, so their constraints compile.
                 constraint_tracker: ConstraintTracker::new(&key.constraints).unwrap_or_default(),
                 key: key.clone(),
                 resources,
@@ -112,13 +114,13 @@ impl DemandCache {
         (run_demand, true)
     }
 
-    /// A job needs something else from now on, or nothing.
+    /// Invalidates the demand of a changed or deleted job.
     pub(super) fn remove(&mut self, job: &JobName) {
         self.by_job.remove(job);
     }
 
-    /// What came of the last offers for those who need this: why some were of no use, if there was no place
-    /// for all.
+    /// Records the most frequent reason why the latest offers did not match a demand. Empty
+    /// `reasons` clears it.
     pub(super) fn record_mismatches(
         &mut self,
         key: &DemandKey,

@@ -1,4 +1,4 @@
-//! When the next run of each job is due, by the clock on the wall.
+//! A priority queue of the next due time of each job, in wall-clock time.
 
 use crate::graph::JobName;
 use std::{
@@ -7,10 +7,11 @@ use std::{
 };
 use tepui_driver_machine::{Instant, Now, Timestamp};
 
-/// The clock is looked at so often while something is to come: nobody says when it is set.
+/// How often the wall clock is checked while a due time is pending. Clock adjustments cause no
+/// notification.
 const WALL_CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// At most one time for each job.
+/// Jobs ordered by their next due time, with at most one entry per job.
 #[derive(Debug, Default)]
 pub(super) struct DueQueue {
     by_time: BTreeSet<(Timestamp, JobName)>,
@@ -18,7 +19,7 @@ pub(super) struct DueQueue {
 }
 
 impl DueQueue {
-    /// Of many jobs, each with its time.
+    /// Builds the queue in bulk.
     pub fn from_due_times(due_times: Vec<(JobName, Timestamp)>) -> DueQueue {
         DueQueue {
             by_time: due_times
@@ -29,7 +30,7 @@ impl DueQueue {
         }
     }
 
-    /// A job is due then, and not at any other time; `None`: never.
+    /// Sets the job's next due time, replacing any previous one. `None` removes the job.
     pub fn set(&mut self, job: &JobName, at: Option<Timestamp>) {
         let previous = match at {
             Some(at) => self.by_job.insert(job.clone(), at),
@@ -44,7 +45,7 @@ impl DueQueue {
         self.by_time.extend(at.map(|it| (it, job.clone())));
     }
 
-    /// A job that is due.
+    /// Removes and returns the earliest job that is due at `now`.
     pub fn pop_due(&mut self, now: Timestamp) -> Option<JobName> {
         self.by_time.first().filter(|(at, _)| *at <= now)?;
         let (_, job) = self.by_time.pop_first()?;
@@ -52,7 +53,7 @@ impl DueQueue {
         Some(job)
     }
 
-    /// When to look again.
+    /// Returns when the queue must be polled next.
     pub fn next_deadline(&self, now: Now) -> Option<Instant> {
         let (at, _) = self.by_time.first()?;
         Some(now.monotonic + at.since(now.wall).min(WALL_CLOCK_POLL_INTERVAL))

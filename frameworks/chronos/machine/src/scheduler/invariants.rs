@@ -1,4 +1,4 @@
-//! What is always true between two steps. Tests look after each.
+//! Invariants that hold between steps. Tests check them after every step.
 
 use super::{ChronosScheduler, workflows::WorkflowIndex};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 use imbl::OrdMap;
 
 impl ChronosScheduler {
-    /// Panics when tables do not agree, or when a run is left that nobody looks after.
+    /// Panics if an index disagrees with the stored state, or if a run is orphaned.
     pub fn check_invariants(&self) {
         let mut workflows = WorkflowIndex::default();
         let mut activity: OrdMap<_, JobActivity> = OrdMap::new();
@@ -53,7 +53,7 @@ impl ChronosScheduler {
                 is_waiting,
                 "run {id} is in the launch queue but not in the Waiting state"
             );
-            // One whose job has just changed is still to be looked at.
+            // A job that just changed has no demand until it is reconciled.
             let is_dirty = self.dirty_jobs.contains(&id.job) || self.backlog.contains(&id.job);
             let has_demand = self.demands.get(&id.job).is_some() || is_dirty;
             assert!(has_demand, "queued run {id} has no resource demand");

@@ -1,20 +1,21 @@
-//! The machine of jobs: asks and statuses in, rows and calls out.
+//! The scheduler state machine. It consumes commands, offers and status updates, and produces
+//! record writes and calls to the master.
 //!
-//! A step does one thing and then puts things in order: [`Jobs::settle`] looks at every job of which a run
-//! may have to start, to end or to be given up, and does that by one rule (`tend`), which needs nothing but
-//! what is stored. So a new leader goes on from the rows alone.
+//! Each step handles one input and then calls [`ChronosScheduler::reconcile_dirty_jobs`], which
+//! visits every job that may have a run to start, kill or give up on. That logic (`reconcile`)
+//! depends only on stored state, so a new leader can continue from the records alone.
 //!
-//! | file | what it does |
+//! | module | responsibility |
 //! |---|---|
-//! | `asks` | takes what clients want |
-//! | `tend` | starts what is due, and looks after runs that are not over |
-//! | `ahead` | brings jobs back that a wrong clock has taken into the future |
-//! | `ends`, `flows` | what follows from the end of a run: counters, children, history |
-//! | `offers`, `queue`, `needs` | launches those that can start |
-//! | `statuses`, `session` | what became of tasks; the masters |
-//! | `ledger`, `rows`, `birth` | the only ways to change what is stored |
-//! | `calendar`, `timers` | when to look again |
-//! | `check` | what must always hold |
+//! | `commands` | applies client commands |
+//! | `reconcile` | creates due runs and supervises unfinished ones |
+//! | `clock_skew` | rewinds schedules that a wrong clock advanced into the future |
+//! | `completion`, `workflows` | handles the end of a run: counters, children, history |
+//! | `offers`, `queue`, `demand` | matches ready runs with offers and launches them |
+//! | `statuses`, `session` | handles status updates and the subscription to the master |
+//! | `store`, `records`, `recovery` | changes, writes and loads stored state; no other module does |
+//! | `due_queue`, `timers` | schedules wake-ups |
+//! | `invariants` | checks invariants |
 
 mod clock_skew;
 mod commands;
@@ -51,56 +52,59 @@ use tepui_driver_machine::{
     StoredRecord, Timestamp, kill_queue::KillQueue, offer_demand::OfferDemand, wire,
 };
 
-/// So many runs are changed in one step, or fewer large ones. What is left follows at once, in the next one: steps are stored as a
-/// whole, and have to fit.
+/// Maximum number of runs changed in one step; large runs count for more. A step is stored
+/// atomically and must fit in one write, so the remaining work follows immediately in the next
+/// step.
 const STEP_WORK_BUDGET: usize = 1000;
 
-/// From so many of a hundred bytes of the quota on jobs that are due are held, no run that is over is kept, and few news wait
-/// for owners: runs that are there, and their children, need the rest.
+/// Storage quota usage, in percent, above which due runs are deferred, finished runs are not
+/// retained, and fewer notifications are queued. The rest of the quota is reserved for existing
+/// runs and their children.
 const DEFER_RUNS_QUOTA_PERCENT: u64 = 90;
 
-/// So many tasks are being ended at a time.
+/// Maximum number of tasks being killed at a time.
 const MAX_CONCURRENT_KILLS: usize = 1000;
 
-/// Decides for all jobs. See the module.
+/// The state machine that schedules all jobs. See the module documentation.
 pub struct ChronosScheduler {
     settings: ChronosSettings,
     state: ChronosState,
-    /// When the next run of each job is due.
+    /// The next due time of each job.
     due_queue: due_queue::DueQueue,
-    /// Where something may have to be done: looked at before the step ends.
+    /// Jobs to reconcile before the step ends.
     dirty_jobs: BTreeSet<JobName>,
-    /// Those for which the last steps had no time: they come first.
+    /// Dirty jobs left over from earlier steps that ran out of budget. They are reconciled first.
     backlog: BTreeSet<JobName>,
-    /// There was no room for another run of these.
+    /// Jobs whose due run is deferred by the storage quota.
     deferred_jobs: OrdSet<JobName>,
-    /// Nor for what comes of a launch.
+    /// Whether the storage quota has blocked a launch.
     is_launch_blocked: bool,
-    /// Of these a run has ended: older ones may be forgotten, once a step for all that end in it.
+    /// Jobs whose history may need pruning, usually because a run ended. Pruning happens once per
+    /// step.
     jobs_to_prune: BTreeSet<JobName>,
     activity: OrdMap<JobName, JobActivity>,
-    /// So many runs have never had a task, and will grow by what is said of it.
+    /// Number of queued runs that have never had a task. Their records will grow once they launch.
     unstarted_runs: u64,
     workflows: workflows::WorkflowIndex,
-    /// Runs that could start at once.
+    /// Runs that are ready to launch.
     launch_queue: queue::RunQueue,
-    /// What such a run needs.
+    /// The resource demand of each job that has had a run to launch.
     demands: demand::DemandCache,
-    /// Runs by the ids of their tasks.
+    /// Run IDs by task ID.
     runs_by_task: BTreeMap<String, RunId>,
-    /// Runs that will have lasted for too long some time.
+    /// The pending timeout of each run that has one.
     deadlines: BTreeMap<RunId, reconcile::RunDeadline>,
     session: session::SubscriptionState,
-    /// The time of the newest of this leadership.
+    /// The timestamp of the latest notification in this leader term.
     last_notification_at: Option<Timestamp>,
     kills: KillQueue,
     offer_demand: OfferDemand,
-    /// Roles of jobs that have one of their own, and of how many.
+    /// Number of jobs for each role other than the scheduler's own.
     role_ref_counts: BTreeMap<String, usize>,
     timers: timers::ChronosTimerQueue,
-    /// Makes random choices: of this leadership alone.
+    /// The random seed of this leader term.
     seed: u64,
-    /// The time of the step under way.
+    /// The time of the current step.
     now: Now,
     work_budget: usize,
     quota: StorageQuota,
@@ -112,7 +116,8 @@ impl Scheduler for ChronosScheduler {
     type Settings = ChronosSettings;
     type Command = ChronosCommand;
     type Reply = ChronosReply;
-    /// Owners are told what is stored for them ([`News`](crate::news::News)), and pages see the view.
+    /// There are no events: owners get stored
+    /// [notifications](crate::notification::OwnerNotification), and the web UI reads the view.
     type Event = Infallible;
     type View = ChronosView;
 
@@ -153,9 +158,9 @@ impl Scheduler for ChronosScheduler {
                 self.offer_demand.handle_rejection(&reason, now.monotonic)
             }
             SchedulerInput::Offers(received) => offers = received,
-            // Offers are used or declined in the step in which they come.
+            // Offers are accepted or declined in the step that receives them.
             SchedulerInput::Rescind(_) => {}
-            // What it had is told run by run.
+            // Each of the agent's tasks gets its own status update.
             SchedulerInput::AgentLost(_) => {}
             SchedulerInput::StatusUpdate(status) => self.handle_status_update(&status),
             SchedulerInput::Command(request_id, command) => {
@@ -229,7 +234,7 @@ impl Scheduler for ChronosScheduler {
 }
 
 impl ChronosScheduler {
-    /// Does what time is ripe for.
+    /// Handles all due times and timers that have expired.
     fn fire_timers(&mut self) {
         while let Some(job) = self.due_queue.pop_due(self.now.wall) {
             self.dirty_jobs.insert(job);
@@ -242,7 +247,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// Looks at every job whose runs may need something, until none does, or enough is done for one step.
+    /// Reconciles dirty jobs until none is left or the step's work budget is spent.
     fn reconcile_dirty_jobs(&mut self) {
         while self.work_budget > 0
             && let Some(name) = self
@@ -255,12 +260,13 @@ impl ChronosScheduler {
         }
     }
 
-    /// About so many bytes are still to come of what has begun: of this step, and of runs that wait for their first task.
+    /// Estimates the bytes that are committed to but not yet stored: this step's changes, and the
+    /// growth of runs that await their first task.
     fn pending_bytes(&self) -> u64 {
         self.changes.estimated_bytes() + self.unstarted_runs * store::ESTIMATED_RUN_BYTES
     }
 
-    /// Whether there is no room for runs of jobs that are due.
+    /// Returns whether the storage quota is too full to create runs for due jobs.
     fn is_quota_nearly_full(&self) -> bool {
         self.quota
             .would_exceed_percent(DEFER_RUNS_QUOTA_PERCENT, self.pending_bytes())
@@ -271,7 +277,7 @@ impl ChronosScheduler {
         can_create_runs || self.is_launch_blocked && self.quota.launch_blocker(0).is_none()
     }
 
-    /// What there was no room for is started now.
+    /// Resumes the runs and launches that the storage quota deferred.
     fn resume_deferred(&mut self) {
         if !self.is_quota_nearly_full() {
             self.dirty_jobs.extend(mem::take(&mut self.deferred_jobs));
@@ -282,7 +288,8 @@ impl ChronosScheduler {
         }
     }
 
-    /// What a job says about the end of a run. A removed one says nothing.
+    /// Returns the job's rules for retrying and completing a run, or the defaults if the job was
+    /// deleted.
     fn completion_policy(&self, run: &Run) -> CompletionPolicy {
         let job = self.state.jobs.get(&run.id.job);
         job.map_or_else(CompletionPolicy::default, |it| CompletionPolicy {

@@ -1,4 +1,4 @@
-//! Offers: runs that can start get a place where there is one.
+//! Matches ready runs with offers and launches their tasks.
 
 use super::{
     ChronosScheduler, STEP_WORK_BUDGET, completion::SHRINK_HISTORY_QUOTA_PERCENT,
@@ -22,18 +22,19 @@ use tepui_model::{
     wire::{self, Filters, OfferId, TaskInfo},
 };
 
-/// An offer in hand.
+/// An offer being filled: its remaining resources and the tasks to launch on it.
 struct PendingAccept {
     remainder: OfferRemainder,
     tasks: Vec<TaskInfo>,
 }
 
-/// Those who need the same look for a place. What is left of an offer only shrinks: who is refused once need not ask
-/// again, and neither need those behind him.
+/// The search for offers for runs with the same demand. An offer's remainder only shrinks, so an
+/// offer that fails to match one run is not tried for the following ones.
 struct PlacementSearch<'a> {
     demand: &'a RunDemand,
     runs: btree_set::Iter<'a, RunQueueKey>,
-    /// Offers that may still have room, the next one first: tasks are spread over all of them.
+    /// Indexes of the offers that may still match. They are tried round robin, to spread tasks over
+    /// all of them.
     candidates: VecDeque<usize>,
     mismatches: BTreeMap<MismatchReason, u32>,
 }
@@ -56,15 +57,15 @@ impl PlacementSearch<'_> {
     }
 }
 
-/// What was found: who gets a place, at which offer, and what is given there.
+/// Each placed run with the index of its offer and the resources matched there.
 type RunPlacements = Vec<(RunId, usize, OfferMatch)>;
 
 impl ChronosScheduler {
-    /// Fills offers with what waits, and gives the rest back.
+    /// Launches queued runs on the offers and declines the unused offers.
     pub(super) fn match_offers(&mut self, offers: Vec<wire::Offer>) {
         let context = MatchContext {
             now: self.now.wall,
-            // Machines that are being taken down are left alone.
+            // Do not launch on hosts that are being drained.
             draining_window: Some(Duration::ZERO),
             region: self.session.region.clone(),
             seed: hash::bytes(self.seed, &self.now.monotonic.as_nanos().to_le_bytes()),
@@ -93,7 +94,8 @@ impl ChronosScheduler {
             let task = self.launch_run(&run, &accepts[index].remainder, placement);
             accepts[index].tasks.extend(task);
         }
-        // When there was no time for all who wait, the rest is to come back at once.
+        // If the work budget ran out before every queued run was tried, have the remaining
+        // resources re-offered immediately.
         let filters = match has_more {
             true => Filters {
                 refuse_seconds: Some(0.0),
@@ -119,7 +121,8 @@ impl ChronosScheduler {
         }
     }
 
-    /// Finds places. Answers also whether some could not even look for one.
+    /// Assigns queued runs to offers in priority order. Also returns whether the work budget ran
+    /// out before every run was tried.
     fn place_queued_runs(&mut self, accepts: &mut [PendingAccept]) -> (RunPlacements, bool) {
         let groups = self.launch_queue.groups().map(|group| PlacementSearch {
             demand: &group.demand,
@@ -128,7 +131,7 @@ impl ChronosScheduler {
             mismatches: BTreeMap::new(),
         });
         let mut searches: Vec<PlacementSearch<'_>> = groups.collect();
-        // The first one of each line.
+        // Merge the groups in priority order, starting with the head of each.
         let heads = searches.iter_mut().enumerate();
         let heads = heads.filter_map(|(group, search)| Some((search.runs.next()?, group)));
         let mut next: BTreeSet<(&RunQueueKey, usize)> = heads.collect();
@@ -151,7 +154,7 @@ impl ChronosScheduler {
         }
         let has_more = !next.is_empty();
         let results = searches.into_iter().map(|search| {
-            // As long as there is a place, nothing is in the way.
+            // Report mismatches only if no candidate offer is left.
             let mismatches = match search.candidates.is_empty() {
                 true => search.mismatches,
                 false => BTreeMap::new(),
@@ -165,7 +168,7 @@ impl ChronosScheduler {
         (placed, has_more)
     }
 
-    /// Makes the task of a run that has its place.
+    /// Starts an attempt of a placed run and returns its task.
     fn launch_run(
         &mut self,
         id: &RunId,
@@ -211,7 +214,8 @@ impl ChronosScheduler {
         Some(task)
     }
 
-    /// A time that no run and no task of a job has in its name: now, or a little later.
+    /// Returns a timestamp that no run ID or task ID of the job contains: the current time, or 1 ms
+    /// after the latest one in use.
     pub(super) fn next_unique_timestamp(&self, job: &JobName) -> Timestamp {
         let runs = self.state.runs_of(job);
         let last = runs.map(|it| {

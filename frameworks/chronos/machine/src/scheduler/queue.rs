@@ -1,5 +1,5 @@
-//! Runs that could start at once, if there was an offer: a line for each need, since where one finds no place, none of the
-//! same need does.
+//! The launch queue: runs that are ready and wait only for an offer. They are grouped by demand,
+//! because an offer that does not match one run of a group matches none.
 
 use super::demand::{DemandKey, RunDemand};
 use crate::runs::RunId;
@@ -9,29 +9,29 @@ use std::{
 };
 use tepui_driver_machine::Timestamp;
 
-/// All lines.
+/// The ready runs, grouped by demand.
 #[derive(Debug, Default)]
 pub(super) struct RunQueue {
     groups: BTreeMap<DemandKey, DemandGroup>,
-    /// In which line each run stands, and where.
+    /// The priority and demand of each queued run, which locate it in its group.
     positions: BTreeMap<RunId, (RunPriority, Arc<RunDemand>)>,
-    /// How many wait for offers to each role.
+    /// Number of queued runs per role.
     runs_per_role: BTreeMap<String, usize>,
 }
 
-/// Those who need the same.
+/// Queued runs with the same demand.
 #[derive(Debug)]
 pub(super) struct DemandGroup {
-    /// What each of them needs.
+    /// The demand of each run.
     pub demand: Arc<RunDemand>,
-    /// In the order in which they are served.
+    /// The runs in launch order.
     pub runs: BTreeSet<RunQueueKey>,
 }
 
-/// Runs of jobs with `highPriority` come first, and then those that were made before others.
+/// The sort key of a queued run: jobs with `highPriority` first, then oldest first.
 pub(super) type RunQueueKey = (RunPriority, Timestamp, RunId);
 
-/// Whose turn it is before that of others.
+/// The launch priority of a run. `High` sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RunPriority {
     High,
@@ -39,7 +39,7 @@ pub(super) enum RunPriority {
 }
 
 impl RunQueue {
-    /// A run can start. Answers whether that is new, or it waits for something else than before.
+    /// Enqueues a run. Returns whether it is new or its priority or demand changed.
     pub fn insert(&mut self, id: &RunId, is_high_priority: bool, demand: &Arc<RunDemand>) -> bool {
         let priority = if is_high_priority {
             RunPriority::High
@@ -64,7 +64,7 @@ impl RunQueue {
         true
     }
 
-    /// A run does not wait for offers, or not any more.
+    /// Removes a run if it is queued.
     pub fn remove(&mut self, id: &RunId) {
         let Some((priority, demand)) = self.positions.remove(id) else {
             return;
@@ -84,22 +84,22 @@ impl RunQueue {
         }
     }
 
-    /// Whether offers to a role are of use.
+    /// Returns whether any queued run needs offers for `role`.
     pub fn has_runs_for_role(&self, role: &str) -> bool {
         self.runs_per_role.contains_key(role)
     }
 
-    /// Roles to which offers are of use.
+    /// Returns the roles that have queued runs.
     pub fn roles(&self) -> impl Iterator<Item = &String> {
         self.runs_per_role.keys()
     }
 
-    /// All lines; none is empty.
+    /// Returns all groups. None is empty.
     pub fn groups(&self) -> impl Iterator<Item = &DemandGroup> {
         self.groups.values()
     }
 
-    /// All runs that wait.
+    /// Returns all queued runs.
     pub fn iter(&self) -> impl Iterator<Item = &RunId> {
         self.positions.keys()
     }

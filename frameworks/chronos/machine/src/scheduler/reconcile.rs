@@ -1,4 +1,4 @@
-//! What is to happen to the runs of a job next: the one rule for all of them.
+//! The per-job reconciler, which decides the next action for every run of a job.
 
 use super::{ChronosScheduler, timers::ChronosTimer};
 use crate::{
@@ -10,15 +10,17 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use tepui_driver_machine::{Instant, Timestamp};
 
-/// Runs of a job that are not over: each has a row, and one that fails can wait for years.
+/// Maximum number of unfinished runs per job. Each has a record, and a failing run can wait for
+/// years to retry.
 pub(super) const MAX_UNFINISHED_RUNS: usize = 1000;
 
-/// So long the end of a run waits for room for its children. Where all wait for each other, some have to do without.
+/// How long the completion of a run waits for storage space for its children. The timeout breaks a
+/// deadlock in which all runs wait for each other, at the cost of skipping some children.
 const MAX_COMPLETION_DELAY: Duration = Duration::from_secs(3600);
-/// So often it looks whether there is some.
+/// How often such a run checks the storage quota.
 const QUOTA_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When a run will have lasted for too long.
+/// A run's timeout, fixed on the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RunDeadline {
     since: Timestamp,
@@ -27,8 +29,8 @@ pub(super) struct RunDeadline {
 }
 
 impl ChronosScheduler {
-    /// Looks at a job: what is due gets its run, what can start waits for offers, what has taken too long is
-    /// ended or given up. Whatever is changed here has it looked at again.
+    /// Reconciles a job: creates a run if one is due, enqueues the runs that can start, and kills
+    /// or gives up on runs that timed out. Any change marks the job dirty again.
     pub(super) fn reconcile_job(&mut self, name: &JobName) {
         self.deferred_jobs.remove(name);
         if let Some(job) = self.state.jobs.get(name).cloned() {
@@ -59,10 +61,11 @@ impl ChronosScheduler {
         self.update_due_queue(name);
     }
 
-    /// Gives a due time its run, and writes down those that get none.
+    /// Creates a run for a due time and records the skipped due times.
     ///
-    /// Only when no other run waits to begin, and for a job that may not run twice at once when none is left:
-    /// until then its due times wait in its schedule. So they do when there is no room for any run.
+    /// A run is created only if no other run awaits its first attempt and, for a non-concurrent
+    /// job, none is unfinished. Until then, and while the storage quota is nearly full, the due
+    /// times stay pending in the schedule.
     fn create_due_run(&mut self, name: &JobName, job: &Job) {
         let now = self.now.wall;
         let due = job.schedule().and_then(|it| it.next_due());
@@ -75,7 +78,8 @@ impl ChronosScheduler {
             return;
         }
         if let Some(queued) = queued {
-            // It is for both, where nobody cares how late it is.
+            // With the default misfire policy, lateness does not matter, so the queued run covers
+            // this due time too.
             if job.misfire == MisfireConfig::default() && queued.given.is_empty() {
                 self.merge_due_times(name, job, queued);
             }
@@ -111,7 +115,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// Writes down due times that have no run.
+    /// Records skipped due times.
     pub(super) fn record_skips(&mut self, name: &JobName, skipped: Vec<SkippedDueTimes>) {
         for range in skipped {
             let due = DueTimes {
@@ -128,7 +132,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// Due times come while a run still waits to begin: it is for them, too.
+    /// Merges new due times into a queued run that has not started yet.
     fn merge_due_times(&mut self, name: &JobName, job: &Job, queued: &Run) {
         let mut job = job.clone();
         let Some(schedule) = job.schedule_mut() else {
@@ -144,7 +148,7 @@ impl ChronosScheduler {
         let Some(at) = taken.run else { return };
         let due = DueTimes::at(at);
         if queued.cause == RunCause::Manual {
-            // From now on it is the schedule's, too.
+            // The manual run now also counts as the scheduled run.
             self.put_run(Run {
                 cause: RunCause::Schedule(DueTimes {
                     ends: is_final,
@@ -167,7 +171,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// A run that has no task. Answers when something about it changes by itself.
+    /// Reconciles a run in the `Waiting` state. Returns when it must be checked again.
     fn reconcile_waiting_run(
         &mut self,
         job: &Job,
@@ -178,10 +182,10 @@ impl ChronosScheduler {
         let now = self.now.wall;
         let finished = |outcome| (**run).clone().into_finished(now, outcome);
         if job.disabled && !run.is_manually_requested() {
-            // One that has begun was trying again.
+            // A run that has started was waiting for a retry.
             let outcome = match (run.has_started(), job.soft_error) {
                 (false, _) => RunOutcome::Skipped(SkipReason::Disabled),
-                // Its agent was taken down, and no attempt of it has failed.
+                // Its agent was drained, and none of its attempts failed.
                 _ if run.failures == 0 => RunOutcome::Killed,
                 (true, false) => RunOutcome::Failed,
                 (true, true) => RunOutcome::Excused,
@@ -189,14 +193,15 @@ impl ChronosScheduler {
             self.put_run(finished(outcome));
             return None;
         }
-        // Who would pause for longer than the job says does so since the clock was set back.
+        // A remaining wait longer than the job's retry delay means that the clock was set back;
+        // ignore it.
         let default_delay = self.settings.failure_retry_delay;
         let retry_delay = job
             .retry
             .delay_after(run.failures.saturating_sub(1), default_delay);
         let mut wake_at = until.filter(|it| *it > now && it.since(now) <= retry_delay);
         if wake_at.is_some() {
-            // The clock may have been set back since it was ready.
+            // The run may already be enqueued if the clock was set back after it became ready.
             self.launch_queue.remove(&run.id);
             return wake_at;
         }
@@ -212,7 +217,7 @@ impl ChronosScheduler {
             wake_at = misfire_window.map(|it| due.last.after(it).after(Duration::from_millis(1)));
         }
         if !may_start {
-            // It may have been its turn, before the job was changed.
+            // The run may have been enqueued before the job was changed.
             self.launch_queue.remove(&run.id);
         } else {
             let (demand, is_changed) =
@@ -230,7 +235,7 @@ impl ChronosScheduler {
         wake_at
     }
 
-    /// A run that has a task, or waits for a report. Answers when something about it changes by itself.
+    /// Reconciles a run that has a task or awaits a report. Returns when it must be checked again.
     fn reconcile_active_run(&mut self, job: Option<&Job>, run: &Arc<Run>) -> Option<Instant> {
         let (now, policy) = (self.now.wall, self.completion_policy(run));
         let attempt = run.last_attempt()?;
@@ -250,7 +255,8 @@ impl ChronosScheduler {
             if delay_deadline > self.now.monotonic && self.should_delay_children(&run.id.job) {
                 return Some(delay_deadline.min(self.now.monotonic + QUOTA_POLL_INTERVAL));
             }
-            // There is room for what comes after it, or its job says something else now: nobody will report anything.
+            // No report will arrive: the run was only held for its children's storage space, or the
+            // job is not async anymore.
             let mut run = (**run).clone();
             run.apply_report(true, &policy, now);
             self.put_run(run);
@@ -261,7 +267,7 @@ impl ChronosScheduler {
         }
         if let Some(unreachable) = unreachable {
             if !self.session.is_confirmed_unreachable(&attempt.task_id) {
-                // The masters are asked, and answer.
+                // Wait for the master to confirm this through reconciliation.
                 return None;
             }
             let unreachable_timeout = self.settings.unreachable_timeout;
@@ -269,7 +275,7 @@ impl ChronosScheduler {
             if deadline > self.now.monotonic {
                 return Some(deadline);
             }
-            // Should its task come back, it is killed as unknown.
+            // If the task comes back, it is killed as unknown.
             let mut run = (**run).clone();
             run.abandon_attempt(&policy, now);
             self.put_run(run);
@@ -291,8 +297,8 @@ impl ChronosScheduler {
         None
     }
 
-    /// When something about a run that has lasted since then will have lasted for so long. Once that is known it
-    /// stays, whoever sets the clock.
+    /// Returns the monotonic time at which `timeout` has elapsed after `since`. The result is
+    /// cached per run, so later wall-clock changes do not move it.
     fn deadline(&mut self, run: &Run, since: Timestamp, timeout: Duration) -> Instant {
         let cached = self.deadlines.get(&run.id);
         if let Some(cached) = cached.filter(|it| it.since == since && it.timeout == timeout) {
@@ -305,7 +311,8 @@ impl ChronosScheduler {
         at
     }
 
-    /// Wakes up when a job is due next. Times that have passed wait for the end of a run.
+    /// Schedules a wake-up for the job's next due time. An overdue time gets none, because it waits
+    /// for a run to end.
     fn update_due_queue(&mut self, name: &JobName) {
         let job = self.state.jobs.get(name).filter(|it| !it.disabled);
         let due = job.and_then(|it| it.schedule()?.next_due());

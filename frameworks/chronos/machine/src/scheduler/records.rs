@@ -1,13 +1,14 @@
-//! What is stored, row by row. A change of one thing writes a few small rows, whatever else there is.
+//! The names and encoding of stored records. A change writes a few small records, regardless of the
+//! size of the whole state.
 //!
 //! | name | value |
 //! |---|---|
-//! | `jobs/backup` | a job, with its counters, and its schedule as far as it has come |
-//! | `links/report` | the parents of a job, and how often each has succeeded |
+//! | `jobs/backup` | a job with its counters and the progress of its schedule |
+//! | `links/report` | the parents of a job, each with its success count |
 //! | `runs/backup@1797000000123` | a run |
-//! | `calendars/italy` | days on which some jobs do not run |
-//! | `news/1797000000123` | what owners are still to be told |
-//! | `versions/backup@1797000000123` | a job as it was defined then, and is not any more |
+//! | `calendars/italy` | excluded days shared by several jobs |
+//! | `news/1797000000123` | an undelivered notification for a job's owners |
+//! | `versions/backup@1797000000123` | an earlier version of a job's definition |
 
 use crate::{
     Job,
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use tepui_driver_machine::{InvalidRecord, RecordWrite, StoredRecord, Timestamp};
 
-/// Kinds of rows, by how their names begin.
+/// Name prefixes of the record types.
 pub(super) const JOBS_PREFIX: &str = "jobs/";
 pub(super) const LINKS_PREFIX: &str = "links/";
 pub(super) const RUNS_PREFIX: &str = "runs/";
@@ -30,33 +31,33 @@ pub(super) const CALENDARS_PREFIX: &str = "calendars/";
 pub(super) const NOTIFICATIONS_PREFIX: &str = "news/";
 pub(super) const VERSIONS_PREFIX: &str = "versions/";
 
-/// A job as it is now; `None`: there is none.
+/// Returns the write for a job. `None` removes the record.
 pub(super) fn write_job(name: &JobName, job: Option<&Job>) -> RecordWrite {
     put_or_remove(format!("{JOBS_PREFIX}{name}"), job)
 }
 
-/// The edges to a job.
+/// Returns the write for the edges to a job. An empty list removes the record.
 pub(super) fn write_links(child: &JobName, edges: &[ParentEdge]) -> RecordWrite {
     let edges = Some(edges).filter(|it| !it.is_empty());
     put_or_remove(format!("{LINKS_PREFIX}{child}"), edges)
 }
 
-/// A run as it is now; `None`: it is forgotten.
+/// Returns the write for a run. `None` removes the record.
 pub(super) fn write_run(id: &RunId, run: Option<&Run>) -> RecordWrite {
     put_or_remove(format!("{RUNS_PREFIX}{id}"), run)
 }
 
-/// A former definition; `None`: it is forgotten.
+/// Returns the write for an earlier version of a job. `None` removes the record.
 pub(super) fn write_version(id: &VersionId, job: Option<&Job>) -> RecordWrite {
     put_or_remove(format!("{VERSIONS_PREFIX}{id}"), job)
 }
 
-/// The days of a calendar; `None`: there is none.
+/// Returns the write for a calendar. `None` removes the record.
 pub(super) fn write_calendar(name: &str, days: Option<&ExcludedDays>) -> RecordWrite {
     put_or_remove(format!("{CALENDARS_PREFIX}{name}"), days)
 }
 
-/// What owners are to be told; `None`: they know.
+/// Returns the write for a notification. `None` removes the record.
 pub(super) fn write_notification(
     at: Timestamp,
     notification: Option<&OwnerNotification>,
@@ -68,22 +69,23 @@ fn put_or_remove(name: String, value: Option<&(impl Serialize + ?Sized)>) -> Rec
     match value {
         Some(value) => RecordWrite::Put(StoredRecord {
             name,
-            // Plain data with texts as keys cannot fail.
+            // Serializing plain data with string keys cannot fail.
             value: Bytes::from(serde_json::to_vec(value).unwrap_or_default()),
         }),
         None => RecordWrite::Remove(name),
     }
 }
 
-/// Reads the value of a row.
+/// Deserializes the value of a record.
 pub(super) fn decode<T: DeserializeOwned>(record: &StoredRecord) -> Result<T, InvalidRecord> {
     serde_json::from_slice(&record.value).map_err(|it| invalid_record(record, it))
 }
 
-/// Reads a job. Rows of older releases have its counters among its fields.
+/// Deserializes a job. Records written by older releases have the counters as top-level fields
+/// instead of under `tally`.
 pub(super) fn decode_job(record: &StoredRecord) -> Result<Job, InvalidRecord> {
     let mut job: Job = decode(record)?;
-    // Within a text the quotes would have backslashes before them.
+    // This cannot match inside a JSON string, where the quotes would be escaped.
     let has_tally_key = || record.value.windows(8).any(|it| it == b"\"tally\":");
     if job.tally == JobCounters::default() && !has_tally_key() {
         job.tally = decode(record)?;
@@ -91,7 +93,7 @@ pub(super) fn decode_job(record: &StoredRecord) -> Result<Job, InvalidRecord> {
     Ok(job)
 }
 
-/// A row that makes no sense.
+/// Returns the error for a record that cannot be loaded.
 pub(super) fn invalid_record(record: &StoredRecord, reason: impl ToString) -> InvalidRecord {
     InvalidRecord {
         name: record.name.clone(),

@@ -1,4 +1,4 @@
-//! A new leadership: everything is made from the rows again.
+//! Recovery: rebuilds the state machine from the stored records at the start of a leader term.
 
 use super::{
     ChronosScheduler, MAX_CONCURRENT_KILLS, demand::DemandCache, due_queue::DueQueue,
@@ -64,11 +64,11 @@ pub(super) fn recover(
     let jobs: Vec<Arc<Job>> = scheduler.state.jobs.values().cloned().collect();
     jobs.iter().for_each(|it| scheduler.retain_role(it));
     if !scheduler.settings.notifications_enabled {
-        // Of a time when there was a way to owners.
+        // Drop notifications left over from a time when delivery was configured.
         scheduler.acknowledge_notifications(Timestamp(i64::MAX));
     }
-    // What was due meanwhile and what was under way is looked at. The others wait for their time: there may be a
-    // hundred thousand of them.
+    // Reconcile only jobs that are overdue, ahead of the clock or have unfinished runs. The others,
+    // of which there may be 100,000, just go into the due queue.
     let unfinished = runs.iter().filter(|it| !it.is_finished());
     scheduler.dirty_jobs = unfinished.map(|it| it.id.job.clone()).collect();
     let mut upcoming = Vec::new();

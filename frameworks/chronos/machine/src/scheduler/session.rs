@@ -1,4 +1,4 @@
-//! The masters: who we are for them, and what they know of our tasks.
+//! The subscription to the master: framework identity, task reconciliation and kills.
 
 use super::{ChronosScheduler, timers::ChronosTimer};
 use crate::{ChronosSettings, runs::Run};
@@ -8,24 +8,24 @@ use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
 };
 
-/// So many tasks are asked about in one call.
+/// Maximum number of tasks in one RECONCILE call.
 const RECONCILE_BATCH_SIZE: usize = 1000;
 
-/// What is known of the masters.
+/// The state of the subscription to the master.
 #[derive(Debug, Default)]
 pub(super) struct SubscriptionState {
-    /// As they named us.
+    /// The framework ID that the master assigned.
     pub framework_id: Option<String>,
-    /// Where they are.
+    /// The master's region.
     pub region: Option<String>,
-    /// Whether they are reached.
+    /// Whether the framework is currently subscribed.
     pub is_subscribed: bool,
-    /// Tasks of which they have said, since they know us, that their agents are not reached.
+    /// Tasks that the master has reported as unreachable during the current subscription.
     unreachable_tasks: BTreeSet<String>,
 }
 
 impl SubscriptionState {
-    /// The masters have spoken of a task.
+    /// Records whether the latest status update reports a task as unreachable.
     pub fn record_status(&mut self, task_id: &str, is_unreachable: bool) {
         match is_unreachable {
             true => drop(self.unreachable_tasks.insert(task_id.to_owned())),
@@ -33,14 +33,16 @@ impl SubscriptionState {
         }
     }
 
-    /// Whether a task is lost as far as the masters know. Without them nobody can tell: it may be back.
+    /// Returns whether the master has confirmed that a task is unreachable. Always false while
+    /// disconnected, because the task may have come back.
     pub fn is_confirmed_unreachable(&self, task_id: &str) -> bool {
         self.unreachable_tasks.contains(task_id)
     }
 }
 
 impl ChronosScheduler {
-    /// The masters know us: they hear again what they may not have heard.
+    /// Handles a new subscription: resends calls that the master may have missed and reconciles
+    /// tasks.
     pub(super) fn handle_subscribed(
         &mut self,
         framework_id: wire::FrameworkId,
@@ -62,7 +64,8 @@ impl ChronosScheduler {
         self.session.unreachable_tasks.clear();
     }
 
-    /// Asks about every task that there should be, and then about all others.
+    /// Requests explicit reconciliation of all expected tasks, then implicit reconciliation to find
+    /// any others.
     pub(super) fn reconcile_tasks(&mut self) {
         let interval = self.settings.reconcile_interval;
         self.timers
@@ -92,7 +95,7 @@ impl ChronosScheduler {
         self.output.calls.push(call::reconcile(Vec::new()));
     }
 
-    /// Has the task of a run end.
+    /// Queues a kill of the run's task, if it has one.
     pub(super) fn kill_task(&mut self, run: &Run) {
         if let Some(attempt) = run.last_attempt().filter(|_| run.has_task()) {
             let agent = Some(attempt.agent_id.as_str());
@@ -100,7 +103,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// What is due to be said to the masters.
+    /// Emits the kills and offer-demand calls that are due.
     pub(super) fn emit_due_calls(&mut self) {
         if !self.session.is_subscribed {
             return;
@@ -116,7 +119,7 @@ impl ChronosScheduler {
     }
 }
 
-/// Who we are, without id and roles.
+/// Returns the `FrameworkInfo` without ID and roles.
 pub(super) fn framework_info(settings: &ChronosSettings) -> FrameworkInfo {
     use wire::framework_info::capability::Type;
     let capabilities = [

@@ -1,4 +1,4 @@
-//! What became of tasks.
+//! Handles task status updates.
 
 use super::ChronosScheduler;
 use crate::runs::RunState;
@@ -8,24 +8,26 @@ use tepui_driver_machine::{
     wire::{self, TaskStatus},
 };
 
-/// From so many of a hundred bytes of the quota on it is not kept what tasks wrote last: it is still in their sandboxes.
+/// Storage quota usage, in percent, above which the last lines of a task's output are not stored.
+/// They remain available in its sandbox.
 const DROP_OUTPUT_QUOTA_PERCENT: u64 = 40;
 
 impl ChronosScheduler {
-    /// A status, of a change or as an answer to a question.
+    /// Handles a status update, whether from a state change or from reconciliation.
     pub(super) fn handle_status_update(&mut self, status: &TaskStatus) {
         let task_id = &status.task_id.value;
         let outcome = TaskOutcome::from_status(status);
         let is_unreachable = outcome == TaskOutcome::Unreachable;
         if outcome.is_terminal() || is_unreachable {
-            // One that is away is told when it is back, and keeps nobody else waiting until then.
+            // An unreachable task is killed once it comes back. Until then it must not hold up the
+            // kill queue.
             self.kills.remove(task_id);
         }
         self.session.record_status(task_id, is_unreachable);
         let run = self.runs_by_task.get(task_id);
         let run = run.and_then(|it| self.state.runs.get(it));
         let Some(run) = run.filter(|it| it.has_task()) else {
-            // It was given up, or its job was removed.
+            // The scheduler gave up on the task, or its job was deleted.
             if outcome.is_alive() {
                 let agent = status.agent_id.as_ref().map(|it| it.value.as_str());
                 self.kills.kill(task_id, agent, None);
@@ -38,7 +40,7 @@ impl ChronosScheduler {
             && job.is_some_and(|it| !it.executor.is_empty())
             && let Some(agent_id) = status.agent_id.clone()
         {
-            // It was there for this task alone, and may not end by itself.
+            // The custom executor served only this task and may not exit by itself.
             let executor_id = wire::ExecutorId {
                 value: task_id.clone(),
             };
@@ -49,14 +51,14 @@ impl ChronosScheduler {
         let mut policy = self.completion_policy(&run);
         let delays_completion =
             !policy.is_async && run.stop.is_none() && self.should_delay_children(&run.id.job);
-        // As if somebody had still to say so: its children start with its end.
+        // Finishing the run would start its children, so hold it in `Reporting` like an async run.
         policy.is_async |= delays_completion;
         if run.apply_status(status, &policy, self.now.wall) {
             if delays_completion
                 && run.state == RunState::Reporting
                 && let Some(attempt) = run.attempts.last_mut()
             {
-                // Whatever its job says meanwhile, nobody else will.
+                // No client will report a result, even if the job becomes async in the meantime.
                 attempt.report = Some(true);
             }
             if let Some(attempt) = run
@@ -68,7 +70,8 @@ impl ChronosScheduler {
             }
             self.put_run(run);
         } else if is_unreachable {
-            // Nothing new, but now it is known to be so still.
+            // The run is unchanged, but the master has now confirmed that the task is still
+            // unreachable.
             self.dirty_jobs.insert(run.id.job);
         }
     }

@@ -1,5 +1,5 @@
-//! The only way to change what is stored: the row, all that is counted, and what readers see change
-//! together.
+//! The only mutators of stored state. Each keeps the record, the derived indexes and the readers'
+//! view in sync.
 
 use super::{ChronosScheduler, completion::SHRINK_HISTORY_QUOTA_PERCENT, records};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tepui_driver_machine::Timestamp;
 
-/// What a step has changed.
+/// The keys of the records that the current step has changed.
 #[derive(Debug, Default)]
 pub(super) struct ChangedKeys {
     jobs: BTreeSet<JobName>,
@@ -23,39 +23,41 @@ pub(super) struct ChangedKeys {
     calendars: BTreeSet<Arc<str>>,
 }
 
-/// What a run may take more than before, as far as is known before it is written.
+/// The estimated growth of a run's record per change, before its real size is known.
 pub(super) const ESTIMATED_RUN_BYTES: u64 = 512;
 
 impl ChangedKeys {
-    /// About so many bytes are still to be stored.
+    /// Estimates the bytes that this step will add to storage.
     pub fn estimated_bytes(&self) -> u64 {
         self.runs.len() as u64 * ESTIMATED_RUN_BYTES
     }
 
-    /// The days of a calendar are not as before.
+    /// Marks a calendar as changed.
     pub fn mark_calendar(&mut self, name: &Arc<str>) {
         self.calendars.insert(name.clone());
     }
 
-    /// The parents of a job, or how they are counted, are not as before.
+    /// Marks a job's parents or their success counts as changed.
     pub fn mark_links(&mut self, child: &JobName) {
         self.links.insert(child.clone());
     }
 }
 
-/// So many bytes are as much work as a run: a step of such writes is stored at once.
+/// Number of written bytes that cost as much work budget as one run. A whole step of such writes is
+/// stored at once.
 const BYTES_PER_WORK_UNIT: usize = 2 << 10;
 
-/// What bytes cost that are written.
+/// Returns the work budget that writing `bytes` costs.
 pub(super) fn work_units(bytes: usize) -> usize {
     bytes / BYTES_PER_WORK_UNIT
 }
 
 impl ChronosScheduler {
-    /// A job is made, or is not as before.
+    /// Inserts or updates a job.
     pub(super) fn put_job(&mut self, job: Job) -> Arc<Job> {
         let (name, job) = (JobName::from(job.name.as_str()), Arc::new(job));
-        // First what comes, so that no role is left that is still wanted.
+        // Retain the new role before releasing the old one, so that an unchanged role is never
+        // dropped.
         self.retain_role(&job);
         let previous = self.state.jobs.insert(name.clone(), job.clone());
         if let Some(previous) = previous {
@@ -67,7 +69,7 @@ impl ChronosScheduler {
         job
     }
 
-    /// What it costs to write a job, or to launch it, as far as that is not little.
+    /// Returns the extra work budget that writing or launching a job costs. Zero for a small job.
     pub(super) fn job_work_units(&self, name: &JobName) -> usize {
         work_units(
             self.quota
@@ -75,7 +77,7 @@ impl ChronosScheduler {
         )
     }
 
-    /// A job is there, and offers to its role are of use.
+    /// Counts a job's role, and subscribes to the role for its first job.
     pub(super) fn retain_role(&mut self, job: &Job) {
         if let Some(role) = job.role.as_ref().filter(|it| **it != self.settings.role) {
             let count = self.role_ref_counts.entry(role.clone()).or_default();
@@ -86,7 +88,8 @@ impl ChronosScheduler {
         }
     }
 
-    /// It is not any more. Nothing is offered to a role of which no job is left.
+    /// Reverts [`ChronosScheduler::retain_role`], and unsubscribes from the role after its last
+    /// job.
     fn release_role(&mut self, job: &Job) {
         let role = job.role.as_ref();
         if let Some(role) = role
@@ -100,7 +103,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// A job is not defined like this any more.
+    /// Adds a replaced definition to the version history and prunes the oldest versions.
     pub(super) fn archive_version(&mut self, job: Arc<Job>) {
         let name = JobName::from(job.name.as_str());
         let id = VersionId {
@@ -108,7 +111,7 @@ impl ChronosScheduler {
             at: job.version,
         };
         let max_versions = match self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
-            // Others need the room to run.
+            // Leave the space for runs.
             true => 0,
             false => self.settings.retained_versions,
         };
@@ -118,7 +121,7 @@ impl ChronosScheduler {
         self.remove_oldest_versions(&name, count.saturating_sub(max_versions));
     }
 
-    /// The oldest definitions of a job are not remembered any more.
+    /// Removes the `count` oldest versions of a job.
     pub(super) fn remove_oldest_versions(&mut self, job: &JobName, count: usize) {
         let versions = self.state.versions_of(job).take(count);
         let ids = versions.map(|it| VersionId {
@@ -131,7 +134,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// A job is gone, with all that is over.
+    /// Removes a job with its versions and its edges to parents. The caller handles its runs.
     pub(super) fn remove_job(&mut self, name: &JobName) {
         self.remove_oldest_versions(name, usize::MAX);
         if let Some(previous) = self.state.jobs.remove(name) {
@@ -144,7 +147,7 @@ impl ChronosScheduler {
         self.changes.jobs.insert(name.clone());
     }
 
-    /// A run is made, or is not as before. What follows from its end is done, too.
+    /// Inserts or updates a run. If the run just ended, also applies the effects of that.
     pub(super) fn put_run(&mut self, run: Run) {
         let (id, run) = (run.id.clone(), Arc::new(run));
         let previous = self.state.runs.insert(id.clone(), run.clone());
@@ -164,7 +167,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// A run is not remembered any more.
+    /// Removes a run.
     pub(super) fn remove_run(&mut self, id: &RunId) {
         if let Some(previous) = self.state.runs.remove(id) {
             self.unindex_run(&previous);
@@ -173,7 +176,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// A run is as it is now.
+    /// Adds a run in its current state to the derived indexes and counters.
     pub(super) fn index_run(&mut self, run: &Run) {
         self.workflows.add(run);
         self.unstarted_runs += u64::from(run.awaits_first_attempt());
@@ -186,7 +189,7 @@ impl ChronosScheduler {
         self.update_activity(run, |it| it + 1);
     }
 
-    /// A run is not any more what it was when it was counted.
+    /// Reverts [`ChronosScheduler::index_run`] and removes the run from the launch queue.
     fn unindex_run(&mut self, run: &Run) {
         self.workflows.remove(run);
         self.unstarted_runs -= u64::from(run.awaits_first_attempt());
@@ -211,12 +214,13 @@ impl ChronosScheduler {
         }
     }
 
-    /// Owners are to be told something.
+    /// Queues a notification for a job's owners. Drops the oldest ones if the queue is full.
     pub(super) fn queue_notification(&mut self, notification: OwnerNotification) {
         if !self.settings.notifications_enabled {
             return;
         }
-        // Who tells them goes by their times, and clocks are set back.
+        // Delivery is tracked by timestamp, so timestamps must increase even if the clock is set
+        // back.
         let last = self.state.notifications.get_max().map(|it| it.0);
         let last = last.max(self.last_notification_at);
         let after_last = last.map(|it| it.after(Duration::from_millis(1)));
@@ -235,7 +239,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// Owners know everything up to this.
+    /// Removes all notifications up to and including `until`.
     pub(super) fn acknowledge_notifications(&mut self, until: Timestamp) {
         while let Some((at, _)) = self
             .state
@@ -249,7 +253,7 @@ impl ChronosScheduler {
         }
     }
 
-    /// One row for each thing that the step has changed.
+    /// Emits one write for each record that the step has changed.
     pub(super) fn persist_changes(&mut self) {
         let changes = std::mem::take(&mut self.changes);
         let (state, writes) = (&self.state, &mut self.output.writes);

@@ -1,4 +1,5 @@
-//! The stored format of jobs, links, runs, calendars and notifications, including row names.
+//! Tests the stored format of jobs, links, runs, calendars and notifications, including the record
+//! names.
 
 use super::{records, recovery};
 use crate::{
@@ -43,7 +44,7 @@ fn stored_records_round_trip_unchanged() {
         wall: Timestamp(1_797_000_000_000),
     };
     let jobs = recovery::recover(settings, stored.collect(), now, 1).unwrap();
-    // No `..`: a new kind of row must be added to this test.
+    // No `..`: a new record type must be added to this test.
     let crate::ChronosState {
         jobs,
         graph,

@@ -1,4 +1,4 @@
-//! What is to be looked at again, and when. Who is woken looks whether there is still a reason.
+//! Monotonic timers. A timer may be stale, so its handler rechecks whether there is work to do.
 
 use crate::graph::JobName;
 use std::{
@@ -7,16 +7,16 @@ use std::{
 };
 use tepui_driver_machine::{Instant, Now};
 
-/// Whom to wake.
+/// The action of a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ChronosTimer {
-    /// Something is to happen to a run of this job.
+    /// Reconcile the runs of this job.
     Job(JobName),
-    /// The masters are asked about all tasks.
+    /// Reconcile all tasks with the master.
     ReconcileTasks,
 }
 
-/// At most one for each.
+/// Timers ordered by deadline, with at most one deadline per timer.
 #[derive(Debug, Default)]
 pub(super) struct ChronosTimerQueue {
     by_time: BTreeSet<(Instant, ChronosTimer)>,
@@ -24,7 +24,7 @@ pub(super) struct ChronosTimerQueue {
 }
 
 impl ChronosTimerQueue {
-    /// Wakes somebody then, and not at any other time.
+    /// Sets a timer, replacing its previous deadline.
     pub fn set(&mut self, at: Instant, timer: ChronosTimer) {
         if let Some(previous) = self.by_timer.insert(timer.clone(), at) {
             self.by_time.remove(&(previous, timer.clone()));
@@ -32,17 +32,17 @@ impl ChronosTimerQueue {
         self.by_time.insert((at, timer));
     }
 
-    /// After some time.
+    /// Sets a timer to expire after `delay`.
     pub fn set_after(&mut self, now: Now, delay: Duration, timer: ChronosTimer) {
         self.set(now.monotonic + delay, timer);
     }
 
-    /// When the next one is woken.
+    /// Returns the earliest deadline.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// One whose time has come.
+    /// Removes and returns the earliest expired timer.
     pub fn pop_expired(&mut self, now: Instant) -> Option<ChronosTimer> {
         self.by_time.first().filter(|(at, _)| *at <= now)?;
         let (_, timer) = self.by_time.pop_first()?;

@@ -1,7 +1,9 @@
-//! Workflow runs: which jobs have run in each, so that a child starts once, after the right parents.
+//! Workflow runs: tracks which jobs have run in each, so that a child starts once and after the
+//! right parents.
 //!
-//! A run that no parent started begins one, and all that follow from it belong to it. All of this is made
-//! from the runs themselves: they are kept as long as their workflow run goes on.
+//! A run that no parent triggered starts a workflow run, and all runs that follow from it belong to
+//! that workflow run. The index is derived from the runs, which are retained until their workflow
+//! run finishes.
 
 use crate::{
     graph::JobName,
@@ -9,32 +11,32 @@ use crate::{
 };
 use std::collections::BTreeMap;
 
-/// Those of which runs are remembered.
+/// All workflow runs that have retained runs, by the ID of their first run.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct WorkflowIndex(BTreeMap<RunId, WorkflowRun>);
 
 #[derive(Debug, Default, PartialEq)]
 struct WorkflowRun {
-    /// So many of its runs are not over.
+    /// Number of unfinished runs.
     unfinished: usize,
-    /// So many did not end well, and may be tried again.
+    /// Number of unsuccessful runs, which may be retried.
     failed: usize,
-    /// Its runs, by job.
+    /// Run counters by job.
     jobs: BTreeMap<JobName, WorkflowJobCounters>,
 }
 
-/// Runs of a job in one workflow run.
+/// Counts the runs of one job in one workflow run.
 #[derive(Debug, Default, PartialEq)]
 struct WorkflowJobCounters {
     runs: u32,
-    /// So many have let the job's children run.
+    /// Number of runs whose outcome triggers the job's children.
     successes: u32,
-    /// For so many another run was enough, which is of another workflow run.
+    /// Number of runs that were merged into a run of another workflow run.
     merged: u32,
 }
 
 impl WorkflowIndex {
-    /// A run is as it is now.
+    /// Counts a run in its current state.
     pub fn add(&mut self, run: &Run) {
         let workflow = self.0.entry(run.flow.clone()).or_default();
         workflow.unfinished += usize::from(!run.is_finished());
@@ -45,7 +47,7 @@ impl WorkflowIndex {
         counters.merged += u32::from(is_merged(run));
     }
 
-    /// A run is not any more what it was when it was added.
+    /// Reverts [`WorkflowIndex::add`]. `run` must be in the state in which it was added.
     pub fn remove(&mut self, run: &Run) {
         let Some(workflow) = self.0.get_mut(&run.flow) else {
             return;
@@ -65,31 +67,32 @@ impl WorkflowIndex {
         }
     }
 
-    /// Whether a run that is over decides what may still happen in its workflow run.
+    /// Returns whether a finished run must be retained because its workflow run is unfinished.
     pub fn is_needed(&self, run: &Run) -> bool {
         let workflow = self.0.get(&run.flow);
         workflow.is_some_and(|it| it.unfinished > 0)
     }
 
-    /// Whether it would do so if somebody had a run tried again that did not end well.
+    /// Returns whether a finished run would be needed if a user retried an unsuccessful run of its
+    /// workflow run.
     pub fn is_needed_for_retry(&self, run: &Run) -> bool {
         let workflow = self.0.get(&run.flow);
         triggers_children(run) && workflow.is_some_and(|it| it.failed > 0)
     }
 
-    /// Whether a job has run in it, or was skipped.
+    /// Returns whether the job has a run in the workflow run, even a skipped one.
     pub fn contains_job(&self, workflow: &RunId, job: &str) -> bool {
         let workflow = self.0.get(workflow);
         workflow.is_some_and(|it| it.jobs.contains_key(job))
     }
 
-    /// Whether a job has succeeded in it, as far as its children are concerned.
+    /// Returns whether the job has a run in the workflow run that triggers its children.
     pub fn has_success(&self, workflow: &RunId, job: &str) -> bool {
         self.counters(workflow, job)
             .is_some_and(|it| it.successes > 0)
     }
 
-    /// Whether another run was enough for one of a job in it.
+    /// Returns whether a run of the job in the workflow run was merged into another run.
     pub fn has_merged(&self, workflow: &RunId, job: &str) -> bool {
         self.counters(workflow, job).is_some_and(|it| it.merged > 0)
     }
@@ -99,7 +102,8 @@ impl WorkflowIndex {
     }
 }
 
-/// Whether somebody may have a run tried again: it did not end well, or never began.
+/// Returns whether a user may retry the run: it failed, was killed, or was skipped without being
+/// merged.
 fn is_retryable(run: &Run) -> bool {
     match run.outcome() {
         Some(RunOutcome::Skipped(reason)) => reason != SkipReason::Merged,
@@ -111,7 +115,7 @@ fn is_merged(run: &Run) -> bool {
     run.outcome() == Some(RunOutcome::Skipped(SkipReason::Merged))
 }
 
-/// Whether what comes after a run may come.
+/// Returns whether the run's outcome lets the job's children run.
 pub(super) fn triggers_children(run: &Run) -> bool {
     matches!(
         run.outcome(),

@@ -1,10 +1,11 @@
-//! Both edges of daylight saving in four zones, leap days, ends of months, and zones that changed.
+//! Tests both daylight saving transitions in four time zones, leap days, month ends and historical
+//! zone changes.
 
 use crate::{at, schedule, upcoming};
 use tepui_chronos_machine::{Schedule, schedule::ExcludedDays};
 use tepui_driver_machine::Timestamp;
 
-/// The next three due times of a schedule that is sent `now`.
+/// Asserts the next three due times of each schedule, submitted at `now`.
 fn assert_due_times(zone: &str, now: &str, cases: &[(&str, [&str; 3])]) {
     for (text, expected) in cases {
         let schedule = schedule(text, zone, now);
@@ -15,7 +16,7 @@ fn assert_due_times(zone: &str, now: &str, cases: &[(&str, [&str; 3])]) {
 #[test]
 fn dst_start_skips_an_hour() {
     let rome = [
-        // A day is a step of the calendar: it returns to its hour.
+        // `P1D` is a calendar day, so the job returns to its usual wall-clock time.
         (
             "R/2026-03-28T02:30:00+01:00/P1D",
             [
@@ -24,7 +25,7 @@ fn dst_start_skips_an_hour() {
                 "2026-03-30T02:30+02:00",
             ],
         ),
-        // 24 hours are 24 hours.
+        // `PT24H` is elapsed time, so the wall-clock time shifts.
         (
             "R/2026-03-28T02:30:00+01:00/PT24H",
             [
@@ -33,7 +34,7 @@ fn dst_start_skips_an_hour() {
                 "2026-03-30T03:30+02:00",
             ],
         ),
-        // Cron runs at the end of what is skipped.
+        // A cron job runs at the end of the skipped hour.
         (
             "30 2 * * *",
             [
@@ -82,7 +83,7 @@ fn dst_start_skips_an_hour() {
         ),
     ];
     assert_due_times("America/New_York", "2026-03-06T12:00:00Z", &new_york);
-    // Half an hour, in October.
+    // Lord Howe Island shifts by 30 minutes, in October.
     let lord_howe = [
         (
             "R/2026-10-03T02:15/P1D",
@@ -102,7 +103,7 @@ fn dst_start_skips_an_hour() {
         ),
     ];
     assert_due_times("Australia/Lord_Howe", "2026-10-02T00:00:00Z", &lord_howe);
-    // Midnight itself.
+    // Havana skips midnight.
     let havana = [
         (
             "R/2026-03-07/P1D",
@@ -154,7 +155,7 @@ fn dst_end_repeats_an_hour() {
                 "2026-10-25T03:00+01:00",
             ],
         ),
-        // The second time, as its offset says.
+        // The offset selects the second occurrence of 02:00.
         (
             "R/2026-10-25T02:00:00+01:00/PT1H",
             [
@@ -263,7 +264,8 @@ fn months_and_years_keep_the_day_of_the_first_start() {
         ),
     ];
     assert_due_times("UTC", "2026-01-02T00:00:00Z", &cases);
-    // The last one is due at once; it was on the 28th, and will be on the 29th again.
+    // The latest past occurrence, February 28, is due immediately. The next leap year returns to
+    // February 29.
     let leap_day = schedule("R/2024-02-29T06:00:00Z/P1Y", "", "2026-12-17T00:00:00Z");
     assert_eq!(leap_day.next_due(), Some(at("2026-02-28T06:00:00Z")));
     let expected = [
@@ -276,7 +278,7 @@ fn months_and_years_keep_the_day_of_the_first_start() {
 
 #[test]
 fn historical_zone_rules_apply() {
-    // No 30 December 2011 in Samoa: one run less, and none twice.
+    // Samoa skipped December 30, 2011: there is one run fewer and no duplicate.
     let apia = [(
         "R/2011-12-29T10:00/P1D",
         [
@@ -286,7 +288,7 @@ fn historical_zone_rules_apply() {
         ],
     )];
     assert_due_times("Pacific/Apia", "2011-12-29T00:00:00Z", &apia);
-    // Brazil had its last summer time in 2018.
+    // Brazil last started daylight saving time in 2018.
     for (year, second) in [("2018", "-02:00"), ("2019", "-03:00")] {
         let now = format!("{year}-11-02T00:00:00Z");
         let daily = schedule(
@@ -331,7 +333,7 @@ fn long_excluded_range_is_skipped_in_one_step() {
             .clone()
             .with_excluded_days(ExcludedDays::parse(&[text]).unwrap())
     };
-    // More days than are looked at one by one, and all that were.
+    // Both ranges exceed the limit for day-by-day search. The second one covers the entire past.
     let late = exclude("2026-12-01/2086-12-31").unwrap();
     assert_eq!(upcoming(&late, now, 1), ["2087-01-01T07:30Z"]);
     let soon = exclude("0000-01-01/2026-12-31").unwrap();
@@ -339,7 +341,7 @@ fn long_excluded_range_is_skipped_in_one_step() {
     assert!(exclude("2026-12-01/9999-12-31").is_err());
 }
 
-/// One by one, these would be 700,000 days of which each is compared with a thousand.
+/// A naive search would compare each of 700,000 days with 1,000 entries.
 #[test]
 fn many_excluded_days_stay_within_search_budget() {
     let now = "2026-12-23T00:00:00Z";
@@ -359,7 +361,8 @@ fn many_excluded_days_stay_within_search_budget() {
 #[test]
 fn start_may_be_partial_or_omitted() {
     let now = "2026-12-17T12:00:00.500Z";
-    // Now; tomorrow at ten to six; what never advances comes once.
+    // An empty start means now, a time without a date means its next occurrence, and a period that
+    // is not positive runs once.
     for (text, expected) in [
         (
             "R//PT10M",

@@ -1,4 +1,5 @@
-//! No due time is lost or has two runs, however late turns are taken and wherever the clock jumps.
+//! Tests that no due time is lost or run twice, however late it is processed and however the clock
+//! jumps.
 
 use crate::{at, schedule};
 use proptest::prelude::*;
@@ -35,7 +36,7 @@ fn missed_runs_follow_misfire_policy() {
     );
     let late = |last, count| skipped("2026-12-17T01:00:00Z", last, count, MisfireReason::TooLate);
     for (misfire, run, skipped, remaining_runs) in [
-        // One run for all of them counts as one.
+        // A run that covers several due times uses one repetition.
         (
             misfire(MisfirePolicy::Once, None),
             Some("2026-12-17T04:00:00Z"),
@@ -105,7 +106,7 @@ fn resubmitted_schedule_keeps_its_progress() {
     let after_first_run = old.current_expression();
     assert_eq!(after_first_run, "R/2026-12-31T10:00:00.000Z/P1M");
     let _ = old.take_due_times(at("2026-12-31T10:00:00Z"), &MisfireConfig::default());
-    // As it is now, as it was before the last run, and as it was in the beginning.
+    // The current expression, the one from before the last run, and the original one.
     for text in [old.current_expression(), after_first_run, original] {
         let now = "2026-12-31T12:00:00Z";
         let resubmitted = schedule(&text, "", now).replacing(&old);
@@ -118,7 +119,7 @@ fn resubmitted_schedule_keeps_its_progress() {
         "a different period starts a new schedule"
     );
 
-    // One that is over runs again when somebody sends it again, but not for the same due time.
+    // A completed schedule runs again when it is resubmitted, but not for the same due time.
     let mut once = schedule("R1/2026-12-17T13:00:00Z/PT1M", "", now);
     let _ = once.take_due_times(at("2026-12-17T13:00:00Z"), &MisfireConfig::default());
     let resubmitted = schedule("R1/2026-12-17T13:00:00Z/PT1M", "", "2026-12-17T13:00:30Z");
@@ -165,7 +166,7 @@ proptest! {
     fn each_due_time_runs_or_is_skipped_exactly_once(
         schedule in any_schedule(),
         misfire in any_misfire(),
-        // Minutes, also back.
+        // Clock jumps in minutes, forward or backward.
         jumps in prop::collection::vec(-300..3_000_i64, 1..40),
     ) {
         let mut consumed: Vec<Timestamp> = Vec::new();
@@ -193,7 +194,7 @@ proptest! {
         }
         let due = std::iter::successors(schedule.next_due(), |it| schedule.next_after(*it));
         let mut due: Vec<_> = due.take_while(|it| *it <= latest).collect();
-        // A limited one may end before.
+        // A schedule with a repeat count may end earlier.
         if advancing.remaining_runs() == Some(0) {
             due.truncate(consumed.len());
         }
@@ -206,7 +207,7 @@ proptest! {
         let next = schedule.next_after(now).expect("the schedule has no end");
         prop_assert!(next > now);
         prop_assert_eq!(schedule.next_after(Timestamp(next.0 - 1)), Some(next));
-        // A turn that comes after a long time takes the last one.
+        // After a long delay, the run is for the latest due time.
         let last = schedule.clone().take_due_times(next, &misfire(MisfirePolicy::Once, None)).run;
         prop_assert_eq!(last, Some(next));
     }

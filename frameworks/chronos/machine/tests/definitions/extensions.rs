@@ -1,4 +1,4 @@
-//! What ours takes beside the fields of Chronos, and what it says about a body.
+//! Tests Tepui-specific job fields, and the errors and warnings returned for a definition.
 
 use crate::harness::{JobDefinitionHarness, job_to_json};
 use serde_json::{Value, json};
@@ -130,7 +130,7 @@ fn lenient_input_is_interpreted_as_in_chronos() {
         let mut body = fields.clone();
         body["name"] = json!("a");
         let mut harness = JobDefinitionHarness::default();
-        // Some editors put a mark before all that they write.
+        // Some editors start files with a byte order mark.
         let result = harness.put_job(endpoint, &format!("\u{feff}{body}"));
         assert!(result.is_ok(), "{fields}: {result:?}");
         let job_json = job_to_json(&harness.jobs["a"], UriFormat::Stored);

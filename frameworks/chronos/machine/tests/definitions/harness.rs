@@ -1,4 +1,4 @@
-//! Jobs by name, and the requests that define and show them.
+//! A minimal job store that handles the requests to define and read jobs.
 
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -11,17 +11,18 @@ use tepui_chronos_machine::{
     schedule::Calendars,
 };
 
-/// When the recordings were made: a job without a schedule is shown with this start.
+/// The time of the recordings. A job without a schedule is returned with this start time.
 pub const NOW: &str = "2026-12-17T17:34:31.283Z";
 
-/// The jobs that are there.
+/// The jobs defined so far, by name.
 #[derive(Default)]
 pub struct JobDefinitionHarness {
     pub jobs: BTreeMap<String, Job>,
 }
 
 impl JobDefinitionHarness {
-    /// The answer to `POST /v1/scheduler/iso8601` and the like: status and JSON.
+    /// Handles a request such as `POST /v1/scheduler/iso8601`. Returns the response status and JSON
+    /// body.
     pub fn send(&mut self, request: &str, body: &str) -> (u16, Value) {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let path = path
@@ -52,7 +53,7 @@ impl JobDefinitionHarness {
         }
     }
 
-    /// Defines a job, and returns what was left out.
+    /// Creates or updates a job. Returns the warnings about ignored input.
     pub fn put_job(
         &mut self,
         endpoint: JobEndpoint,
@@ -82,7 +83,7 @@ fn no_content(_: Vec<FieldIssue>) -> (u16, Value) {
     (204, Value::Null)
 }
 
-/// A job as clients of version 3 read it.
+/// Serializes a job as the Chronos 3 API returns it.
 pub fn job_to_json(job: &Job, uri_format: UriFormat) -> Value {
     let api_version = ChronosApiVersion::V3;
     serde_json::to_value(JobJson {

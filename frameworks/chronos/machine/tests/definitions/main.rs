@@ -1,4 +1,4 @@
-//! Definitions from a client's request to what clients read.
+//! Tests job definitions, from parsing a request to serializing the response.
 
 mod extensions;
 mod harness;

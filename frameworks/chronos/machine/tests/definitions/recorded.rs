@@ -1,7 +1,7 @@
-//! What Chronos 3.0.2 answered to definitions, beside what ours come to.
+//! Compares responses to job definitions with those recorded from Chronos 3.0.2.
 //!
-//! `golden/*.jsonl` are recordings: a line names a scenario, and the lines below it are its requests in
-//! order, each with its body as it was sent, the status, and what was answered.
+//! In the recordings, `golden/*.jsonl`, one line names a scenario and the following lines hold its
+//! requests in order, each with the raw request body, the response status and the response body.
 
 use crate::harness::{JobDefinitionHarness, job_to_json};
 use serde::Deserialize;
@@ -27,7 +27,7 @@ enum RecordedLine {
     },
 }
 
-/// Requests that are answered otherwise on purpose, by scenario and request.
+/// Intentional deviations from Chronos: scenario, request and reason.
 const DEVIATIONS: &[(&str, &str, &str)] = &[
     (
         "gpus",
@@ -46,7 +46,7 @@ const DEVIATIONS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Replays a recording, and returns the jobs that there are at its end.
+/// Replays a recording and returns the harness with the resulting jobs.
 fn replay(recording: &str) -> JobDefinitionHarness {
     let (mut scenario, mut harness) = (String::new(), JobDefinitionHarness::default());
     let (mut matching, mut compared, mut report) = (0, 0, String::new());
@@ -68,10 +68,10 @@ fn replay(recording: &str) -> JobDefinitionHarness {
         let Some(status) = status else { continue };
         compared += 1;
         if let (Value::Array(all), Some(Value::Array(expected))) = (&mut response, &json) {
-            // The recorded list has the jobs of its scenario alone.
+            // The recorded list contains only the jobs of its own scenario.
             all.retain(|it| expected.iter().any(|other| it["name"] == other["name"]));
         }
-        // Where the original stumbled, a refusal is right.
+        // Where Chronos failed with status 500, status 400 is accepted.
         let is_status_same = actual_status == status || status == 500 && actual_status == 400;
         let is_same =
             is_status_same && json.is_none_or(|it| sorted(it) == sorted(response.clone()));
@@ -95,7 +95,7 @@ fn replay(recording: &str) -> JobDefinitionHarness {
     harness
 }
 
-/// Lists of jobs have no order.
+/// Sorts a list of jobs by name, because the API does not define their order.
 fn sorted(mut value: Value) -> Value {
     if let Value::Array(items) = &mut value {
         items.sort_by_key(|it| it["name"].to_string());
@@ -123,7 +123,7 @@ fn corpus_jobs_round_trip_through_storage_and_api() {
         };
         let body = job_to_json(job, UriFormat::Stored).to_string();
         let warnings = harness.put_job(endpoint, &body).unwrap();
-        // A zone that nobody knows is as strange as the first time.
+        // An unknown time zone causes the same warning as on the first submission.
         let has_only_zone_warnings = warnings.iter().all(|it| it.field == "scheduleTimeZone");
         assert!(has_only_zone_warnings, "{warnings:?} of {body}");
         assert_eq!(harness.jobs[&job.name], *job, "{body}");

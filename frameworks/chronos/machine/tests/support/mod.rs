@@ -1,7 +1,7 @@
-//! A world around the machine of jobs: masters that do what they are told, a state service that keeps rows,
-//! a clock that only tests move, and clients of the REST API.
+//! Test harness for the Chronos state machine: a fake cluster, an in-memory state service, a manual
+//! clock and a REST API client.
 
-#![allow(dead_code)] // each test binary uses a part
+#![allow(dead_code)] // each test binary uses only some of the helpers
 
 #[path = "../../../../marathon/machine/tests/support/cluster.rs"]
 pub mod cluster;
@@ -34,18 +34,19 @@ pub struct ChronosHarness {
     pub cluster: FakeCluster,
     pub now: Now,
     pub seed: u64,
-    /// What readers and clients heard since somebody looked.
+    /// The accumulated output of all steps since a test last cleared it.
     pub output: SchedulerOutput<ChronosReply, Infallible>,
-    /// After each step its tables have to agree. That takes the longer the more there is.
+    /// Whether invariants are checked after each step. The cost grows with the size of the state.
     pub checks_invariants: bool,
-    /// After so many steps, how far the next one comes before another leader takes over.
+    /// A planned leader crash: the number of steps that still complete, and the point at which the
+    /// next one fails.
     pub crash: Option<(u32, CrashPoint)>,
-    /// Last words of tasks: agents repeat them until they are acknowledged.
+    /// Terminal status updates, which agents resend until they are acknowledged.
     unacked_terminal_updates: BTreeMap<String, TaskStatus>,
     last_request_id: u64,
 }
 
-/// When a leader dies.
+/// The point within a step at which the leader crashes.
 #[derive(Clone, Copy, Debug)]
 pub enum CrashPoint {
     BeforeStoring,
@@ -56,7 +57,7 @@ pub enum CrashPoint {
 pub const START: Timestamp = Timestamp(1_767_225_600_000);
 
 impl ChronosHarness {
-    /// Masters with one agent, and a leader that they know.
+    /// Creates a subscribed scheduler and a cluster with one agent.
     pub fn new() -> ChronosHarness {
         let mut harness = ChronosHarness::unsubscribed(ChronosSettings {
             notifications_enabled: true,
@@ -69,7 +70,7 @@ impl ChronosHarness {
         harness
     }
 
-    /// Nobody is reached yet.
+    /// Creates a scheduler that has not subscribed yet, and an empty cluster.
     pub fn unsubscribed(settings: ChronosSettings) -> ChronosHarness {
         let now = Now {
             monotonic: Instant::ZERO + Duration::from_secs(1000),
@@ -91,7 +92,7 @@ impl ChronosHarness {
         }
     }
 
-    /// One step, stored at once; the masters hear what it says.
+    /// Runs one step, stores its writes immediately and delivers its calls to the cluster.
     pub fn step(&mut self, input: SchedulerInput<ChronosCommand>) {
         let output = self.scheduler.step(self.now, input);
         if self.checks_invariants {
@@ -137,7 +138,7 @@ impl ChronosHarness {
         }
     }
 
-    /// The masters know the framework.
+    /// Subscribes the framework to the fake cluster.
     pub fn subscribe(&mut self) {
         self.cluster.reset_framework();
         self.cluster.roles = self.scheduler.framework_id().roles.into_iter().collect();
@@ -147,7 +148,7 @@ impl ChronosHarness {
         });
     }
 
-    /// Another leader, from what is stored.
+    /// Replaces the leader with a new one that recovers from the stored records.
     pub fn fail_over(&mut self) {
         self.seed += 1;
         let records = self.records.values().cloned().collect();
@@ -158,14 +159,14 @@ impl ChronosHarness {
         self.subscribe();
     }
 
-    /// What a client is answered: status and body.
+    /// Sends a request with an optional JSON body. Returns the response status and body.
     pub fn request(&mut self, request_line: &str, body: Option<&Value>) -> (u16, String) {
         let content_type = body.map(|_| "application/json");
         let body = body.map(ToString::to_string).unwrap_or_default();
         self.request_with_content_type(request_line, content_type, body)
     }
 
-    /// The same for a body of any type.
+    /// Sends a request with the given content type. Returns the response status and body.
     pub fn request_with_content_type(
         &mut self,
         request_line: &str,
@@ -200,7 +201,7 @@ impl ChronosHarness {
         (response.status().as_u16(), text)
     }
 
-    /// A job that has to be taken.
+    /// Creates or updates a job, and asserts that it is accepted.
     pub fn post_job(&mut self, job: Value) {
         let endpoint = match job.get("parents") {
             Some(_) => "dependency",
@@ -211,14 +212,14 @@ impl ChronosHarness {
         assert_eq!(status, 204, "{job}: {text}");
     }
 
-    /// JSON that has to be there.
+    /// Sends a GET request, asserts that it succeeds, and returns the JSON body.
     pub fn get_json(&mut self, path: &str) -> Value {
         let (status, text) = self.request(&format!("GET /v1/scheduler/{path}"), None);
         assert_eq!(status, 200, "{path}: {text}");
         serde_json::from_str(&text).expect("JSON")
     }
 
-    /// Time passes; the machine is woken whenever it wants to be.
+    /// Advances the clock, ticking the state machine at each of its deadlines.
     pub fn advance(&mut self, duration: Duration) {
         let end = self.now.monotonic + duration;
         while let Some(next) = self.scheduler.next_deadline().filter(|it| *it <= end) {
@@ -228,7 +229,7 @@ impl ChronosHarness {
         self.set_clock(end);
     }
 
-    /// Time passes until the machine wants to be woken, which it is.
+    /// Advances the clock to the state machine's next deadline and ticks it.
     pub fn advance_to_next_deadline(&mut self) {
         if let Some(next) = self.scheduler.next_deadline() {
             self.set_clock(next.max(self.now.monotonic));
@@ -237,7 +238,8 @@ impl ChronosHarness {
     }
 
     fn set_clock(&mut self, monotonic: Instant) {
-        // Nobody sees less than a millisecond: what passed is counted from the start.
+        // Wall time has millisecond resolution. Round both instants rather than their difference,
+        // so that rounding errors do not accumulate.
         let origin = self.now.monotonic.as_nanos() / 1_000_000;
         let elapsed_millis = monotonic.as_nanos() / 1_000_000 - origin;
         self.now = Now {
@@ -246,7 +248,7 @@ impl ChronosHarness {
         };
     }
 
-    /// The machine hears what its tasks did.
+    /// Delivers all pending status updates to the state machine.
     pub fn deliver_updates(&mut self) {
         while !self.cluster.pending_updates.is_empty() {
             for status in std::mem::take(&mut self.cluster.pending_updates) {
@@ -255,7 +257,7 @@ impl ChronosHarness {
                     self.unacked_terminal_updates
                         .insert(id.clone(), status.clone());
                 }
-                // Masters know how a task has ended until somebody has heard it.
+                // Masters keep reporting a task's terminal status until it is acknowledged.
                 let status = self
                     .unacked_terminal_updates
                     .get(&id)
@@ -264,7 +266,7 @@ impl ChronosHarness {
                 let leader = self.seed;
                 self.step(SchedulerInput::StatusUpdate(Box::new(status)));
                 if self.seed != leader {
-                    // Whoever comes next hears of everything anew.
+                    // The new leader receives all unacknowledged updates again.
                     let unacked = self.unacked_terminal_updates.values().cloned();
                     self.cluster.pending_updates.extend(unacked);
                     break;
@@ -274,7 +276,7 @@ impl ChronosHarness {
         }
     }
 
-    /// The masters offer what they have.
+    /// Offers the cluster's free resources to the scheduler.
     pub fn send_offers(&mut self) {
         let offers = self.cluster.make_offers();
         if !offers.is_empty() {
@@ -282,7 +284,7 @@ impl ChronosHarness {
         }
     }
 
-    /// Offers are made, and what was launched runs.
+    /// Runs three offer cycles and moves the launched tasks to TASK_RUNNING.
     pub fn launch_pending(&mut self) {
         for _ in 0..3 {
             self.advance(Duration::from_millis(100));
@@ -295,13 +297,13 @@ impl ChronosHarness {
         }
     }
 
-    /// A task becomes something else, and the machine hears of it.
+    /// Changes the state of a task and delivers the status update.
     pub fn set_task_state(&mut self, task: &str, state: TaskState) {
         self.cluster.set_task_state(task, state, "");
         self.deliver_updates();
     }
 
-    /// All tasks of one job end so. Answers how many they were.
+    /// Moves all tasks of a job to `state`. Returns the number of tasks.
     pub fn end_tasks(&mut self, job: &str, state: TaskState) -> usize {
         let tasks = self.tasks_of(job);
         tasks.iter().for_each(|it| self.set_task_state(it, state));
@@ -312,7 +314,7 @@ impl ChronosHarness {
         self.cluster.tasks.keys().cloned().collect()
     }
 
-    /// The tasks of a job.
+    /// Returns the IDs of a job's tasks.
     pub fn tasks_of(&self, job: &str) -> Vec<String> {
         let name = format!("ChronosTask:{job}");
         let tasks = self.cluster.tasks.iter();
@@ -320,12 +322,11 @@ impl ChronosHarness {
         job_tasks.map(|(id, _)| id.clone()).collect()
     }
 
-    /// All jobs.
     pub fn jobs_by_name(&self) -> OrdMap<JobName, Arc<Job>> {
         self.scheduler.view().state.jobs
     }
 
-    /// The runs of a job, the oldest first.
+    /// Returns the runs of a job, oldest first.
     pub fn runs(&self, job: &str) -> Vec<Run> {
         let state = self.scheduler.view().state;
         let job = job.into();

@@ -1,24 +1,24 @@
-//! An agent as constraints see it: names and texts.
+//! The fields of an agent that placement constraints can refer to, as strings.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 use tepui_model::{Scalar, agent::FaultDomain, wire};
 
-/// What constraints can be about.
+/// An agent's hostname, fault domain and attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentFields {
-    /// The name of its machine.
+    /// The agent's hostname.
     pub hostname: Arc<str>,
-    /// Of its fault domain.
+    /// The region of the agent's fault domain.
     pub region: Option<Arc<str>>,
-    /// Of its fault domain.
+    /// The zone of the agent's fault domain.
     pub zone: Option<Arc<str>>,
-    /// Its attributes as texts: `8`, `1.5`, `[1-2,5-9]`, `{a,b}`, or the text itself. Of several of one
-    /// name the first.
+    /// Attribute values as strings: `8`, `1.5`, `[1-2,5-9]`, `{a,b}`, or plain text. If a name
+    /// occurs more than once, the first value wins.
     pub attributes: BTreeMap<String, String>,
 }
 
 impl AgentFields {
-    /// An agent with what it says of itself.
+    /// Builds the fields from the hostname, domain and attributes that an agent reports.
     pub fn new(
         hostname: &str,
         domain: Option<&wire::DomainInfo>,
@@ -39,7 +39,7 @@ impl AgentFields {
         }
     }
 
-    /// What it has for a field of a [`Constraint`](super::Constraint).
+    /// Returns the agent's value for the field of a [`Constraint`](super::Constraint).
     pub fn get(&self, field: &str) -> Option<&str> {
         match field {
             "hostname" | "@hostname" => Some(&self.hostname),
@@ -56,7 +56,7 @@ impl From<&wire::Offer> for AgentFields {
     }
 }
 
-/// The value of an attribute as Marathon writes it.
+/// Formats an attribute's value the way Marathon does.
 fn format_attribute(attribute: &wire::Attribute) -> String {
     use wire::value::Type;
     match attribute.r#type() {
@@ -83,7 +83,7 @@ fn format_attribute(attribute: &wire::Attribute) -> String {
     }
 }
 
-/// A number with at most three decimals, and no more than it needs.
+/// Formats a number with at most three decimals and no trailing zeros.
 pub(super) fn format_scalar(value: f64) -> String {
     let scalar = Scalar::from_f64_signed("attribute", value);
     scalar.map_or_else(|_| value.to_string(), |it| it.to_string())
@@ -93,7 +93,7 @@ fn format_list(open: char, items: impl Iterator<Item = String>, close: char) -> 
     let mut text = String::from(open);
     for (index, item) in items.enumerate() {
         let comma = if index == 0 { "" } else { "," };
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{comma}{item}");
     }
     text.push(close);

@@ -1,7 +1,7 @@
-//! Where instances may run: Marathon's constraints, which Chronos has, too.
+//! Placement constraints: Marathon's constraint language, which Chronos also uses.
 //!
-//! A [`Constraint`] is what a client says. [`Spread`] is where the instances of one definition are, and
-//! says where the next one may be.
+//! A [`Constraint`] is one rule as a client writes it. A [`ConstraintTracker`] counts where the
+//! instances of one app or job run, and decides whether an agent may take the next one.
 
 mod agent_fields;
 mod pattern;
@@ -15,73 +15,74 @@ pub use tracker::ConstraintTracker;
 
 use std::{fmt, str::FromStr};
 
-/// A rule about a field of agents.
+/// A placement constraint on one field of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Constraint {
     /// `hostname` (or `@hostname`), `@region`, `@zone`, or the name of an attribute.
     pub field: String,
-    /// What is demanded of it.
+    /// The condition that the field must meet.
     pub operator: ConstraintOperator,
-    /// With what, where the operator takes something.
+    /// The operator's argument, if it takes one.
     pub value: Option<String>,
 }
 
-/// What a constraint demands.
+/// The operator of a placement constraint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConstraintOperator {
     /// No other instance has the same value.
     Unique,
-    /// All have this value, or that of the first one.
+    /// All instances have the given value or, if none is given, the value of the first instance.
     Cluster,
-    /// They are spread evenly over the values.
+    /// Instances are spread evenly over the field's values.
     GroupBy,
-    /// The whole value matches this regular expression.
+    /// The whole value matches the regular expression.
     Like,
-    /// It does not, or there is none.
+    /// The value does not match the regular expression, or the agent lacks the field.
     Unlike,
-    /// At most so many have the same value.
+    /// At most the given number of instances share a value.
     MaxPer,
-    /// It is exactly this.
+    /// The field equals the given value.
     Is,
 }
 
-/// Why a constraint cannot be used.
+/// Why a constraint is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidConstraint {
-    /// It has too few or too many parts.
+    /// The constraint has too few or too many parts.
     #[error(
         "a constraint must have two or three parts: a field, an operator and an optional value"
     )]
     WrongPartCount,
-    /// It is about nothing.
+    /// The field name is empty.
     #[error("the field is empty; expected hostname, @region, @zone, or the name of an attribute")]
     EmptyField,
-    /// The operator is not known.
+    /// The operator is unknown.
     #[error("unknown operator '{0}'; expected one of {names}", names = ConstraintOperator::names())]
     UnknownOperator(String),
-    /// The value does not fit the operator.
+    /// The value is not valid for the operator.
     #[error("{operator} {rule}")]
     InvalidValue {
         /// The operator.
         operator: ConstraintOperator,
-        /// What it takes, as a predicate.
+        /// What the operator expects, phrased to follow its name in the message.
         rule: &'static str,
     },
-    /// The regular expression cannot be used.
+    /// The regular expression is invalid.
     #[error("{operator}: {source}")]
     InvalidPattern {
         /// The operator.
         operator: ConstraintOperator,
-        /// What is wrong.
+        /// The error in the expression.
         source: PatternError,
     },
 }
 
 impl Constraint {
-    /// Reads `["rack", "GROUP_BY", "3"]`, with the operator in any case, and checks it.
+    /// Parses and validates a constraint such as `["rack", "GROUP_BY", "3"]`. The operator is
+    /// case-insensitive.
     ///
     /// # Errors
-    /// What is wrong, and what would be right.
+    /// Returns the invalid part and what was expected.
     pub fn parse<T: AsRef<str>>(parts: &[T]) -> Result<Constraint, InvalidConstraint> {
         let part = |index: usize| parts.get(index).map(AsRef::as_ref);
         let (Some(field), Some(operator), 2..=3) = (part(0), part(1), parts.len()) else {
@@ -96,10 +97,11 @@ impl Constraint {
         Ok(constraint)
     }
 
-    /// The same for what a client sends, of whom nobody knows what it is up to.
+    /// Like [`Constraint::parse`], but for untrusted client input: also rejects regular expressions
+    /// that would be expensive to compile.
     ///
     /// # Errors
-    /// What is wrong, and what would be right.
+    /// Returns the invalid part and what was expected.
     pub fn parse_untrusted<T: AsRef<str>>(parts: &[T]) -> Result<Constraint, InvalidConstraint> {
         let part = |index: usize| parts.get(index).map(AsRef::as_ref);
         if let (Some(operator), Some(value)) = (part(1), part(2))
@@ -112,10 +114,11 @@ impl Constraint {
         Constraint::parse(parts)
     }
 
-    /// Whether its parts go together. What passes can be used.
+    /// Checks that field, operator and value fit together. A constraint that passes can be
+    /// evaluated.
     ///
     /// # Errors
-    /// What is wrong, and what would be right.
+    /// Returns the invalid part and what was expected.
     pub fn validate(&self) -> Result<(), InvalidConstraint> {
         if self.field.is_empty() {
             return Err(InvalidConstraint::EmptyField);
@@ -157,7 +160,7 @@ impl Constraint {
         Ok(())
     }
 
-    /// Its parts, as clients read them.
+    /// Returns field, operator and value, as the API lists them.
     pub fn parts(&self) -> impl Iterator<Item = &str> {
         [self.field.as_str(), self.operator.as_str()]
             .into_iter()
@@ -170,7 +173,7 @@ fn is_allowed_in_is_value(character: char) -> bool {
 }
 
 impl fmt::Display for Constraint {
-    /// `rack GROUP_BY 3`
+    /// Formats the constraint as `rack GROUP_BY 3`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.field, self.operator)?;
         self.value.iter().try_for_each(|it| write!(f, " {it}"))
@@ -178,7 +181,7 @@ impl fmt::Display for Constraint {
 }
 
 impl ConstraintOperator {
-    /// All of them.
+    /// All operators.
     pub const ALL: [ConstraintOperator; 7] = [
         ConstraintOperator::Unique,
         ConstraintOperator::Cluster,
@@ -189,7 +192,7 @@ impl ConstraintOperator {
         ConstraintOperator::Is,
     ];
 
-    /// Its name: `GROUP_BY`.
+    /// Returns the operator's name in the API, such as `GROUP_BY`.
     pub fn as_str(self) -> &'static str {
         match self {
             ConstraintOperator::Unique => "UNIQUE",
@@ -218,7 +221,7 @@ impl fmt::Display for ConstraintOperator {
 impl FromStr for ConstraintOperator {
     type Err = InvalidConstraint;
 
-    /// In any case.
+    /// Parses an operator name, ignoring case.
     fn from_str(text: &str) -> Result<ConstraintOperator, InvalidConstraint> {
         let known = ConstraintOperator::ALL.into_iter();
         let mut found = known.filter(|it| it.as_str().eq_ignore_ascii_case(text));

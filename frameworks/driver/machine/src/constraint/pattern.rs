@@ -1,7 +1,9 @@
-//! Regular expressions as Java's `matches` takes them, in linear time.
+//! Regular expressions for LIKE and UNLIKE, with the semantics of Java's `matches` but in linear
+//! time.
 //!
-//! Look-around, back-references and possessive quantifiers need a search that can take for ever; they
-//! are refused. What remains means the same: classes such as `\d` are those of ASCII.
+//! Look-around, back-references and possessive quantifiers need backtracking, which can take
+//! unbounded time, so they are rejected. All other syntax means the same as in Java: classes such
+//! as `\d` match only ASCII.
 
 use regex::bytes::{Regex, RegexBuilder};
 use std::{
@@ -13,21 +15,21 @@ use tepui_model::{
     truncate::{MAX_NAME, truncate_str},
 };
 
-/// Bytes that one compiled expression may take.
+/// Size limit of one compiled expression.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 
-/// Compiled expressions that are kept.
+/// Maximum number of compiled expressions in the cache.
 const MAX_CACHED_PATTERNS: usize = 1_000;
 
-/// An expression that a text matches as a whole.
+/// A regular expression that must match the whole string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConstraintPattern(Arc<str>);
 
-/// Compiled, an expression takes from 20 KB to 500 KB, however short it is. So those have it that are in use, and not each
-/// definition that has one: many have the same.
+/// Process-wide cache of compiled expressions. Even a short expression compiles to between 20 KB
+/// and 500 KB, and many definitions use the same one, so only those in use are kept compiled.
 static REGEX_CACHE: Mutex<BTreeMap<Arc<str>, Arc<Regex>>> = Mutex::new(BTreeMap::new());
 
-/// An expression as it was compiled before, or is now.
+/// Returns the cached regex for `expression`, compiling it on a miss. A full cache is cleared.
 fn get_or_compile(
     expression: &Arc<str>,
     compile: impl FnOnce() -> Result<Regex, regex::Error>,
@@ -45,7 +47,7 @@ fn get_or_compile(
     Ok(regex)
 }
 
-/// With Unicode a class would hold more than Java's.
+/// Compiles with Unicode disabled, since Unicode classes would match more than Java's do.
 fn compile(expression: &str) -> Result<Regex, regex::Error> {
     let mut builder = RegexBuilder::new(expression);
     builder
@@ -58,22 +60,22 @@ fn compile_anchored(expression: &str) -> Result<Regex, regex::Error> {
     compile(&format!(r"\A(?:{expression})\z"))
 }
 
-/// An expression that cannot be used.
+/// An invalid or unsupported regular expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the regular expression '{expression}' {reason}")]
 pub struct PatternError {
     /// The expression.
     pub expression: String,
-    /// What is wrong about it, as a predicate.
+    /// The cause, phrased to follow the expression in the message.
     pub reason: String,
 }
 
 impl ConstraintPattern {
-    /// Whether a client may send an expression: nothing that is short may take long. What cannot be read is for
-    /// [`Pattern::new`] to tell.
+    /// Checks that a client's expression is cheap to compile: a short expression must not take
+    /// long. Syntax errors are reported by [`ConstraintPattern::new`] instead.
     ///
     /// # Errors
-    /// It is too long, or repeats too much.
+    /// The expression is too long, or its repetition counts are too high.
     pub fn check_complexity(expression: &str) -> Result<(), PatternError> {
         bounded_regex::check_complexity(expression).map_err(|reason| PatternError {
             expression: truncate_str(expression, MAX_NAME).into_owned(),
@@ -84,7 +86,7 @@ impl ConstraintPattern {
     /// Compiles an expression.
     ///
     /// # Errors
-    /// It is none, asks for what takes more than linear time, or is too long.
+    /// The expression is malformed, cannot be matched in linear time, or exceeds the size limit.
     pub fn new(expression: &str) -> Result<ConstraintPattern, PatternError> {
         let fault = |fault: String| PatternError {
             expression: expression.to_owned(),
@@ -94,12 +96,12 @@ impl ConstraintPattern {
             return Err(fault(format!("uses {unsupported}, which is not supported")));
         }
         let pattern = ConstraintPattern(expression.into());
-        // Alone first: `a)(b` would be well-formed inside the brackets.
+        // Compile it unanchored first: `a)(b` would be well-formed inside the anchoring group.
         let checked = || compile(expression).and_then(|_| compile_anchored(expression));
         let compiled = get_or_compile(&pattern.0, checked);
         compiled.map(|_| pattern).map_err(|error| match error {
             regex::Error::CompiledTooBig(_) => fault("is too long".to_owned()),
-            // The last line says what is wrong, those before show where.
+            // The last line has the cause; the lines before it mark the position.
             other => {
                 let text = other.to_string();
                 let reason = text.lines().last().unwrap_or_default();
@@ -111,15 +113,16 @@ impl ConstraintPattern {
         })
     }
 
-    /// Whether it matches the whole of a text.
+    /// Returns whether the expression matches all of `text`.
     pub fn is_match(&self, text: &str) -> bool {
         let compiled = get_or_compile(&self.0, || compile_anchored(&self.0));
-        // It was compiled when it was read.
+        // Compiling cannot fail here, since `new` has already done it once.
         compiled.is_ok_and(|it| it.is_match(text.as_bytes()))
     }
 }
 
-/// What Java has and this has not, where its absence would not be noticed or badly explained.
+/// Returns the name of any Java-only syntax in `expression` that the regex crate would silently
+/// misread or report with a confusing error.
 fn find_unsupported_syntax(expression: &str) -> Option<&'static str> {
     let bytes = expression.as_bytes();
     let (mut offset, mut in_class) = (0, false);
@@ -191,7 +194,7 @@ mod tests {
             let error = ConstraintPattern::new(expression).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
-        // Escaped, and inside classes, the same characters are harmless.
+        // The same characters are accepted when escaped or inside a class.
         for valid in [r"\(\?=", "[(?=]", r"a\++", "(?<name>a)"] {
             assert!(ConstraintPattern::new(valid).is_ok(), "{valid}");
         }

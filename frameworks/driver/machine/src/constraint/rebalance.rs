@@ -1,20 +1,23 @@
-//! Whom to end first, so that GROUP_BY still holds for those who stay.
+//! Selects the instances to kill when scaling down, so that the remaining ones still satisfy
+//! GROUP_BY.
 
 use super::{AgentFields, Constraint, ConstraintOperator};
 use std::collections::BTreeMap;
 
-/// Instances of which equally many share each value.
+/// Candidates that have the same value for every GROUP_BY field.
 #[derive(Debug, Default)]
 struct CandidateBucket {
-    /// For each constraint the group that they belong to.
+    /// The index of their group, for each GROUP_BY constraint.
     groups: Vec<usize>,
-    /// Places in the list of candidates, the most preferred last.
+    /// Indexes into the candidate list, with the most preferred victim last.
     members: Vec<usize>,
 }
 
-/// Chooses `count` of the candidates, which come by preference, the first one to go first: one after the
-/// other from where there are most by the GROUP_BY constraints, and else by preference. Answers their
-/// places in the list; all when there are no more than that.
+/// Selects `count` instances to kill and returns their indexes in `candidates`, or all indexes if
+/// there are no more candidates than that.
+///
+/// Instances are taken one at a time from the largest GROUP_BY groups. Ties go to the earlier
+/// candidate, so `candidates` must be sorted with the preferred victim first.
 pub fn select_instances_to_kill(
     constraints: &[Constraint],
     candidates: &[&AgentFields],
@@ -90,7 +93,7 @@ mod tests {
             (&["rack"], "1a 1b 1b 1b", 2, &[1, 2]),
             (&["rack"], "1a 1b 1b 1b", 3, &[1, 2, 0]),
             (&["rack"], "1a 1b 1a 1b", 1, &[0]),
-            // 2b is alone in its row, and 1b would leave its rack empty.
+            // 2a is alone in its row, and killing 1b would leave its rack empty.
             (&["row", "rack"], "2a 1a 1b 1a", 1, &[1]),
             (&["rack"], "1a 1b", 5, &[0, 1]),
         ] {

@@ -1,4 +1,4 @@
-//! Where the instances of one definition are, and where the next one may be.
+//! Evaluates placement constraints against the instances that are already placed.
 
 use super::{
     AgentFields, Constraint, ConstraintOperator, ConstraintPattern, InvalidConstraint,
@@ -6,9 +6,9 @@ use super::{
 };
 use std::collections::BTreeMap;
 
-/// The constraints of a definition, and how many of its instances have which values.
+/// The constraints of one app or job, with the number of its instances per field value.
 ///
-/// A question and a change take the same short time however many instances there are.
+/// The cost of a check or an update does not grow with the number of instances.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConstraintTracker {
     rules: Vec<TrackedConstraint>,
@@ -21,36 +21,37 @@ struct TrackedConstraint {
     groups: GroupCounts,
 }
 
-/// A constraint, ready for use.
+/// The compiled form of a constraint.
 #[derive(Clone, Debug, PartialEq)]
 enum Condition {
-    /// As the first one.
+    /// CLUSTER without a value: the value must equal that of the instances already placed.
     SameAsFirst,
     Equals(String),
     Matches(ConstraintPattern),
     DoesNotMatch(ConstraintPattern),
-    /// An empty expression is none, which nothing fulfils.
+    /// An empty LIKE or UNLIKE expression, which no value satisfies.
     Never,
-    /// Less than so many others have the value.
+    /// Fewer than this many other instances have the value.
     FewerThan(u32),
-    /// No value has fewer, of at least so many values.
+    /// GROUP_BY: the value is unused, or its group is the smallest of at least this many groups.
     EvenlySpread(usize),
 }
 
-/// How many instances have which value. Those without one are a group, too.
+/// The number of instances per field value. Instances whose agent lacks the field form one more
+/// group.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct GroupCounts {
     sizes: BTreeMap<Box<str>, u32>,
     missing_field: u32,
-    /// How many groups have which size.
+    /// The number of groups of each size.
     size_histogram: BTreeMap<u32, u32>,
 }
 
 impl ConstraintTracker {
-    /// Without any instance.
+    /// Creates a tracker with no instances.
     ///
     /// # Errors
-    /// As [`Constraint::check`].
+    /// See [`Constraint::validate`].
     pub fn new(constraints: &[Constraint]) -> Result<ConstraintTracker, InvalidConstraint> {
         let rules = constraints.iter().map(TrackedConstraint::new);
         Ok(ConstraintTracker {
@@ -58,7 +59,7 @@ impl ConstraintTracker {
         })
     }
 
-    /// An instance is there.
+    /// Counts an instance that was placed on `agent`.
     pub fn add(&mut self, agent: &AgentFields) {
         for rule in self
             .rules
@@ -70,7 +71,7 @@ impl ConstraintTracker {
         }
     }
 
-    /// An instance that was [added](Spread::add) is not there any more.
+    /// Removes an instance that was [added](ConstraintTracker::add).
     pub fn remove(&mut self, agent: &AgentFields) {
         for rule in self
             .rules
@@ -83,13 +84,13 @@ impl ConstraintTracker {
         }
     }
 
-    /// The first constraint that keeps another instance from an agent.
+    /// Returns the first constraint that another instance on `agent` would violate.
     pub fn first_violated(&self, agent: &AgentFields) -> Option<&Constraint> {
         let violated = self.rules.iter().find(|it| !it.is_satisfied_by(agent));
         violated.map(|it| &it.constraint)
     }
 
-    /// Whether any of them is about regions or zones.
+    /// Returns whether any constraint refers to `@region` or `@zone`.
     pub fn has_fault_domain_constraint(&self) -> bool {
         let mut fields = self.rules.iter().map(|it| it.constraint.field.as_str());
         fields.any(|it| matches!(it, "@region" | "@zone"))
@@ -115,11 +116,11 @@ impl TrackedConstraint {
         Ok(TrackedConstraint {
             condition: match constraint.operator {
                 ConstraintOperator::Unique => Condition::FewerThan(1),
-                // Marathon lets the first one in whatever the number is.
+                // Marathon allows the first instance per value even if the limit is zero.
                 ConstraintOperator::MaxPer => Condition::FewerThan(count().max(1)),
                 ConstraintOperator::Cluster if value.is_empty() => Condition::SameAsFirst,
                 ConstraintOperator::Cluster => Condition::Equals(value.to_owned()),
-                // `1.50` is what an agent calls `1.5`.
+                // Normalize numbers: an agent's attribute `1.50` is formatted as `1.5`.
                 ConstraintOperator::Is => Condition::Equals(match value.parse() {
                     Ok(it) if is_number(value) => format_scalar(it),
                     _ => value.to_owned(),
@@ -133,7 +134,6 @@ impl TrackedConstraint {
         })
     }
 
-    /// Whether it depends on other instances.
     fn depends_on_other_instances(&self) -> bool {
         matches!(
             self.condition,
@@ -201,7 +201,7 @@ impl GroupCounts {
     }
 }
 
-/// Whether Mesos would have read an attribute of this text as a number.
+/// Returns whether Mesos would parse this attribute value as a scalar.
 fn is_number(text: &str) -> bool {
     let is_digits = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
     match text.split_once('.') {
@@ -214,7 +214,7 @@ fn is_number(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// An agent of a rack; `-` has none.
+    /// Builds an agent from `host@rack`. The rack `-` means no rack attribute.
     fn agent(name: &str) -> AgentFields {
         let (host, rack) = name.split_once('@').unwrap();
         let rack = (rack != "-").then(|| ("rack".to_owned(), rack.to_owned()));
@@ -245,19 +245,19 @@ mod tests {
                 "1@b 1@c",
                 "1@a 1@-",
             ),
-            // The original lets the first one in.
+            // Marathon allows the first instance despite the limit of zero.
             (&["rack", "MAX_PER", "0"], "1@a", "1@b", "1@a"),
             (&["rack", "GROUP_BY"], "1@a 1@b", "1@a 1@b 1@c", "1@-"),
             (&["rack", "GROUP_BY"], "1@a 1@a 1@b", "1@b 1@c", "1@a"),
             (&["rack", "GROUP_BY", "3"], "1@a 1@b", "1@c", "1@a 1@b"),
-            // Instances without a rack are a group, too.
+            // Instances without a rack count as a group.
             (&["rack", "GROUP_BY", "2"], "1@a 1@-", "1@a 1@b", ""),
         ] {
             let mut tracker =
                 ConstraintTracker::new(&[Constraint::parse(constraint).unwrap()]).unwrap();
             let agents = |names: &str| names.split_whitespace().map(agent).collect::<Vec<_>>();
             agents(placed).iter().for_each(|it| tracker.add(it));
-            // Who comes and goes leaves no trace.
+            // Adding and then removing an instance changes nothing.
             tracker.add(&agent("9@z"));
             tracker.remove(&agent("9@z"));
             for it in agents(allowed) {

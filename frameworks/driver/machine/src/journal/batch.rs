@@ -1,4 +1,4 @@
-//! Steps that are stored together.
+//! Group commit: merges consecutive steps into one commit.
 
 use super::{JournalEffects, redo};
 use crate::{
@@ -7,18 +7,19 @@ use crate::{
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// What each row costs beside its name and its value: 128 bytes, and the folder that it is stored in.
+/// Bytes charged per record in addition to its name and value: 128 bytes, plus the scheduler's key
+/// prefix.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
-/// One or several steps.
+/// One or more steps that are stored together.
 #[derive(Debug)]
 pub(super) struct CommitBatch<S: Scheduler> {
-    /// The last value of each name; `None`: there is none any more.
+    /// The latest value of each record; `None` means that it is removed.
     records: BTreeMap<String, Option<Bytes>>,
     bytes: usize,
     pub effects: JournalEffects<S>,
     pub steps: usize,
-    /// Somebody waits for one of them.
+    /// Whether a client or the master is waiting on one of the steps.
     pub is_awaited: bool,
 }
 
@@ -58,13 +59,13 @@ impl<S: Scheduler> CommitBatch<S> {
         self.records.insert(name, value);
     }
 
-    /// Whether there is anything to store.
+    /// Returns whether the batch has anything to store.
     pub fn has_writes(&self) -> bool {
         !self.records.is_empty()
     }
 
-    /// Takes a later step in, or gives it back when it has to come after this. Steps that write
-    /// nothing always fit.
+    /// Merges a later step into this batch, or returns it if the commit would become too large.
+    /// Steps without writes always fit.
     pub fn try_merge(&mut self, later: CommitBatch<S>) -> Option<CommitBatch<S>> {
         let names = later.records.keys();
         let replaced = names.filter_map(|it| Some(record_size(it, self.records.get(it)?.as_ref())));
@@ -81,7 +82,8 @@ impl<S: Scheduler> CommitBatch<S> {
         None
     }
 
-    /// The commits that store it, and how many of them are left when it may be spoken of.
+    /// Returns the commits that store the batch, the number of them that remain when its effects
+    /// may be released, and the effects.
     pub fn into_commits(self) -> (VecDeque<Vec<RecordWrite>>, usize, JournalEffects<S>) {
         let writes = self.records.into_iter().map(|(name, value)| match value {
             Some(value) => RecordWrite::Put(StoredRecord { name, value }),
@@ -97,7 +99,7 @@ impl<S: Scheduler> CommitBatch<S> {
     }
 }
 
-/// The commits of a step that no single one can hold.
+/// Returns the redo log commits for a step that is too large for one commit, or `None` if it fits.
 pub(crate) fn redo_commits_if_oversized(
     writes: &[RecordWrite],
 ) -> Option<VecDeque<Vec<RecordWrite>>> {
@@ -116,7 +118,7 @@ fn record_size(name: &str, value: Option<&Bytes>) -> usize {
     RECORD_OVERHEAD_BYTES + name.len() + value.map_or(0, Bytes::len)
 }
 
-/// Writes in as many commits as they need, in order.
+/// Splits writes into as many commits as they need, preserving their order.
 pub(super) fn split_into_commits(writes: Vec<RecordWrite>) -> VecDeque<Vec<RecordWrite>> {
     let mut commits: VecDeque<Vec<RecordWrite>> = VecDeque::new();
     let mut remaining = 0;

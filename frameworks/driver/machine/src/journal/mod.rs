@@ -1,21 +1,26 @@
-//! The order of storing and speaking.
+//! Write-ahead journal: holds a scheduler's calls, replies and events until its records are
+//! durable.
 //!
-//! Whoever runs a scheduler hands every input to its journal, stores what an [`Outcome`] says, and then
-//! says the rest. What comes of the storing is the next thing that the journal hears:
+//! The I/O shell passes every input to the [`Journal`], starts the commit in the returned
+//! [`JournalOutput`], and sends its effects. When the commit is durable, the shell calls
+//! [`Journal::handle_committed`]:
 //!
 //! ```text
-//!  input ──▶ step ──▶ Outcome ──store──▶ the state service ──▶ stored ──▶ Outcome ──say──▶ masters, clients
+//!  input ──▶ step ──▶ commit ──▶ state service ──▶ handle_committed ──▶ effects ──▶ masters, clients
 //! ```
 //!
-//! While a commit is under way the machine works on; what it writes meanwhile goes into the next one, so
-//! that many steps cost no more than a few. Steps are never divided: a step that no commit can hold is
-//! written down first and then done (`redo`).
+//! The journal uses group commit. While one commit is in flight the state machine keeps running,
+//! and its writes accumulate in the next commit, so many steps cost little more than a few. Steps
+//! are atomic: one that is too large for a single commit is first written to a redo log and then
+//! applied (`redo`).
 //!
-//! Before that it is looked at: what the masters would refuse is not begun. The machine has done it already, so it is
-//! thrown away when all before it is stored ([`Spoilt`]), and who asked for it hears why.
+//! A client's step is checked against the storage limits first, so that no write starts that the
+//! masters would reject. The state machine has already applied such a step in memory. It is
+//! therefore dropped once all earlier steps are stored ([`Poisoned`]), and the client receives the
+//! error.
 //!
-//! When a commit is refused, somebody else leads: the journal is dropped, and nobody has heard of
-//! anything that was not stored.
+//! If a commit's condition fails, another process has become leader. The journal is dropped, and no
+//! unstored change was ever visible.
 
 mod batch;
 mod redo;
@@ -34,76 +39,80 @@ use tepui_model::{
 };
 use tepui_scheduler_machine::call;
 
-/// Steps that may wait for their rows to be stored before others are better not begun.
+/// Number of steps waiting for a commit at which the journal applies backpressure.
 const MAX_PENDING_STEPS: usize = 1024;
-/// From the beginning of one commit to that of the next, when nobody waits for it.
+/// Minimum time between the starts of two commits, unless a client or the master is waiting on the
+/// second.
 const GROUP_COMMIT_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A scheduler's machine, and what it has decided and not said yet.
+/// A scheduler's state machine, together with the outputs that are held until their writes are
+/// durable.
 #[derive(Debug)]
 pub struct Journal<S: Scheduler> {
     machine: S,
     in_flight: InFlightCommits<S>,
-    /// Steps that are not being stored yet: as many together as a commit holds.
+    /// Steps whose commit has not started, in batches that each fill at most one commit.
     pending: VecDeque<CommitBatch<S>>,
     pending_steps: usize,
-    /// What nobody waits for is not stored before.
+    /// Batches that nothing waits on are not committed before this time.
     delay_until: Instant,
     poisoned: Option<Poisoned>,
 }
 
-/// A client has asked for something that cannot be stored: the machine believes what never was, and another one has
-/// to be born.
+/// A client's command produced writes that cannot be stored. The state machine is now ahead of the
+/// stored state and must be recovered from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poisoned {
-    /// Who has asked.
+    /// The request that failed.
     pub request_id: RequestId,
-    /// What he is to hear.
+    /// The error to return to the client.
     pub error: StorageLimitError,
 }
 
-/// Commits that are made one after the other.
+/// The commits of one batch, which run in sequence.
 #[derive(Debug)]
 struct InFlightCommits<S: Scheduler> {
-    /// The first one is under way, and was handed out.
+    /// The first commit has been handed to the shell and is in flight.
     commits: VecDeque<Vec<RecordWrite>>,
-    /// What may be said when so many of them are left.
+    /// The batch's effects, which are released when this many commits remain.
     held_effects: Option<(usize, JournalEffects<S>)>,
 }
 
-/// What is to be done now.
+/// What the I/O shell must do next.
 #[derive(Debug)]
 #[must_use]
 pub struct JournalOutput<S: Scheduler> {
-    /// To be stored in one commit, on the condition that this leadership is still the last one. The next
-    /// one comes after [`Journal::stored`].
+    /// Writes to store in one commit, on the condition that this leader term is still current. No
+    /// further commit is returned before [`Journal::handle_committed`] is called.
     pub commit: Option<Vec<RecordWrite>>,
-    /// It rests on nothing that is not stored.
+    /// Effects to send now. They depend only on durable state.
     pub effects: JournalEffects<S>,
-    /// Nothing comes after this: nothing is under way, and the journal is to be dropped.
+    /// If set, this is the final output: no commit is in flight, and the journal must be dropped.
     pub poisoned: Option<Poisoned>,
-    /// Rows of what nobody has asked for, and could not refuse: they are not stored.
+    /// Writes that were dropped for exceeding the limits of a record. No client command caused
+    /// them, so there was no request to reject.
     pub dropped_writes: Vec<StorageLimitError>,
 }
 
-/// What others may hear, in the order in which it was decided.
+/// Outputs that may become externally visible, in the order that the steps produced them.
 #[derive(Debug)]
 pub struct JournalEffects<S: Scheduler> {
-    /// For the masters.
+    /// Calls to the master.
     pub calls: Vec<Call>,
-    /// For clients.
+    /// Replies to clients.
     pub replies: Vec<(RequestId, S::Reply)>,
-    /// For those who follow the events.
+    /// Events for subscribers.
     pub events: Vec<S::Event>,
-    /// What readers see from now on, if it may have changed.
+    /// The new view for readers, if it may have changed.
     pub view: Option<S::View>,
 }
 
 impl<S: Scheduler> Journal<S> {
-    /// The machine of a new leadership, from all rows that are stored.
+    /// Recovers the state machine from all stored records at the start of a leader term, and
+    /// resumes any unfinished redo log.
     ///
     /// # Errors
-    /// As [`Scheduler::birth`].
+    /// See [`Scheduler::recover`].
     pub fn recover(
         settings: S::Settings,
         records: Vec<StoredRecord>,
@@ -135,12 +144,13 @@ impl<S: Scheduler> Journal<S> {
         Ok((journal, output))
     }
 
-    /// The machine, for what it can be asked.
+    /// Returns the state machine for read-only queries.
     pub fn machine(&self) -> &S {
         &self.machine
     }
 
-    /// When it or its machine wants an [`Input::Tick`], if nothing happens before.
+    /// Returns when the journal or its state machine next needs a [`SchedulerInput::Tick`], unless
+    /// another input arrives first.
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.poisoned {
             Some(_) => None,
@@ -155,18 +165,22 @@ impl<S: Scheduler> Journal<S> {
         }
     }
 
-    /// Whether so much waits that inputs had better wait, too. Ticks may come.
+    /// Returns whether the caller should apply backpressure and hold further inputs. Ticks are
+    /// still allowed.
     pub fn is_full(&self) -> bool {
         self.pending_steps >= MAX_PENDING_STEPS || self.pending.len() > 1 || self.poisoned.is_some()
     }
 
-    /// Hands the machine what happened. A status is acknowledged with what its step says; that a task is starting, of
-    /// which nothing is stored, at once: until then the masters tell nobody that it runs.
+    /// Passes one input to the state machine.
+    ///
+    /// A status update is acknowledged together with the effects of its step. A TASK_STARTING that
+    /// causes no write is acknowledged immediately, because TASK_RUNNING is not delivered until
+    /// then.
     pub fn step(&mut self, now: Now, mut input: SchedulerInput<S::Command>) -> JournalOutput<S> {
         if self.poisoned.is_some() {
             return JournalOutput::default();
         }
-        // It goes into rows, and agents may say anything.
+        // Truncate the message: it ends up in records, and an agent can send one of any length.
         if let SchedulerInput::StatusUpdate(status) = &mut input
             && let Some(message) = &mut status.message
             && message.len() > MAX_MESSAGE
@@ -193,7 +207,7 @@ impl<S: Scheduler> Journal<S> {
         let mut is_awaited =
             !is_background || !output.calls.is_empty() || !output.replies.is_empty();
         if let Some(acknowledgement) = acknowledgement {
-            // It may have come before, and what was stored of it then may be on its way.
+            // This may be a retry of an update whose writes are not durable yet.
             if is_task_starting
                 && output.writes.is_empty()
                 && !self.held_calls().any(|it| *it == acknowledgement)
@@ -232,14 +246,14 @@ impl<S: Scheduler> Journal<S> {
         }
     }
 
-    /// Calls that wait for something to be stored.
+    /// Returns the calls that are held until a commit is durable.
     fn held_calls(&self) -> impl Iterator<Item = &Call> {
         let in_flight = self.in_flight.held_effects.iter().map(|(_, it)| it);
         let pending = self.pending.iter().map(|it| &it.effects);
         in_flight.chain(pending).flat_map(|it| &it.calls)
     }
 
-    /// Begins with what waits, unless a commit is under way.
+    /// Flushes pending steps, unless a commit is in flight.
     fn flush_if_idle(&mut self, now: Instant, effects: JournalEffects<S>) -> JournalOutput<S> {
         match self.in_flight.commits.is_empty() {
             true => self.flush(now, effects),
@@ -250,7 +264,7 @@ impl<S: Scheduler> Journal<S> {
         }
     }
 
-    /// The last [`Outcome::store`] is durable.
+    /// Reports that the last [`JournalOutput::commit`] is durable.
     pub fn handle_committed(&mut self, now: Instant) -> JournalOutput<S> {
         let in_flight = &mut self.in_flight;
         in_flight.commits.pop_front();
@@ -267,14 +281,15 @@ impl<S: Scheduler> Journal<S> {
         }
     }
 
-    /// Whether what waits has time for others to come.
+    /// Group commit: returns whether the next batch may wait for more steps to join it.
     fn can_delay_flush(&self, now: Instant) -> bool {
         let first = self.pending.front();
         let is_deferrable = first.is_some_and(|it| it.has_writes() && !it.is_awaited);
         is_deferrable && now < self.delay_until && !self.is_full()
     }
 
-    /// Begins with what waits, unless it has time. Steps that write nothing have nothing to wait for.
+    /// Starts the commit of the next pending batch, unless it may be delayed. Batches without
+    /// writes release their effects immediately.
     fn flush(&mut self, now: Instant, mut effects: JournalEffects<S>) -> JournalOutput<S> {
         while !self.can_delay_flush(now)
             && let Some(batch) = self.pending.pop_front()
@@ -305,8 +320,9 @@ impl<S: Scheduler> Journal<S> {
     }
 }
 
-/// Whether a call says no more than whether offers are wanted. That rests on nothing that is stored: it leaves at once,
-/// unless others wait that come before it. What is declined after a REVIVE is not offered again.
+/// Returns whether a call only changes the demand for offers. Such a call depends on no stored
+/// state and is sent immediately, unless an earlier call other than an acknowledgement is held: if
+/// a REVIVE overtook a DECLINE, the declined resources would not be offered again.
 fn is_revive_or_suppress(call: &Call) -> bool {
     call.revive.is_some() || call.suppress.is_some()
 }
@@ -318,7 +334,7 @@ impl<S: Scheduler> InFlightCommits<S> {
 }
 
 impl<S: Scheduler> JournalEffects<S> {
-    /// Whether there is nothing.
+    /// Returns whether there are no effects.
     pub fn is_empty(&self) -> bool {
         let JournalEffects {
             calls,

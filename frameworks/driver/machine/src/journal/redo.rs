@@ -1,25 +1,28 @@
-//! Steps that are larger than a commit: whole groups that come, or thousands of instances that go.
+//! Redo log for steps that exceed one commit, such as creating a whole group or removing thousands
+//! of instances.
 //!
-//! All that a step writes is stored first as text in parts, then a seal. From the seal on the step has
-//! happened, whoever leads: what is left of it is done again by the next leader. Then the rows
-//! themselves are written, and parts and seal removed. Rows that go do so first, from the commit of the seal on: a step
-//! that makes room has to be possible when there is none.
+//! The step's writes are first encoded and stored as a sequence of parts, followed by a seal
+//! record. The seal is the commit point: once it is stored, the next leader replays whatever is
+//! left of the step. The records themselves are then written, and the seal and parts are removed.
+//! Removals go first, starting in the commit of the seal, so that a step that frees space can
+//! succeed when the quota is full.
 
 use super::batch::split_into_commits;
 use crate::{InvalidRecord, RecordWrite, StoredRecord};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Rows of a step that is under way. Nothing else may begin so.
+/// Name prefix of the redo log's parts. No other record may use it.
 const PART_PREFIX: &str = "~redo/";
-/// Comes before its parts, and is written behind them.
+/// Name of the seal record. It sorts before the parts, but is written after them.
 const SEAL_NAME: &str = "~redo";
-/// Of one part: a row has at most 1 MiB.
+/// Maximum size of one part, below the limit of 1 MiB per record.
 const MAX_PART_BYTES: usize = 1_000_000;
-/// In the place of a length: the row is removed.
+/// Encoded in place of a value's length to mark a removal.
 const REMOVED_MARKER: u32 = u32::MAX;
 
-/// The commits of a large step, and how many of them are left when it is sealed.
+/// Returns the commits for an oversized step, and the number of them that remain once the seal is
+/// stored.
 pub(super) fn plan_commits(writes: Vec<RecordWrite>) -> (VecDeque<Vec<RecordWrite>>, usize) {
     let log = encode(&writes);
     let parts = log
@@ -43,7 +46,7 @@ pub(super) fn plan_commits(writes: Vec<RecordWrite>) -> (VecDeque<Vec<RecordWrit
     (commits, remaining)
 }
 
-/// What does that which is sealed, and forgets it.
+/// Returns the writes that apply a sealed step and then delete its redo log.
 fn apply_and_clean_up(
     writes: Vec<RecordWrite>,
     parts: Vec<String>,
@@ -51,13 +54,14 @@ fn apply_and_clean_up(
     let is_removal = |it: &RecordWrite| matches!(it, RecordWrite::Remove(_));
     let (removals, puts): (Vec<RecordWrite>, Vec<RecordWrite>) =
         writes.into_iter().partition(is_removal);
-    // The seal goes first: parts without one mean nothing.
+    // Remove the seal first: recovery ignores parts that have no seal.
     let cleanup = [SEAL_NAME.to_owned()].into_iter().chain(parts);
     let cleanup = cleanup.map(RecordWrite::Remove);
     removals.into_iter().chain(puts).chain(cleanup)
 }
 
-/// The rows as they are with everything that is sealed, and the commits that are left to do.
+/// Replays a sealed redo log onto the records, and discards an unsealed one. Returns the resulting
+/// records and the commits that are still needed.
 pub(super) fn recover(
     records: Vec<StoredRecord>,
 ) -> Result<(Vec<StoredRecord>, VecDeque<Vec<RecordWrite>>), InvalidRecord> {
@@ -100,7 +104,7 @@ pub(super) fn recover(
 fn encode(writes: &[RecordWrite]) -> Bytes {
     let mut log = BytesMut::new();
     let put = |log: &mut BytesMut, bytes: &[u8]| {
-        // Names and values are far below.
+        // The cast cannot truncate: names and values are far smaller than 4 GiB.
         log.put_u32(bytes.len() as u32);
         log.put_slice(bytes);
     };

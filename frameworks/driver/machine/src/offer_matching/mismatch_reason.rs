@@ -1,35 +1,35 @@
-//! Why an offer is of no use to an instance.
+//! Reasons why an offer does not match an instance.
 
 use std::fmt;
 
-/// Reasons in the order in which they are looked for, which is that of Marathon's `/v2/queue`; the first
-/// one counts.
+/// Why an offer does not match. The variants are in the order in which they are checked, which is
+/// the order of Marathon's `/v2/queue`. Only the first reason is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MismatchReason {
-    /// Nothing of it may be used: it is reserved to others.
+    /// No resource is usable: the offer is for another role, or is reserved for others.
     UnfulfilledRole,
-    /// A constraint, or the region.
+    /// A placement constraint is violated, or the agent is in a remote region.
     UnfulfilledConstraint,
-    /// What is kept for the instance is elsewhere.
+    /// The offer does not contain the instance's reservation.
     NoCorrespondingReservationFound,
-    /// The machine is, or will soon be, taken down.
+    /// The host is in maintenance or soon will be.
     AgentMaintenance,
-    /// Too few cores.
+    /// Not enough CPU.
     InsufficientCpus,
-    /// Too little memory.
+    /// Not enough memory.
     InsufficientMemory,
-    /// Too little disk, or no disk for a volume.
+    /// Not enough disk space, or no suitable disk for a volume.
     InsufficientDisk,
-    /// Too few graphics processors.
+    /// Not enough GPUs.
     InsufficientGpus,
-    /// A port is taken, or too few are free.
+    /// A requested port is in use, or too few ports are free.
     InsufficientPorts,
-    /// It has graphics processors, which the instance does not need.
+    /// The offer has GPUs, which the instance does not need.
     DeclinedScarceResources,
 }
 
 impl MismatchReason {
-    /// All of them, in order.
+    /// All reasons, in the order in which they are checked.
     pub const ALL: [MismatchReason; 10] = [
         MismatchReason::UnfulfilledRole,
         MismatchReason::UnfulfilledConstraint,
@@ -45,7 +45,7 @@ impl MismatchReason {
 }
 
 impl fmt::Display for MismatchReason {
-    /// Its name.
+    /// Writes the variant's name, which appears in the API.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }

@@ -1,10 +1,12 @@
-//! What an offer has room for.
+//! Offer matching: fits instances into the resources of an offer.
 //!
-//! A [`Room`] is an offer with what is left of it while instances are placed on it. [`Room::place`]
-//! answers what the task is to be given, or the first [`Reason`] why there is no place.
+//! An [`OfferRemainder`] tracks what is left of an offer while instances are placed on it.
+//! [`OfferRemainder::place`] returns the resources for a task, or the first [`MismatchReason`] that
+//! rules the offer out.
 //!
-//! An instance can have a [`Claim`]: resources and volumes that are reserved for it alone. It is made with
-//! the first launch, in the same ACCEPT, and later launches are bound to it.
+//! An instance can have an [`InstanceReservation`]: resources and persistent volumes that are
+//! dynamically reserved for it alone. The reservation is created in the same ACCEPT as the first
+//! launch, and later launches must use it.
 
 mod mismatch_reason;
 mod plan;
@@ -28,61 +30,64 @@ use tepui_model::{
     wire::{self, offer::operation},
 };
 
-/// What is known beside the offer.
+/// The inputs to offer matching other than the offer and the instance.
 #[derive(Clone, Debug, Default)]
 pub struct MatchContext {
-    /// The time.
+    /// The current wall-clock time.
     pub now: Timestamp,
-    /// Machines that are taken down within this time are left alone; `None`: they are used to the end.
+    /// Hosts whose maintenance starts within this time are not used. With `None`, maintenance
+    /// schedules are ignored.
     pub draining_window: Option<Duration>,
-    /// The masters' region: others are for those with a constraint about regions or zones.
+    /// The masters' region. Agents in other regions take only instances that have a region or zone
+    /// constraint.
     pub region: Option<String>,
-    /// Ports are chosen by it.
+    /// The seed for choosing random ports.
     pub seed: u64,
 }
 
-/// An offer, and what is left of it.
+/// An offer and its resources that are not yet assigned to an instance.
 #[derive(Clone, Debug)]
 pub struct OfferRemainder {
-    /// The offer.
+    /// The offer's ID.
     pub id: wire::OfferId,
-    /// The agent's id.
+    /// The agent's ID.
     pub agent_id: wire::AgentId,
-    /// Where it is.
+    /// The agent's fields, for evaluating constraints.
     pub agent: AgentFields,
-    /// The role that it is offered to.
+    /// The role that the offer is allocated to.
     pub role: Role,
     is_remote_region: bool,
     is_draining: bool,
     has_gpus: bool,
     pools: Vec<ResourcePool>,
-    /// Where the search for a free port begins.
+    /// The port at which the next search for a free port starts.
     next_port: u64,
 }
 
-/// So much of one kind.
+/// The remaining amount of one resource in the offer.
 #[derive(Clone, Debug)]
 struct ResourcePool {
     remaining: Resource,
     owner: Option<ReservationOwner>,
 }
 
-/// What a task is given.
+/// The resources assigned to a task by a successful match.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OfferMatch {
-    /// For `TaskInfo.resources`.
+    /// The value for `TaskInfo.resources`.
     pub resources: Vec<wire::Resource>,
-    /// For each port that was asked for.
+    /// The host port for each requested port, in order.
     pub ports: Vec<Option<u16>>,
-    /// What is to be done in the same ACCEPT, before LAUNCH: the claim is made.
+    /// The RESERVE and CREATE operations for a new reservation. They must precede LAUNCH in the
+    /// same ACCEPT.
     pub operations: Vec<wire::offer::Operation>,
 }
 
 impl OfferRemainder {
-    /// All of an offer.
+    /// Starts with all of an offer's resources.
     ///
     /// # Errors
-    /// Its resources make no sense.
+    /// The offer's resources are invalid.
     pub fn new(offer: &wire::Offer, context: &MatchContext) -> Result<OfferRemainder, Error> {
         let resources = Resources::from_wire(&offer.resources)?;
         let pools = resources.iter().map(|it| ResourcePool {
@@ -93,7 +98,7 @@ impl OfferRemainder {
             remaining: it.clone(),
         });
         let mut pools: Vec<ResourcePool> = pools.collect();
-        // What others cannot use goes first.
+        // Use reserved resources first, since other roles cannot use them.
         pools.sort_by_key(|it| it.remaining.is_unreserved());
         let allocation = offer.allocation_info.as_ref();
         let role = allocation.and_then(|it| it.role.as_deref());
@@ -118,11 +123,12 @@ impl OfferRemainder {
         })
     }
 
-    /// Places an instance. `others` are those of the same definition; who is placed is to be
-    /// [added](Spread::add) to them.
+    /// Matches an instance against the offer and subtracts its resources. `tracker` holds the other
+    /// instances of the same app or job; on success the caller must [add](ConstraintTracker::add)
+    /// the new one to it.
     ///
     /// # Errors
-    /// Why there is no place. Nothing is taken then.
+    /// Returns why the offer does not match. Nothing is subtracted in that case.
     pub fn place(
         &mut self,
         requirements: &ResourceRequirements,
@@ -165,7 +171,7 @@ impl OfferRemainder {
         ))
     }
 
-    /// Why there is no place for an instance, if there is none.
+    /// Returns why an instance does not match, if it does not, without consuming resources.
     pub fn mismatch_reason(
         &self,
         requirements: &ResourceRequirements,
@@ -211,7 +217,7 @@ impl OfferRemainder {
         Ok(plan)
     }
 
-    /// Whose claims are here, unused.
+    /// Returns the owners of the instance reservations in this offer.
     pub fn reservation_owners(&self) -> Vec<ReservationOwner> {
         let mut owners: Vec<ReservationOwner> = self
             .pools
@@ -223,8 +229,8 @@ impl OfferRemainder {
         owners
     }
 
-    /// Gives back what is claimed here by one who does not need it any more, volumes and their data
-    /// included: the operations for an ACCEPT, none when nothing is left.
+    /// Releases an owner's reservation, including its volumes and their data. Returns the DESTROY
+    /// and UNRESERVE operations for an ACCEPT, or none if the offer holds nothing of that owner.
     pub fn release_reservation(&mut self, owner: &ReservationOwner) -> Vec<wire::offer::Operation> {
         let is_owned = |it: &mut ResourcePool| it.owner.as_ref() == Some(owner);
         let released = self.pools.extract_if(.., is_owned);
@@ -249,7 +255,7 @@ impl OfferRemainder {
         operations
     }
 
-    /// What is left, whoever may use it: `cpus`, `mem`, `disk` or `gpus`.
+    /// Returns the remaining amount of `cpus`, `mem`, `disk` or `gpus`, reserved or not.
     pub fn remaining(&self, name: &str) -> Scalar {
         let pools = self.pools.iter().filter(|it| &*it.remaining.name == name);
         let amounts = pools.filter_map(|it| it.remaining.amount());
@@ -257,7 +263,8 @@ impl OfferRemainder {
     }
 }
 
-/// Whether the machine is, or will soon be, taken down.
+/// Returns whether the host is in a maintenance window or will enter one within the draining
+/// window.
 fn is_draining(offer: &wire::Offer, context: &MatchContext) -> bool {
     let (Some(draining_window), Some(unavailability)) =
         (context.draining_window, &offer.unavailability)
@@ -274,8 +281,8 @@ fn hash_offer_id(seed: u64, id: &wire::OfferId) -> u64 {
     hash::bytes(seed, id.value.as_bytes())
 }
 
-/// One of the ports by chance, so that a port is not used again as soon as its task has ended: load
-/// balancers may not know yet.
+/// Picks a random port from `ports`. This avoids reusing a port right after its task has
+/// terminated, when load balancers may still route to it.
 fn random_start_port(ports: &Ranges, random: u64) -> u64 {
     let mut nth = random % ports.count().max(1);
     for range in ports.iter() {

@@ -1,4 +1,5 @@
-//! What would be taken of an offer for one instance: nothing is, before all of it is found.
+//! Plans which resources of an offer one instance would use. Nothing is subtracted until every
+//! requirement is met.
 
 use super::{
     DiskType, InstanceReservation, MismatchReason, OfferMatch, OfferRemainder, PortRequest,
@@ -15,22 +16,22 @@ use tepui_model::{
     wire::{self, offer::operation, volume::Mode},
 };
 
-/// Parts of the pools of a room.
+/// A tentative allocation from the resource pools of an offer.
 pub(super) struct MatchPlan<'a> {
     offer: &'a OfferRemainder,
     requirements: &'a ResourceRequirements,
     pub allocations: Vec<PoolAllocation>,
-    /// For each port that was asked for.
+    /// The host port for each requested port, in order.
     pub ports: Vec<Option<u16>>,
-    /// The last one of those that could be any.
+    /// The last port that was chosen for a [`PortRequest::Any`].
     pub last_port: Option<u64>,
 }
 
-/// A part of one pool.
+/// The part of one pool that a plan uses.
 pub(super) struct PoolAllocation {
     pub pool: usize,
     pub value: Value,
-    /// Which of the claim's volumes it becomes.
+    /// The index of the reservation's volume that is created on this part.
     pub volume: Option<usize>,
 }
 
@@ -45,7 +46,8 @@ impl<'a> MatchPlan<'a> {
         }
     }
 
-    /// Whether the instance may use a pool at all.
+    /// Returns whether the instance may use a pool, based on its reservation. Revocable and shared
+    /// resources are never used.
     fn may_use(&self, pool: &ResourcePool) -> bool {
         let remaining = &pool.remaining;
         let is_eligible = match &self.requirements.reservation {
@@ -63,7 +65,7 @@ impl<'a> MatchPlan<'a> {
         is_eligible && !remaining.revocable && !remaining.shared
     }
 
-    /// Pools of one name that it may use, with their places.
+    /// Returns the usable pools of one resource, with their indexes.
     fn usable_pools(&self, name: &str) -> impl Iterator<Item = (usize, &'a ResourcePool)> {
         let pools = self.offer.pools.iter().enumerate();
         pools.filter(move |(_, it)| &*it.remaining.name == name && self.may_use(it))
@@ -73,7 +75,7 @@ impl<'a> MatchPlan<'a> {
         self.offer.pools.iter().any(|it| self.may_use(it))
     }
 
-    /// How much of a pool is neither taken nor planned for.
+    /// Returns the amount of a pool that is left after this plan's allocations so far.
     fn available(&self, index: usize, pool: &ResourcePool) -> Scalar {
         let planned = self.allocations.iter().filter(|it| it.pool == index);
         let planned = planned.filter_map(|it| it.value.as_scalar());
@@ -81,7 +83,7 @@ impl<'a> MatchPlan<'a> {
         planned.fold(remaining, Scalar::saturating_sub)
     }
 
-    /// So much of one kind, from as many pools as it needs.
+    /// Allocates `needed` of a scalar resource, from several pools if necessary.
     pub fn match_scalar(
         &mut self,
         name: &str,
@@ -125,7 +127,8 @@ impl<'a> MatchPlan<'a> {
         needed.is_zero()
     }
 
-    /// The volumes of a claim that was made before, or at least something of it.
+    /// Allocates the volumes of an existing reservation. Returns `false` if a volume is missing or
+    /// the offer contains no part of the reservation.
     pub fn match_existing_reservation(&mut self, reservation: &InstanceReservation) -> bool {
         for volume in &reservation.volumes {
             let mut pools = self.usable_pools("disk");
@@ -144,7 +147,7 @@ impl<'a> MatchPlan<'a> {
         self.has_usable_pool()
     }
 
-    /// New volumes, the largest first, and then the disk for the sandbox.
+    /// Allocates new volumes, largest first, and then the sandbox's disk space.
     pub fn match_disks(&mut self) -> Result<(), MismatchReason> {
         let reservation = self
             .requirements
@@ -174,7 +177,7 @@ impl<'a> MatchPlan<'a> {
         let candidates = candidates.filter(|(_, it)| disk_matches_volume(volume, &it.remaining));
         let candidates = candidates.map(|(pool, it)| (self.available(pool, it), pool));
         let found = match volume.disk {
-            // The smallest that is large enough, and all of it.
+            // Use the whole of the smallest disk that is large enough.
             DiskType::Mount => {
                 let largest = volume.max_size.unwrap_or(Scalar::MAX);
                 let range = volume.size..=largest;
@@ -182,7 +185,7 @@ impl<'a> MatchPlan<'a> {
                     .filter(|(remaining, _)| range.contains(remaining))
                     .min()
             }
-            // Where there is most, so that disks fill evenly.
+            // Use the disk with the most free space, so that disks fill evenly.
             _ => candidates
                 .max()
                 .filter(|(remaining, _)| *remaining >= volume.size),
@@ -202,7 +205,7 @@ impl<'a> MatchPlan<'a> {
         true
     }
 
-    /// A port for each that is asked for.
+    /// Allocates a host port for each port request.
     pub fn match_ports(&mut self) -> Result<(), MismatchReason> {
         let requested = &self.requirements.ports;
         if requested.is_empty() {
@@ -252,7 +255,7 @@ impl<'a> MatchPlan<'a> {
             self.ports.push(u16::try_from(number).ok());
         }
         for (pool, numbers) in taken {
-            // As many as are asked for are never too many for one list.
+            // An instance never requests enough ports to exceed the limit on ranges.
             let numbers = Ranges::new("ports", numbers);
             let value = Value::Ranges(numbers.map_err(|_| MismatchReason::InsufficientPorts)?);
             self.allocations.push(PoolAllocation {
@@ -265,7 +268,7 @@ impl<'a> MatchPlan<'a> {
     }
 }
 
-/// The lowest port from there on that nobody asks for by its number, and its pool.
+/// Returns the lowest port from `from` upward that is not explicitly requested, with its pool.
 fn next_free_port(
     pools: &[(usize, &Ranges)],
     from: u64,
@@ -282,7 +285,7 @@ fn next_free_port(
     pools.iter().filter_map(lowest).min()
 }
 
-/// Whether a disk is one for a volume, whatever its size.
+/// Returns whether a disk has the type, profile and path that a volume requires. Ignores the size.
 fn disk_matches_volume(volume: &VolumeRequest, disk: &Resource) -> bool {
     let kind = match volume.disk {
         DiskType::Root => return disk.disk.is_none(),
@@ -301,7 +304,8 @@ fn disk_matches_volume(volume: &VolumeRequest, disk: &Resource) -> bool {
         && volume.constraints.first_violated(&disk_fields).is_none()
 }
 
-/// What a new claim is made of: reserved first, then with its volumes, then used.
+/// Builds the match for a new reservation: RESERVE, then CREATE for its volumes, and the resulting
+/// resources for the task.
 pub(super) fn match_with_new_reservation(
     request: &InstanceReservation,
     role: &Role,
@@ -346,7 +350,7 @@ pub(super) fn match_with_new_reservation(
     }
 }
 
-/// A part of a disk as a volume.
+/// Converts a disk resource into a persistent volume.
 fn to_persistent_volume(
     disk: Resource,
     volume: &VolumeRequest,

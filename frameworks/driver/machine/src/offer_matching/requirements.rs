@@ -1,4 +1,4 @@
-//! What an instance needs of an agent.
+//! The resources that an instance requires from an offer.
 
 use crate::constraint::ConstraintTracker;
 use std::collections::BTreeSet;
@@ -9,95 +9,99 @@ use tepui_model::{
     wire,
 };
 
-/// What an instance needs: the same for all of one definition, but for the claim.
+/// The resources that an instance requires. Except for the reservation, they are the same for all
+/// instances of an app or job.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ResourceRequirements {
-    /// The role that it runs under: offers to others are not for it.
+    /// The role that the instance runs under. Offers to other roles do not match.
     pub role: Role,
-    /// Whose resources it may use: those reserved to these roles, and with `*` what is nobody's.
+    /// The roles whose reserved resources the instance may use. `*` stands for unreserved
+    /// resources.
     pub accepted_roles: BTreeSet<Role>,
-    /// Cores.
+    /// CPU cores.
     pub cpus: Scalar,
-    /// Megabytes of memory.
+    /// Memory in megabytes.
     pub mem: Scalar,
-    /// Megabytes of the agent's own disk.
+    /// Space on the agent's root disk, in megabytes.
     pub disk: Scalar,
-    /// Graphics processors.
+    /// GPUs.
     pub gpus: Scalar,
-    /// Ports of the machine, in order.
+    /// Host ports, in order.
     pub ports: Vec<PortRequest>,
-    /// It may be placed where there are graphics processors that it does not need.
+    /// Whether the instance may use an offer that has GPUs although it needs none.
     pub may_waste_gpus: bool,
-    /// What is kept for it alone. Without a claim it leaves alone what others have claimed.
+    /// The instance's own reservation. An instance without one never uses those of other instances.
     pub reservation: Option<InstanceReservation>,
 }
 
-/// A port of the machine.
+/// A request for one host port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PortRequest {
-    /// None; it only has its place in the list.
+    /// No host port. The entry only keeps its position in the list.
     None,
-    /// Any that is free.
+    /// Any free port.
     Any,
-    /// This one. It may stand twice, for TCP and UDP.
+    /// A specific port. It may be listed twice, for TCP and UDP.
     Exactly(u16),
 }
 
-/// A reservation for one instance, which outlives its tasks.
+/// A dynamic reservation for one instance, which outlives the instance's tasks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InstanceReservation {
-    /// Whose it is.
+    /// The instance that owns the reservation.
     pub owner: ReservationOwner,
-    /// Who reserves, where the masters know principals.
+    /// The reserving principal, if the masters use principals.
     pub principal: Option<Principal>,
-    /// Its volumes.
+    /// The persistent volumes on the reservation.
     pub volumes: Vec<VolumeRequest>,
-    /// Whether it is to be made, or is there.
+    /// Whether the reservation still has to be created.
     pub is_new: bool,
 }
 
-/// Whose a claim is, as the labels of the reservation say.
+/// The owner of a reservation, as recorded in its labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReservationOwner {
-    /// The framework's id: what others of the same role have claimed is left alone.
+    /// The framework ID. It keeps frameworks that share a role from using each other's
+    /// reservations.
     pub framework_id: String,
-    /// Names the instance.
+    /// The instance ID.
     pub instance_id: String,
 }
 
-/// A persistent volume.
+/// A persistent volume that an instance requires.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VolumeRequest {
-    /// Never used twice on an agent.
+    /// The persistence ID, which is never reused on an agent.
     pub id: PersistenceId,
-    /// Where the task finds it.
+    /// The volume's path in the container.
     pub container_path: String,
-    /// On which kind of disk.
+    /// The type of disk to create it on.
     pub disk: DiskType,
-    /// Megabytes.
+    /// The size in megabytes.
     pub size: Scalar,
-    /// For whole disks: they may not be larger.
+    /// For MOUNT disks, the largest acceptable disk size.
     pub max_size: Option<Scalar>,
-    /// The disk's profile. Disks with one are for those that ask for it.
+    /// The required disk profile. A disk with a profile matches only volumes that request it.
     pub profile: Option<String>,
-    /// LIKE and UNLIKE about `path`, the folder of the disk, ready for use: each offer is asked.
+    /// LIKE and UNLIKE constraints on `path`, the disk's root directory. They are precompiled
+    /// because every offer is checked against them.
     pub constraints: ConstraintTracker,
 }
 
-/// Kinds of disks.
+/// The type of a Mesos disk resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskType {
-    /// The agent's own.
+    /// The agent's root disk.
     #[default]
     Root,
-    /// A part of another one.
+    /// A PATH disk, which can be divided.
     Path,
-    /// A whole one.
+    /// A MOUNT disk, which can only be used whole.
     Mount,
 }
 
 impl ResourceRequirements {
-    /// One that needs nothing, and may use what is its role's and what is nobody's.
+    /// Creates empty requirements that accept unreserved resources and those reserved for `role`.
     pub fn new(role: Role) -> ResourceRequirements {
         ResourceRequirements {
             accepted_roles: [Role::star(), role.clone()].into(),
@@ -113,12 +117,12 @@ impl ResourceRequirements {
     }
 }
 
-/// Labels of a claim.
+/// Label keys that identify the owner of a reservation.
 const FRAMEWORK_ID_LABEL: &str = "framework_id";
 const INSTANCE_ID_LABEL: &str = "instance_id";
 
 impl InstanceReservation {
-    /// As agents keep it.
+    /// Returns the Mesos reservation, labeled with its owner.
     pub(super) fn to_mesos_reservation(&self, role: &Role) -> Reservation {
         let label = |key: &str, value: &str| wire::Label {
             key: key.to_owned(),
@@ -138,7 +142,7 @@ impl InstanceReservation {
 }
 
 impl ReservationOwner {
-    /// Who has claimed what is reserved so, if anybody.
+    /// Reads the owner from a reservation's labels, if they name one.
     pub(super) fn from_reservation(reservation: &Reservation) -> Option<ReservationOwner> {
         let labels = reservation.labels.as_ref()?;
         let find = |name: &str| {

@@ -1,4 +1,4 @@
-//! `/v2/apps`: definitions, with what runs of them.
+//! Handlers for `/v2/apps`: app definitions and their running instances.
 
 use super::{
     embed::EmbedOptions,
@@ -26,7 +26,7 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&SingleKey("apps", LazySeq(apps))).into())
 }
 
-/// One app; with `*` at the end all that are in a group, at any depth.
+/// Returns one app or, if the path ends in `*`, all apps in that group and its subgroups.
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     let state = &ctx.view.state;
     let renderer = AppRenderer::new(state, EmbedOptions::for_single_app(ctx), ctx.now);
@@ -40,14 +40,16 @@ pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&SingleKey("app", renderer.render(app))).into())
 }
 
-/// The group of a path like `/shop/*`.
+/// Returns the group of a wildcard path such as `/shop/*`.
 pub(super) fn wildcard_group(id: &PathId) -> Option<PathId> {
     let last = id.segments().next_back();
     id.parent().filter(|_| last == Some("*"))
 }
 
+/// Checks that a group exists.
+///
 /// # Errors
-/// 404: there is no such group.
+/// 404 if it does not.
 pub(super) fn require_group(ctx: &RequestContext<'_>, group: &PathId) -> Result<(), ErrorResponse> {
     match group.is_root() || ctx.view.state.groups.contains_key(group) {
         true => Ok(()),
@@ -75,7 +77,7 @@ pub(super) fn create(ctx: &RequestContext<'_>) -> HandlerResult {
     )
 }
 
-/// With the place of what was made. `base` is the place of the root.
+/// Sets the `Location` header to the created resource. `base` is the URL of the root group.
 pub(super) fn with_location(response: ApiResponse, base: &str, id: &PathId) -> ApiResponse {
     let location = format!("{}{id}", base.trim_end_matches('/'));
     response::with_header(response, header::LOCATION, &location)
@@ -134,7 +136,7 @@ fn update_apps(ctx: &RequestContext<'_>, partial: bool, create: bool) -> Handler
     ctx.submit(change, render_deployment)
 }
 
-/// Deployments in its way are cancelled unless the client says otherwise.
+/// Deletes an app. `force` defaults to true, so conflicting deployments are canceled.
 pub(super) fn delete(ctx: &RequestContext<'_>) -> HandlerResult {
     let force = ctx.query_flag_or("force", true);
     ctx.submit_with_force(
@@ -144,7 +146,8 @@ pub(super) fn delete(ctx: &RequestContext<'_>) -> HandlerResult {
     )
 }
 
-/// `restart` is the name of an app here, which no app can have.
+/// Handles `DELETE .../restart` by treating `restart` as the last segment of the app ID. The name
+/// is reserved, so no such app exists.
 pub(super) fn delete_restart(ctx: &RequestContext<'_>) -> HandlerResult {
     let force = ctx.query_flag_or("force", true);
     ctx.submit_with_force(

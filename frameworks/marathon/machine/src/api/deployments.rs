@@ -1,4 +1,4 @@
-//! `/v2/deployments`: changes on their way.
+//! Handlers for `/v2/deployments`: active deployments.
 
 use super::{
     error::ErrorResponse,
@@ -26,7 +26,7 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&LazySeq(deployments)).into())
 }
 
-/// Goes back to what was before; with `force` it only stops where it is.
+/// Rolls a deployment back. With `force`, stops it without a rollback.
 pub(super) fn cancel(ctx: &RequestContext<'_>) -> HandlerResult {
     let requested_id = ctx.id.as_str().trim_start_matches('/');
     let mut ids = ctx.view.state.deployments.keys();
@@ -43,12 +43,12 @@ pub(super) fn cancel(ctx: &RequestContext<'_>) -> HandlerResult {
     )
 }
 
-/// What a dry run answers.
+/// Renders the response to a dry run.
 pub(super) fn render_plan(steps: &[DeploymentStep]) -> ApiResponse {
     response::ok(&SingleKey("steps", steps))
 }
 
-/// A deployment as lists show it.
+/// A deployment as listed by `/v2/deployments`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct DeploymentJson<'a> {
@@ -58,7 +58,7 @@ struct DeploymentJson<'a> {
     affected_pods: [(); 0],
     steps: &'a [DeploymentStep],
     current_actions: Vec<CurrentActionJson<'a>>,
-    /// From 1.
+    /// Counted from 1.
     current_step: usize,
     total_steps: usize,
 }
@@ -115,7 +115,7 @@ impl Serialize for DeploymentAction {
 }
 
 impl ActionKind {
-    /// As clients know it.
+    /// Returns the action's name in Marathon's API.
     pub fn name(self) -> &'static str {
         match self {
             ActionKind::Start => "StartApplication",

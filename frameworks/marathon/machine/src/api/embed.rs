@@ -1,8 +1,8 @@
-//! What a list shows beside definitions: `embed` of the query.
+//! The `embed` query parameter, which adds runtime information to app definitions.
 
 use super::request::RequestContext;
 
-/// What is added to each app.
+/// The extra fields to include with each app.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct EmbedOptions {
     pub(super) counts: bool,
@@ -14,12 +14,13 @@ pub(super) struct EmbedOptions {
 }
 
 impl EmbedOptions {
-    /// What the query asks for, with whatever prefix or none. Unknown words mean nothing.
+    /// Parses the `embed` values, with or without a prefix. Unknown values are ignored.
     pub(super) fn from_query(ctx: &RequestContext<'_>) -> EmbedOptions {
         EmbedOptions::parse(ctx.query_values("embed"))
     }
 
-    /// What the query of a group asks for; without any word there are groups and apps alone.
+    /// Returns the options for a group request. Only `group.apps.*` values count; by default
+    /// nothing is embedded.
     pub(super) fn for_group(ctx: &RequestContext<'_>) -> EmbedOptions {
         EmbedOptions::parse(
             ctx.query_values("embed")
@@ -50,7 +51,7 @@ impl EmbedOptions {
         embed
     }
 
-    /// What a list of apps always shows.
+    /// Returns the options for an app list, which always includes counts and deployments.
     pub(super) fn for_app_list(ctx: &RequestContext<'_>) -> EmbedOptions {
         EmbedOptions {
             counts: true,
@@ -59,7 +60,8 @@ impl EmbedOptions {
         }
     }
 
-    /// What one app, or all apps below a group, always show.
+    /// Returns the options for a single app or a group wildcard, which also include tasks and the
+    /// last task failure.
     pub(super) fn for_single_app(ctx: &RequestContext<'_>) -> EmbedOptions {
         EmbedOptions {
             tasks: true,

@@ -1,7 +1,7 @@
-//! Refusals as Marathon writes them: a status, and `{"message", "details"?, "deployments"?}`.
+//! Error responses in Marathon's format: a status and `{"message", "details"?, "deployments"?}`.
 //!
-//! Clients read the status and the paths of fields. Whether there are `details` follows the
-//! original: what is looked up and is not there has empty ones, what a change fails for has none.
+//! Clients rely on the status and the field paths. The presence of `details` follows Marathon: a
+//! failed lookup has empty `details`, and a change that fails on a missing resource has none.
 
 use super::response::{self, ApiResponse};
 use crate::command::{
@@ -10,7 +10,7 @@ use crate::command::{
 use http::StatusCode;
 use serde_json::{Value, json};
 
-/// Why there is no other answer.
+/// An API error: a status code and a JSON body.
 #[derive(Debug)]
 pub(super) struct ErrorResponse {
     status: StatusCode,
@@ -25,41 +25,41 @@ impl ErrorResponse {
         }
     }
 
-    /// 400: the request makes no sense.
+    /// Returns a 400 for a malformed request.
     pub(super) fn bad_request(message: impl Into<String>) -> ErrorResponse {
         ErrorResponse::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// 404 for something that was looked up.
+    /// Returns a 404 for a failed lookup.
     pub(super) fn not_found(message: impl Into<String>) -> ErrorResponse {
         let mut error = ErrorResponse::new(StatusCode::NOT_FOUND, message);
         error.body["details"] = json!([]);
         error
     }
 
-    /// 422: a text that is not what it should be.
+    /// Returns a 422 for an invalid value, without field details.
     pub(super) fn unprocessable(message: impl Into<String>) -> ErrorResponse {
         ErrorResponse::new(StatusCode::UNPROCESSABLE_ENTITY, message)
     }
 
-    /// 410: Marathon had it once.
+    /// Returns a 410 for a feature that Marathon has removed.
     pub(super) fn gone(message: impl Into<String>) -> ErrorResponse {
         ErrorResponse::new(StatusCode::GONE, message)
     }
 
-    /// 400 for a body that is no JSON.
+    /// Returns a 400 for a body that is not valid JSON.
     pub(super) fn invalid_json(details: impl Into<String>) -> ErrorResponse {
         let mut error = ErrorResponse::bad_request(INVALID_JSON_MESSAGE);
         error.body["details"] = json!(details.into());
         error
     }
 
-    /// 422 with the fields whose values do not go together.
+    /// Returns a 422 that lists the fields that failed validation.
     pub(super) fn invalid_fields(field_errors: &[FieldError]) -> ErrorResponse {
         ErrorResponse::with_field_errors(INVALID_OBJECT_MESSAGE, field_errors)
     }
 
-    /// 422 with the fields that cannot be read.
+    /// Returns a 422 that lists the fields that could not be parsed.
     pub(super) fn unparsable_fields(field_errors: &[FieldError]) -> ErrorResponse {
         ErrorResponse::with_field_errors(INVALID_JSON_MESSAGE, field_errors)
     }
@@ -73,12 +73,12 @@ impl ErrorResponse {
         error
     }
 
-    /// [`Error::invalid`] for one field.
+    /// Like [`ErrorResponse::invalid_fields`], for a single field.
     pub(super) fn invalid_field(path: &str, message: impl Into<String>) -> ErrorResponse {
         ErrorResponse::invalid_fields(&[field_error(path, message.into())])
     }
 
-    /// [`Error::unread`] for one field.
+    /// Like [`ErrorResponse::unparsable_fields`], for a single field.
     pub(super) fn unparsable_field(path: &str, message: impl Into<String>) -> ErrorResponse {
         ErrorResponse::unparsable_fields(&[field_error(path, message.into())])
     }

@@ -1,8 +1,8 @@
-//! `/v2/events`: what happened, as a stream of server-sent events.
+//! The `/v2/events` stream of server-sent events (SSE).
 //!
-//! Lines end with CRLF and a sign of life is an empty line: there are clients that take nothing
-//! else. Each event has an id of ours, so that a client which comes back can go on after the last
-//! one that it has seen (`Last-Event-ID`).
+//! Lines end with CRLF and the heartbeat is an empty line, because some clients accept nothing
+//! else. Each event has a Tepui-specific ID, so a reconnecting client can resume after the last
+//! event it received (`Last-Event-ID`).
 
 use super::{
     groups::{self, GroupEmbed, GroupIndex, GroupJson},
@@ -19,17 +19,18 @@ use serde_json::Value;
 use std::{collections::BTreeSet, fmt};
 use tepui_driver_machine::Timestamp;
 
-/// A sign of life, for whenever nothing else was said.
+/// The heartbeat sent on an idle stream.
 pub const HEARTBEAT: &[u8] = b"\r\n";
 
-/// What a client wants to hear.
+/// A subscriber's options for the event stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// By name; all when empty.
+    /// The event types to send. Empty means all.
     types: BTreeSet<String>,
-    /// Deployments come with everything that there was and will be, as they did until Marathon 1.7.
+    /// Whether deployment plans include the full original and target root groups, as they did until
+    /// Marathon 1.7.
     pub is_heavy: bool,
-    /// The id of the last one that it has seen.
+    /// The ID of the last event that the client received.
     pub last_event_id: Option<String>,
 }
 
@@ -47,14 +48,14 @@ impl EventFilter {
         }
     }
 
-    /// Whether events of this name are wanted.
+    /// Returns whether the subscriber wants events of this type.
     pub fn matches(&self, name: &str) -> bool {
         self.types.is_empty() || self.types.contains(name)
     }
 }
 
-/// What is written for a note. With a state, plans are heavy and that is their target; without one
-/// they are light.
+/// Encodes an event as an SSE frame. Plans use the heavy format, built from `target`, if it is
+/// given, and the light format otherwise.
 pub fn encode_event(
     id: &dyn fmt::Display,
     notification: &TimestampedEvent,
@@ -68,20 +69,20 @@ pub fn encode_event(
     writer.write_event(&notification.event, target)
 }
 
-/// Somebody follows from now on: the first event of its stream, and told to all others, as far as they want to
-/// hear it.
+/// Encodes the event for a new subscriber. It is the first event on that stream and also goes to
+/// all other subscribers, subject to their filters.
 pub fn encode_attached(address: &str, at: Timestamp) -> Vec<u8> {
     encode_subscriber_event(ATTACHED, address, at)
 }
 
-/// Somebody has gone.
+/// Encodes the event for a subscriber that disconnected.
 pub fn encode_detached(address: &str, at: Timestamp) -> Vec<u8> {
     encode_subscriber_event(DETACHED, address, at)
 }
 
-/// The name of [`attached`].
+/// The event type of [`encode_attached`].
 pub const ATTACHED: &str = "event_stream_attached";
-/// The name of [`detached`].
+/// The event type of [`encode_detached`].
 pub const DETACHED: &str = "event_stream_detached";
 
 fn encode_subscriber_event(name: &'static str, remote_address: &str, at: Timestamp) -> Vec<u8> {
@@ -89,7 +90,7 @@ fn encode_subscriber_event(name: &'static str, remote_address: &str, at: Timesta
     writer.write(SingleKey("remoteAddress", remote_address))
 }
 
-/// The name of an event: its `eventType`.
+/// Returns the `eventType` of an event.
 pub fn event_type(event: &MarathonEvent) -> &'static str {
     match event {
         MarathonEvent::ApiPost(..) => "api_post_event",
@@ -113,14 +114,14 @@ pub fn event_type(event: &MarathonEvent) -> &'static str {
     }
 }
 
-/// Writes one event.
+/// Encodes a single SSE frame.
 struct FrameWriter<'a> {
     id: Option<&'a dyn fmt::Display>,
     name: &'static str,
     at: Timestamp,
 }
 
-/// An event with what all have.
+/// An event payload together with the fields common to all events.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct EventEnvelope<T> {
@@ -142,7 +143,7 @@ impl FrameWriter<'_> {
             event_type: self.name,
             timestamp: self.at,
         };
-        // Into memory, with texts as keys: nothing can fail.
+        // Serializing to memory with string keys cannot fail.
         let result = serde_json::to_writer(&mut frame, &data);
         debug_assert!(result.is_ok(), "{result:?}");
         frame.extend_from_slice(b"\r\n\r\n");
@@ -283,13 +284,14 @@ impl FrameWriter<'_> {
     }
 }
 
-/// Definitions in events have `16` where answers have `16.0`.
+/// Serializes a definition with whole numbers as integers: events have `16` where responses have
+/// `16.0`.
 fn to_json_with_integers(definition: impl Serialize) -> Value {
     fn convert_to_integers(value: &mut Value) {
         match value {
             Value::Number(number) => {
                 let number = number.as_f64().filter(|it| it.fract() == 0.0);
-                // Floats saturate when they become integers.
+                // The float-to-integer cast saturates.
                 if let Some(number) = number {
                     *value = (number as i64).into();
                 }
@@ -299,13 +301,13 @@ fn to_json_with_integers(definition: impl Serialize) -> Value {
             _ => {}
         }
     }
-    // Its keys are texts: nothing can fail.
+    // All keys are strings, so serialization cannot fail.
     let mut value = serde_json::to_value(definition).unwrap_or_default();
     convert_to_integers(&mut value);
     value
 }
 
-/// As Marathon calls it, which is as we do.
+/// Returns Marathon's name for a condition, which equals the variant name.
 fn condition_name(condition: Condition) -> String {
     format!("{condition:?}")
 }
@@ -348,7 +350,7 @@ struct DeploymentWaitsJson {
     deployments: Vec<AsString<DeploymentId>>,
 }
 
-/// A deployment, light or heavy.
+/// A deployment plan in the light or heavy format.
 #[derive(Serialize)]
 struct PlanJson<'a> {
     id: AsString<DeploymentId>,
@@ -362,7 +364,7 @@ struct PlanJson<'a> {
 
 impl<'a> PlanJson<'a> {
     fn new(deployment: &'a Deployment, target: Option<&State>) -> PlanJson<'a> {
-        // What is not known any more is the same as it is now.
+        // Fall back to the current tree if the version is not in the history.
         let root_group = |state: &State, version| {
             let tree = state
                 .root_group_at(version)
@@ -428,7 +430,7 @@ struct UnknownInstanceTerminatedJson<'a> {
     condition: String,
 }
 
-/// Since Marathon 1.5 `taskId` is the instance's id.
+/// A health check event. Since Marathon 1.5, `taskId` holds the instance ID.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct HealthCheckEventJson<'a> {

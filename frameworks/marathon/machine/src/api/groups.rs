@@ -1,4 +1,4 @@
-//! `/v2/groups`: the tree of apps.
+//! Handlers for `/v2/groups`: the group tree.
 
 use super::{
     apps::{require_group, with_location},
@@ -18,7 +18,7 @@ use http::StatusCode;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// All that is defined now.
+/// Returns the current tree of groups and apps.
 pub(super) fn current_tree(state: &State) -> RootGroup {
     RootGroup {
         groups: state.groups.clone(),
@@ -26,7 +26,8 @@ pub(super) fn current_tree(state: &State) -> RootGroup {
     }
 }
 
-/// A group; or what the end of its path names: `apps`, `versions`, `versions/VERSION`.
+/// Returns a group, or the subresource at the end of the path: `apps`, `versions` or
+/// `versions/VERSION`.
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     let segments: Vec<&str> = ctx.id.segments().collect();
     match segments.as_slice() {
@@ -50,7 +51,7 @@ fn get_group(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&index.to_json(&ctx.id, &|app| renderer.render(app))).into())
 }
 
-/// All apps in a group; none where there is no group.
+/// Lists all apps in a group and its subgroups. An unknown group yields an empty list.
 fn list_apps(ctx: &RequestContext<'_>, group: &PathId) -> HandlerResult {
     let state = &ctx.view.state;
     let renderer = AppRenderer::new(state, EmbedOptions::for_group(ctx), ctx.now);
@@ -59,7 +60,7 @@ fn list_apps(ctx: &RequestContext<'_>, group: &PathId) -> HandlerResult {
     Ok(response::ok(&LazySeq(apps)).into())
 }
 
-/// Versions of the root in which there was this group.
+/// Lists the root group versions in which this group existed.
 fn list_versions(ctx: &RequestContext<'_>, group: &PathId) -> HandlerResult {
     require_group(ctx, group)?;
     let mut existed = true;
@@ -74,7 +75,7 @@ fn list_versions(ctx: &RequestContext<'_>, group: &PathId) -> HandlerResult {
     Ok(response::ok(&versions.collect::<Vec<_>>()).into())
 }
 
-/// A group as it was.
+/// Returns a group at a given version.
 fn get_version(ctx: &RequestContext<'_>, group: &PathId, version: &str) -> HandlerResult {
     let version = version.parse::<Version>();
     let version = version.map_err(|error| ErrorResponse::unprocessable(error.to_string()))?;
@@ -95,7 +96,7 @@ fn get_version(ctx: &RequestContext<'_>, group: &PathId, version: &str) -> Handl
     Ok(response::ok(&index.to_json(group, &|app| app)).into())
 }
 
-/// What `embed` wants of groups.
+/// The children of a group that `embed` selects.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GroupEmbed {
     apps: bool,
@@ -103,13 +104,13 @@ pub(super) struct GroupEmbed {
 }
 
 impl GroupEmbed {
-    /// Everything.
+    /// Both apps and subgroups.
     pub(super) const ALL: GroupEmbed = GroupEmbed {
         apps: true,
         groups: true,
     };
 
-    /// All without a word.
+    /// Parses the `embed` parameter. Without it, everything is included.
     fn from_query(ctx: &RequestContext<'_>) -> GroupEmbed {
         let has = |value| ctx.query_values("embed").any(|it| it == value);
         match ctx.query_value("embed") {
@@ -122,7 +123,7 @@ impl GroupEmbed {
     }
 }
 
-/// Groups and apps by the group that they are in.
+/// Groups and apps indexed by parent group.
 pub(super) struct GroupIndex<'a> {
     tree: &'a RootGroup,
     version: Version,
@@ -130,7 +131,7 @@ pub(super) struct GroupIndex<'a> {
     apps: BTreeMap<PathId, Vec<&'a App>>,
 }
 
-/// A group with what is in it.
+/// A group with its apps and subgroups.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct GroupJson<'a, A> {
@@ -145,7 +146,7 @@ pub(super) struct GroupJson<'a, A> {
 }
 
 impl<'a> GroupIndex<'a> {
-    /// `version` is that of the tree, and so of every group in it.
+    /// Indexes a tree. `version` is the version of the tree and therefore of every group in it.
     pub(super) fn new(tree: &'a RootGroup, version: Version, embed: GroupEmbed) -> GroupIndex<'a> {
         let mut index = GroupIndex {
             tree,
@@ -166,7 +167,7 @@ impl<'a> GroupIndex<'a> {
         index
     }
 
-    /// One of the groups.
+    /// Builds the JSON form of a group, recursively.
     pub(super) fn to_json<A>(
         &self,
         id: &PathId,
@@ -188,10 +189,10 @@ impl<'a> GroupIndex<'a> {
     }
 }
 
-/// Whether the request's path can be one of a group: looked at before the body is.
+/// Validates the request path as a group ID. This runs before the body is parsed.
 ///
 /// # Errors
-/// It cannot.
+/// 422 if the path is not a valid group ID.
 fn validate_path(ctx: &RequestContext<'_>) -> Result<(), ErrorResponse> {
     match path::is_valid_group_id(&ctx.id) {
         true => Ok(()),
@@ -219,7 +220,7 @@ pub(super) fn create(ctx: &RequestContext<'_>) -> HandlerResult {
     )
 }
 
-/// The group that a body means when it is sent to another one.
+/// Resolves the body's `id` against the request path `base`. Returns `base` if the body has no ID.
 fn resolve_body_id(base: &PathId, body: &OrderedJson) -> PathId {
     let id = body.get("id").and_then(OrderedJson::as_str);
     id.map_or_else(|| base.clone(), |id| PathId::resolve(id, base))
@@ -240,7 +241,7 @@ pub(super) fn patch(ctx: &RequestContext<'_>) -> HandlerResult {
         enforce_role,
         None | Some(OrderedJson::Null | OrderedJson::Bool(_))
     );
-    // Of other groups it is refused, whether they are there or not.
+    // A PATCH of any but a top-level group is rejected whether or not the group exists.
     if is_well_formed && ctx.id.segments().count() == 1 {
         require_group(ctx, &ctx.id)?;
     }

@@ -1,11 +1,12 @@
-//! Marathon's REST API: a request becomes an answer, or an [`Ask`] whose [`Reply`] becomes one.
+//! Marathon's REST API. A request yields either an immediate response or a [`MarathonCommand`],
+//! whose [`CommandReply`] is then rendered as the response.
 //!
-//! Everything here is pure. What leads a request here, and does what only the process can do
-//! ([`Process`]), is in `tepui-marathon`.
+//! This module is pure. The I/O shell in `tepui-marathon` receives the requests and performs the
+//! actions that have side effects ([`ShellAction`]).
 //!
-//! [`handle`] finds the route of a path (`routes`) and hands the request to the file of that noun:
-//! `apps`, `tasks`, `groups`, `deployments`, `queue` ... `shown` writes apps and tasks the same way
-//! in all of them.
+//! [`handle`] looks up the route in `routes` and dispatches to the module for that resource:
+//! `apps`, `tasks`, `groups`, `deployments`, `queue` and so on. They share the JSON forms of apps
+//! and tasks in `serialize`.
 
 mod apps;
 mod deployments;
@@ -38,82 +39,84 @@ use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
 use tepui_driver_machine::Timestamp;
 
-/// As which version of Marathon clients may take us.
+/// The Marathon version reported to clients.
 pub const VERSION: &str = "1.11.26";
 
-/// What answers say of the process that the machine does not know: how it was started.
+/// Startup configuration of the process, which appears in responses but is unknown to the state
+/// machine.
 #[derive(Clone, Debug, Default)]
 pub struct ServerInfo {
-    /// Which version of ours it is.
+    /// The Tepui build version.
     pub build: String,
-    /// Every flag that has a value, without secrets.
+    /// All flags that have a value, excluding secrets.
     pub flags: BTreeMap<String, String>,
-    /// `marathon_config`, `zookeeper_config` and `http_config` of `/v2/info`.
+    /// The `marathon_config`, `zookeeper_config` and `http_config` fields of `/v2/info`.
     pub config: Value,
-    /// `--deprecated_features=text_plain_tasks`
+    /// Whether `--deprecated_features=text_plain_tasks` is set.
     pub plain_text_tasks: bool,
-    /// `--deprecated_features=api_heavy_events`: plans are heavy unless a client says otherwise.
+    /// Whether `--deprecated_features=api_heavy_events` is set, which makes the heavy plan format
+    /// the default in events.
     pub heavy_events: bool,
 }
 
-/// What there is, at one moment.
+/// The point-in-time state against which a request is handled.
 #[derive(Clone, Debug, Default)]
 pub struct ApiSnapshot {
-    /// What is stored, and what waits.
+    /// The stored state and the launch queue.
     pub view: SchedulerView,
-    /// `host:port` of the leader; `None` while there is none.
+    /// The leader's `host:port`, or `None` if there is no leader.
     pub leader: Option<String>,
-    /// The time.
+    /// The current wall-clock time.
     pub now: Timestamp,
 }
 
-/// Who sends a request, and over what.
+/// The client that sent a request, and the scheme it used.
 #[derive(Clone, Debug, Default)]
 pub struct ClientInfo {
-    /// Its address, without a port.
+    /// The client's address, without the port.
     pub address: String,
-    /// Who it is, where accounts are needed.
+    /// The authenticated principal, if authentication is enabled.
     pub principal: Option<String>,
-    /// `http` or `https`
+    /// The URL scheme: `http` or `https`.
     pub scheme: &'static str,
 }
 
-/// What is to be done with a request.
+/// The action that the I/O shell must take for a request.
 pub enum ApiAction {
-    /// This is its answer.
+    /// Send this response.
     Respond(ApiResponse),
-    /// The machine decides.
+    /// Submit the command to the state machine and render its reply as the response.
     Submit(Box<MarathonCommand>, ReplyRenderer),
-    /// What happens is told until the client goes away.
+    /// Stream events until the client disconnects.
     StreamEvents(events::EventFilter),
-    /// Only the process can do it.
+    /// Perform an action that needs access to the process.
     RunInShell(ShellAction),
 }
 
-/// Makes the answer of a reply.
+/// Converts the state machine's reply into an HTTP response.
 pub type ReplyRenderer = Box<dyn FnOnce(CommandReply) -> ApiResponse + Send>;
 
-/// What only the process can do.
+/// An action that only the I/O shell can perform.
 #[derive(Debug)]
 pub enum ShellAction {
-    /// Says what is logged.
+    /// Report the current log levels.
     ListLoggers,
-    /// Logs from this level on.
+    /// Change the log level.
     SetLogLevel {
-        /// `trace`, `debug`, `info`, `warn` or `error`.
+        /// The new level: `trace`, `debug`, `info`, `warn` or `error`.
         level: String,
-        /// Then it is again as it was.
+        /// The time after which the previous level is restored.
         duration: Option<Duration>,
-        /// When that is done.
+        /// The response to send once the level is set.
         response: ApiResponse,
     },
-    /// Shows metrics as JSON.
+    /// Render the metrics as JSON.
     Metrics,
-    /// Shows them for Prometheus.
+    /// Render the metrics in the Prometheus text format.
     Prometheus,
-    /// Has somebody else lead, once the answer has left.
+    /// Give up leadership after sending the response.
     Abdicate {
-        /// For who asked for that.
+        /// The response to send first.
         response: ApiResponse,
     },
 }
@@ -124,7 +127,8 @@ impl From<ApiResponse> for ApiAction {
     }
 }
 
-/// Decides what is to be done with a request. A body for HEAD is left to whoever sends the answer.
+/// Routes a request and returns the action to take. For HEAD, the caller must drop the response
+/// body.
 pub fn handle(
     server: &ServerInfo,
     snapshot: &ApiSnapshot,
@@ -168,10 +172,11 @@ pub fn handle(
     result.unwrap_or_else(|error| ApiAction::Respond(error.into()))
 }
 
-/// Who answers.
+/// Returns the route's handler for the request method, after content negotiation.
 ///
 /// # Errors
-/// 405, 415 and 406: nobody does so, of this, or in a way that the client understands.
+/// 405 for an unsupported method, 415 for an unsupported `Content-Type`, 406 if the client does not
+/// accept JSON.
 fn select_handler(
     route: &routes::Route,
     request: &http::Request<Bytes>,
@@ -185,7 +190,7 @@ fn select_handler(
         return Err(ErrorResponse::new(StatusCode::METHOD_NOT_ALLOWED, message));
     };
     let json = "application/json";
-    // Also of a GET, which has no body.
+    // This also applies to GET, although it has no body.
     if route.consumes_json && !matches_media_type(headers, header::CONTENT_TYPE, json) {
         let message = "expected a body of Content-Type application/json";
         return Err(ErrorResponse::new(

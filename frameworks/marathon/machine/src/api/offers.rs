@@ -1,4 +1,5 @@
-//! `lastUnusedOffers` of `/v2/queue`: offers as Marathon shows them, and why each was of no use.
+//! The `lastUnusedOffers` field of `/v2/queue`: offers in Marathon's format, each with the reason
+//! why it did not match.
 
 use super::response::AsString;
 use crate::offer_rejections::DecodedOffer;
@@ -6,7 +7,7 @@ use serde::Serialize;
 use tepui_driver_machine::{Timestamp, offer_matching::MismatchReason};
 use tepui_model::wire::{self, value};
 
-/// An offer that something could not use.
+/// An offer that did not match a queued app.
 #[derive(Serialize)]
 pub(super) struct UnusedOfferJson<'a> {
     offer: OfferJson<'a>,
@@ -31,7 +32,7 @@ struct ResourceJson<'a> {
     amount: NamedValueJson<'a>,
 }
 
-/// A resource or an attribute: one of these is there.
+/// The name and value of a resource or attribute. One of the value fields is set.
 #[derive(Serialize)]
 struct NamedValueJson<'a> {
     name: &'a str,

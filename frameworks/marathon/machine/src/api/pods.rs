@@ -1,4 +1,5 @@
-//! `/v2/pods`: there are none, since agents do not know groups of tasks yet.
+//! Handlers for `/v2/pods`. There are never any pods, because agents do not support task groups
+//! yet.
 
 use super::{
     error::ErrorResponse,
@@ -6,7 +7,7 @@ use super::{
     response,
 };
 
-/// Also what is at `/v2/pods::status`.
+/// Returns an empty list. Also serves `/v2/pods::status`.
 pub(super) fn list(_: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&[(); 0]).into())
 }

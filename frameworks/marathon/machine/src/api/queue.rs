@@ -1,4 +1,4 @@
-//! `/v2/queue`: what waits to be launched, and why.
+//! Handlers for `/v2/queue`: the launch queue, and why its entries are waiting.
 
 use super::{
     error::ErrorResponse,
@@ -16,10 +16,11 @@ use http::StatusCode;
 use serde::Serialize;
 use tepui_driver_machine::{Timestamp, offer_matching::MismatchReason};
 
-/// So often agents are asked for one answer, however much waits and however many agents there are.
+/// Budget of offer evaluations per response, regardless of the queue length and the number of
+/// agents.
 const MAX_OFFER_EVALUATIONS: usize = 100_000;
 
-/// So many are asked about each app.
+/// Lower limit on each app's share of that budget.
 const MIN_OFFERS_PER_APP: usize = 20;
 
 #[derive(Serialize)]
@@ -30,7 +31,7 @@ struct QueueItemJson<'a> {
     delay: DelayJson,
     since: Timestamp,
     processed_offers_summary: OffersSummaryJson,
-    /// Ours: why it cannot be launched whatever is offered.
+    /// Tepui-specific: the reason why the app cannot launch regardless of offers.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<&'a str>,
     app: &'a App,
@@ -41,13 +42,13 @@ struct QueueItemJson<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct DelayJson {
-    /// Whole seconds until it may be launched.
+    /// Whole seconds until the backoff expires.
     time_left_seconds: u64,
-    /// That time has passed, and there is no offer that it fits.
+    /// The backoff has expired, but no offer has matched yet.
     overdue: bool,
 }
 
-/// What became of offers since it waits.
+/// Offer statistics since the app entered the queue.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct OffersSummaryJson {
@@ -61,7 +62,7 @@ struct OffersSummaryJson {
     reject_summary_launch_attempt: Vec<RejectStepJson>,
 }
 
-/// How many offers came as far as a question, and how many it was the end of.
+/// One matching step: how many offers reached it and how many it declined.
 #[derive(Serialize)]
 struct RejectStepJson {
     reason: AsString<MismatchReason>,
@@ -69,7 +70,7 @@ struct RejectStepJson {
     processed: u32,
 }
 
-/// Each reason in the order in which they are looked for.
+/// Returns one entry per mismatch reason, in the order in which the matcher checks them.
 fn rejection_funnel(
     processed: u32,
     mismatches: [u32; MismatchReason::ALL.len()],
@@ -113,7 +114,7 @@ impl OffersSummaryJson {
 }
 
 impl DelayJson {
-    /// What never had to wait for the end of a pause is not overdue.
+    /// An app that never had a backoff is not overdue.
     fn new(until: Option<Timestamp>, now: Timestamp) -> DelayJson {
         DelayJson {
             time_left_seconds: until.map_or(0, |it| it.since(now).as_secs()),
@@ -165,7 +166,8 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&SingleKey("queue", LazySeq(items))).into())
 }
 
-/// `/tepui/v1/queue/ID`: the same of one app, with its offers. Nothing is listed when nothing of it waits.
+/// Handles `/tepui/v1/queue/ID`: the queue entry of one app, with its unused offers. The list is
+/// empty if the app is not queued.
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     let id = &ctx.app()?.id;
     let last_offers = LastOffers::new(ctx.view, ctx.now);
@@ -178,7 +180,7 @@ pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&SingleKey("queue", Vec::from_iter(item))).into())
 }
 
-/// Failures of before count no more: what waits is launched with the next offer.
+/// Resets an app's restart backoff, so that its queued instances launch with the next offer.
 pub(super) fn reset_delay(ctx: &RequestContext<'_>) -> HandlerResult {
     if !ctx.view.queue.contains_key(&ctx.id) {
         let message = format!("Application {} not found in tasks queue.", ctx.id);

@@ -1,4 +1,4 @@
-//! One request on its way to its answer.
+//! The request context passed to API handlers.
 
 use super::{
     ApiAction, ClientInfo, ServerInfo,
@@ -17,55 +17,55 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tepui_driver_machine::Timestamp;
 
-/// What a handler has: the request, what its path says, and what there is.
+/// A handler's input: the request, its path and query parameters, and the current state.
 pub(super) struct RequestContext<'a> {
     pub(super) view: &'a SchedulerView,
     pub(super) server: &'a ServerInfo,
-    /// `host:port`
+    /// The leader's `host:port`.
     pub(super) leader: Option<&'a str>,
     pub(super) now: Timestamp,
     pub(super) client: &'a ClientInfo,
     pub(super) request: &'a http::Request<Bytes>,
-    /// `{id}` of the path; the root without.
+    /// The `{id}` path parameter, or the root if the route has none.
     pub(super) id: PathId,
-    /// The last part of the path, where the route names one.
+    /// The trailing path parameter (`{task}` or `{version}`), if the route has one.
     pub(super) path_param: String,
-    /// Decoded.
+    /// The decoded query parameters.
     pub(super) query: Vec<(String, String)>,
 }
 
-/// What a handler says.
+/// The result of a handler.
 pub(super) type HandlerResult = Result<ApiAction, ErrorResponse>;
 
 impl RequestContext<'_> {
-    /// Every value of a parameter.
+    /// Returns all values of a query parameter.
     pub(super) fn query_values(&self, name: &str) -> impl Iterator<Item = &str> {
         let matching = self.query.iter().filter(move |(key, _)| key == name);
         matching.map(|(_, value)| value.as_str())
     }
 
-    /// Its first value.
+    /// Returns the first value of a query parameter.
     pub(super) fn query_value(&self, name: &str) -> Option<&str> {
         self.query_values(name).next()
     }
 
-    /// Whether a switch is on: `true` in any letter case, nothing else.
+    /// Returns whether a boolean query parameter is set. Only `true` (case-insensitive) counts.
     pub(super) fn query_flag(&self, name: &str) -> bool {
         self.query_flag_or(name, false)
     }
 
-    /// The same for one that may be on without being named.
+    /// Returns a boolean query parameter, or `default` if it is absent.
     pub(super) fn query_flag_or(&self, name: &str, default: bool) -> bool {
         self.query_value(name)
             .map_or(default, |it| it.eq_ignore_ascii_case("true"))
     }
 
-    /// Whether the client takes answers of this type.
+    /// Returns whether the `Accept` header allows this media type.
     pub(super) fn accepts(&self, media_type: &str) -> bool {
         matches_media_type(self.request.headers(), header::ACCEPT, media_type)
     }
 
-    /// The media types that the client names, in its order.
+    /// Returns the media types of the `Accept` header, in the client's order.
     pub(super) fn accepted_media_types(&self) -> impl Iterator<Item = &str> {
         let headers = self.request.headers().get_all(header::ACCEPT).iter();
         let ranges = headers.filter_map(|it| it.to_str().ok());
@@ -73,10 +73,10 @@ impl RequestContext<'_> {
         ranges.map(|it| it.split(';').next().unwrap_or_default().trim())
     }
 
-    /// The body as JSON. What follows the first value does not count, as in the original.
+    /// Parses the body as JSON. As in Marathon, anything after the first value is ignored.
     ///
     /// # Errors
-    /// 400: it is none.
+    /// 400 if the body is not valid JSON.
     pub(super) fn parse_body<T: DeserializeOwned>(&self) -> Result<T, ErrorResponse> {
         let body = self.request.body();
         let mut deserializer = serde_json::Deserializer::from_slice(body);
@@ -86,17 +86,17 @@ impl RequestContext<'_> {
         })
     }
 
-    /// The app that the path names.
+    /// Returns the app named by the path.
     ///
     /// # Errors
-    /// 404: there is none.
+    /// 404 if it does not exist.
     pub(super) fn app(&self) -> Result<&Arc<App>, ErrorResponse> {
         let app = self.view.state.apps.get(&self.id);
         app.ok_or_else(|| ErrorResponse::not_found(format!("App '{}' does not exist", self.id)))
     }
 
-    /// Has the machine decide. `then` makes the answer when it agrees; a refusal and the plan of a
-    /// dry run are answered alike everywhere.
+    /// Submits a change to the state machine. `render` builds the response on success; rejections
+    /// and dry-run plans are rendered the same way for all endpoints.
     pub(super) fn submit(
         &self,
         change: RequestedChange,
@@ -105,7 +105,7 @@ impl RequestContext<'_> {
         self.submit_with_force(self.query_flag("force"), change, render)
     }
 
-    /// The same where `force` has another default.
+    /// Like [`Self::submit`], for endpoints where `force` has a different default.
     pub(super) fn submit_with_force(
         &self,
         force: bool,
@@ -131,8 +131,8 @@ impl RequestContext<'_> {
         Ok(ApiAction::Submit(Box::new(command), Box::new(render)))
     }
 
-    /// Where something is, as the header `Location` says it: below the address that the client
-    /// has asked, without the way through the API.
+    /// Returns the `Location` header value for an ID: the request's scheme and host followed by the
+    /// ID, without the API prefix.
     pub(super) fn location(&self, id: &PathId) -> String {
         let host = self.request.headers().get(header::HOST);
         match host.and_then(|it| it.to_str().ok()) {
@@ -142,7 +142,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// The answer to a change that is always a deployment.
+/// Renders the reply to a change that always starts a deployment.
 pub(super) fn render_deployment(reply: CommandReply) -> ApiResponse {
     match reply {
         CommandReply::DeploymentStarted { id, version, .. } => {
@@ -152,7 +152,8 @@ pub(super) fn render_deployment(reply: CommandReply) -> ApiResponse {
     }
 }
 
-/// Whether a list of media types has one, also by `*`. No list has all.
+/// Returns whether a header's media ranges, including wildcards, match `media_type`. A missing
+/// header matches everything.
 pub(super) fn matches_media_type(headers: &HeaderMap, name: HeaderName, media_type: &str) -> bool {
     let (main_type, _) = media_type.split_once('/').unwrap_or((media_type, ""));
     let mut values = headers.get_all(name).iter().peekable();

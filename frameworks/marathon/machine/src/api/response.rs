@@ -1,4 +1,4 @@
-//! Answers: JSON, texts, and what a deployment is answered with.
+//! HTTP response builders and serialization helpers.
 
 use crate::{DeploymentId, Version};
 use bytes::Bytes;
@@ -6,32 +6,32 @@ use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 use std::fmt;
 
-/// What a client gets.
+/// An HTTP response with a buffered body.
 pub type ApiResponse = Response<Bytes>;
 
-/// Names the deployment that a request has started.
+/// The header that identifies the deployment started by a request.
 const DEPLOYMENT_ID_HEADER: HeaderName = HeaderName::from_static("marathon-deployment-id");
 
-/// A body of JSON.
+/// Builds a response with a JSON body.
 pub(super) fn json(status: StatusCode, body: &(impl Serialize + ?Sized)) -> ApiResponse {
     match serde_json::to_vec(body) {
         Ok(body) => with_content_type(status, "application/json", body),
-        // Only for maps whose keys are no texts: there are none.
+        // Serialization fails only for maps with non-string keys, and the API has none.
         Err(error) => plain_text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 
-/// 200 with JSON.
+/// Builds a 200 response with a JSON body.
 pub(super) fn ok(body: &(impl Serialize + ?Sized)) -> ApiResponse {
     json(StatusCode::OK, body)
 }
 
-/// A body of text.
+/// Builds a `text/plain` response.
 pub(super) fn plain_text(status: StatusCode, body: impl Into<String>) -> ApiResponse {
     with_content_type(status, "text/plain; charset=utf-8", body.into().into())
 }
 
-/// A status and nothing else.
+/// Builds a response without a body.
 pub(super) fn empty(status: StatusCode) -> ApiResponse {
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = status;
@@ -48,7 +48,7 @@ fn with_content_type(status: StatusCode, content_type: &'static str, body: Vec<u
     response
 }
 
-/// `{"deploymentId", "version"}`, and the same id as a header.
+/// Builds a `{"deploymentId", "version"}` response that also carries the ID in a header.
 pub(super) fn deployment_result(
     status: StatusCode,
     id: DeploymentId,
@@ -67,21 +67,21 @@ pub(super) fn deployment_result(
     with_deployment_id(json(status, &body), id)
 }
 
-/// With the id of the deployment as a header.
+/// Sets the `Marathon-Deployment-Id` header.
 pub(super) fn with_deployment_id(response: ApiResponse, id: DeploymentId) -> ApiResponse {
     with_header(response, DEPLOYMENT_ID_HEADER, &id.to_string())
 }
 
-/// With a header.
+/// Sets a header.
 pub(super) fn with_header(mut response: ApiResponse, name: HeaderName, value: &str) -> ApiResponse {
-    // A value that no header can have is left out: paths and ids are none.
+    // An invalid header value is omitted. Paths and IDs are always valid.
     if let Ok(value) = HeaderValue::from_str(value) {
         response.headers_mut().insert(name, value);
     }
     response
 }
 
-/// Something that is written as the text that it shows.
+/// Serializes a value as its `Display` string.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AsString<T>(pub(super) T);
 
@@ -91,7 +91,7 @@ impl<T: fmt::Display> Serialize for AsString<T> {
     }
 }
 
-/// An object with one key: `{"apps": [...]}`.
+/// Serializes as an object with a single key, such as `{"apps": [...]}`.
 #[derive(Debug)]
 pub(super) struct SingleKey<T>(pub(super) &'static str, pub(super) T);
 
@@ -101,7 +101,7 @@ impl<T: Serialize> Serialize for SingleKey<T> {
     }
 }
 
-/// Whatever an iterator yields, written without being collected.
+/// Serializes the items of an iterator as an array without collecting them first.
 pub(super) struct LazySeq<F>(pub(super) F);
 
 impl<F, I> Serialize for LazySeq<F>

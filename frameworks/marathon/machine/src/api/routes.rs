@@ -1,4 +1,4 @@
-//! Paths, what may be done there, and who answers.
+//! The route table: paths, methods and handlers.
 
 use super::{
     apps, deployments, groups, pods, queue, request::HandlerResult, request::RequestContext,
@@ -6,19 +6,19 @@ use super::{
 };
 use crate::PathId;
 
-/// Answers a request.
+/// A request handler.
 pub(super) type Handler = fn(&RequestContext<'_>) -> HandlerResult;
 
-/// A path and what may be done there.
+/// A path pattern with its handlers.
 pub(super) struct Route {
-    /// `{id}` is the path of an app or a group: one segment or several. Any other name in braces
-    /// is one segment.
+    /// The path pattern. `{id}` matches an app or group ID of one or more segments; any other
+    /// `{name}` matches one segment.
     pub(super) path: &'static str,
-    /// Who reads has HEAD, too.
+    /// The handler for each method. GET also serves HEAD.
     pub(super) methods: &'static [(&'static str, Handler)],
-    /// Whether requests must say that they are JSON, if they say anything, whatever they want.
+    /// Whether `Content-Type`, if present, must be JSON. This applies to every method.
     pub(super) consumes_json: bool,
-    /// Whether answers are JSON; otherwise the handler looks at what the client takes.
+    /// Whether responses are always JSON. If not, the handler inspects `Accept` itself.
     pub(super) produces_json: bool,
 }
 
@@ -31,7 +31,7 @@ const fn json_route(path: &'static str, methods: &'static [(&'static str, Handle
     }
 }
 
-/// For requests of any type: people send groups with `curl --data`.
+/// Returns a route that accepts any `Content-Type`, because users send groups with `curl --data`.
 const fn lenient_route(path: &'static str, methods: &'static [(&'static str, Handler)]) -> Route {
     Route {
         consumes_json: false,
@@ -39,7 +39,7 @@ const fn lenient_route(path: &'static str, methods: &'static [(&'static str, Han
     }
 }
 
-/// The same, with answers of several types.
+/// Returns a lenient route whose handler negotiates the response type.
 const fn negotiated_route(
     path: &'static str,
     methods: &'static [(&'static str, Handler)],
@@ -50,7 +50,7 @@ const fn negotiated_route(
     }
 }
 
-/// The first that fits counts.
+/// All routes. The first match wins.
 pub(super) const ROUTES: &[Route] = &[
     negotiated_route("/", &[("GET", server::root)]),
     negotiated_route("/ping", &[("GET", server::ping)]),
@@ -167,18 +167,18 @@ pub(super) const ROUTES: &[Route] = &[
     json_route("/tepui/v1/queue/{id}", &[("GET", queue::get)]),
 ];
 
-/// In the order in which the original names them.
+/// HTTP methods in the order of Marathon's `Allow` header.
 const METHODS: [&str; 7] = ["HEAD", "DELETE", "POST", "GET", "OPTIONS", "PUT", "PATCH"];
 
 impl Route {
-    /// What answers to a method.
+    /// Returns the handler for a method.
     pub(super) fn handler(&self, method: &str) -> Option<Handler> {
         let method = if method == "HEAD" { "GET" } else { method };
         let found = self.methods.iter().find(|(name, _)| *name == method);
         found.map(|(_, handler)| *handler)
     }
 
-    /// What may be done there, as in the header `Allow`.
+    /// Returns the value of the `Allow` header.
     pub(super) fn allow_header(&self) -> String {
         let allowed = METHODS
             .iter()
@@ -186,7 +186,7 @@ impl Route {
         allowed.copied().collect::<Vec<_>>().join(",")
     }
 
-    /// `{id}` and the last name in braces, if the path is one of this route.
+    /// Matches a path against this route. Returns `{id}` and the last other path parameter.
     fn match_path(&self, path: &[&str]) -> Option<(PathId, String)> {
         let pattern: Vec<&str> = self.path.split('/').filter(|it| !it.is_empty()).collect();
         let id_position = pattern.iter().position(|it| *it == "{id}");
@@ -213,7 +213,8 @@ impl Route {
     }
 }
 
-/// The route of a path, split into decoded segments without empty ones, and what the path says.
+/// Returns the route for a path, and its path parameters. `path` consists of the decoded, non-empty
+/// segments.
 pub(super) fn find(path: &[&str]) -> Option<(&'static Route, PathId, String)> {
     ROUTES.iter().find_map(|route| {
         let (id, path_param) = route.match_path(path)?;

@@ -1,6 +1,7 @@
-//! `/v2/secrets`: what `secrets` of definitions name. Marathon left them to plugins.
+//! Handlers for `/v2/secrets`: the secrets that app definitions refer to. Marathon delegates these
+//! to plugins.
 //!
-//! Their values go to tasks alone: nobody reads them here.
+//! Values are passed only to tasks and cannot be read through the API.
 
 use super::{
     error::ErrorResponse,
@@ -11,25 +12,25 @@ use crate::command::{RequestedChange, SecretValue};
 use bytes::Bytes;
 use http::StatusCode;
 
-/// Their names.
+/// Lists the secret names.
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     let names = || ctx.view.secrets.keys();
     Ok(response::ok(&SingleKey("secrets", LazySeq(names))).into())
 }
 
-/// The whole body is the value, whatever it is.
+/// Sets a secret. The raw request body is the value, whatever its type.
 pub(super) fn put(ctx: &RequestContext<'_>) -> HandlerResult {
     if ctx.request.body().is_empty() {
         return Err(ErrorResponse::bad_request(
             "the request has no body: send the secret's value as the body",
         ));
     }
-    // It stays, and what it came in does not.
+    // Copy the value, so that it does not keep the request buffer alive.
     let value = SecretValue(Bytes::copy_from_slice(ctx.request.body()));
     submit_secret(ctx, Some(value))
 }
 
-/// Tasks that run keep what they were given.
+/// Deletes a secret. Running tasks keep the value that they were launched with.
 pub(super) fn delete(ctx: &RequestContext<'_>) -> HandlerResult {
     match ctx.view.secrets.contains_key(secret_name(ctx)) {
         true => submit_secret(ctx, None),

@@ -1,23 +1,25 @@
-//! Which apps a list shows: `id`, `cmd` and `label` of the query.
+//! App list filters: the `id`, `cmd` and `label` query parameters.
 
 use super::{error::ErrorResponse, request::RequestContext};
 use crate::App;
 
-/// Labels of a selector, and values of a set: each is looked at for each app.
+/// Maximum number of labels in a selector and of values in a set. Each is evaluated for every app.
 const MAX_SELECTOR_ITEMS: usize = 100;
 
-/// What an app must have to be shown.
+/// The conditions that an app must meet to be listed.
 #[derive(Debug, Default)]
 pub(super) struct AppFilter {
-    /// Lower case, as what is compared.
+    /// Lowercased for case-insensitive matching.
     id: Option<String>,
     cmd: Option<String>,
     labels: Vec<LabelSelector>,
 }
 
 impl AppFilter {
+    /// Parses the filter from the query string.
+    ///
     /// # Errors
-    /// 422 for a selector of labels that cannot be read.
+    /// 422 if the label selector is malformed.
     pub(super) fn from_query(ctx: &RequestContext<'_>) -> Result<AppFilter, ErrorResponse> {
         let lower = |name| ctx.query_value(name).map(str::to_lowercase);
         Ok(AppFilter {
@@ -44,11 +46,11 @@ impl AppFilter {
     }
 }
 
-/// What one label must be.
+/// A condition on one label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LabelSelector {
     label: String,
-    /// `None`: it only has to be there.
+    /// `None` only requires the label to exist.
     value: Option<ValueCondition>,
 }
 
@@ -59,7 +61,7 @@ enum ValueCondition {
 }
 
 impl LabelSelector {
-    /// An app without the label is never taken, also not by `!=` and `notin`.
+    /// An app without the label never matches, not even with `!=` or `notin`.
     fn matches(&self, app: &App) -> bool {
         let satisfies = |value: &String| match &self.value {
             None => true,
@@ -70,8 +72,8 @@ impl LabelSelector {
     }
 }
 
-/// Reads `a, b == c, d != e, f in (g, h), i notin (j)`; commas mean and. What is neither a letter, a
-/// digit nor one of `-_.` needs a backslash.
+/// Parses `a, b == c, d != e, f in (g, h), i notin (j)`, where a comma means AND. Characters other
+/// than letters, digits and `-_.` must be escaped with a backslash.
 fn parse_selectors(input: &str) -> Result<Vec<LabelSelector>, String> {
     let mut parser = SelectorParser(input);
     let mut selectors = Vec::new();
@@ -97,7 +99,7 @@ fn parse_selectors(input: &str) -> Result<Vec<LabelSelector>, String> {
     Ok(selectors)
 }
 
-/// Whether there may be one more.
+/// Fails if adding an item would exceed [`MAX_SELECTOR_ITEMS`].
 fn check_length<T>(items: &[T]) -> Result<(), String> {
     match items.len() < MAX_SELECTOR_ITEMS {
         true => Ok(()),
@@ -108,7 +110,7 @@ fn check_length<T>(items: &[T]) -> Result<(), String> {
     }
 }
 
-/// What is left of a text.
+/// A parser that holds the remaining input.
 struct SelectorParser<'a>(&'a str);
 
 impl SelectorParser<'_> {
@@ -128,7 +130,7 @@ impl SelectorParser<'_> {
         rest.is_some()
     }
 
-    /// As a word for itself, before a set.
+    /// Consumes `keyword` only if a parenthesized set follows it.
     fn eat_keyword(&mut self, keyword: &str) -> bool {
         self.skip_whitespace();
         let after = self.0.strip_prefix(keyword).map(str::trim_start);

@@ -1,4 +1,4 @@
-//! Apps and tasks as clients see them, written from the view without a copy.
+//! JSON forms of apps and tasks, serialized directly from the state without copying it.
 
 use super::{
     embed::EmbedOptions,
@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use tepui_driver_machine::Timestamp;
 use tepui_model::id::Uuid;
 
-/// An app with what was asked for.
+/// An app definition with the fields selected by `embed`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct AppJson<'a> {
@@ -33,12 +33,12 @@ pub(super) struct AppJson<'a> {
     tasks_stats: Option<StatsByVersionJson>,
 }
 
-/// Writes the apps of one answer.
+/// Renders the apps of one response.
 pub(super) struct AppRenderer<'a> {
     state: &'a State,
     embed: EmbedOptions,
     now: Timestamp,
-    /// Deployments that touch each app.
+    /// The active deployments that affect each app.
     deployments: BTreeMap<&'a PathId, Vec<DeploymentId>>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> AppRenderer<'a> {
         }
     }
 
-    /// One of them.
+    /// Returns the JSON form of an app.
     pub(super) fn render(&self, app: &'a App) -> AppJson<'a> {
         let embed = self.embed;
         let instances = || app_instances(self.state, &app.id);
@@ -94,7 +94,7 @@ impl<'a> AppRenderer<'a> {
     }
 }
 
-/// A new app, before anything of it runs.
+/// Returns the JSON form of a newly created app, which has no instances yet.
 pub(super) fn created_app_json(app: &App, deployment: DeploymentId) -> impl Serialize {
     AppJson {
         app,
@@ -107,7 +107,7 @@ pub(super) fn created_app_json(app: &App, deployment: DeploymentId) -> impl Seri
     }
 }
 
-/// All instances of an app.
+/// Returns all instances of an app.
 pub(super) fn app_instances<'a>(
     state: &'a State,
     app: &PathId,
@@ -119,7 +119,7 @@ pub(super) fn app_instances<'a>(
         .map(|it| &**it)
 }
 
-/// Ports for load balancers, in the order of the definition.
+/// Returns an app's service ports (used by load balancers) in definition order.
 pub(super) fn service_ports(app: &App) -> Arc<[u32]> {
     let mapped = app
         .container
@@ -131,7 +131,7 @@ pub(super) fn service_ports(app: &App) -> Arc<[u32]> {
     defined.chain(mapped).collect()
 }
 
-/// A task.
+/// A task in Marathon's format.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct TaskJson<'a> {
@@ -161,11 +161,11 @@ pub(super) struct TaskJson<'a> {
 }
 
 impl<'a> TaskJson<'a> {
-    /// The task that an instance has or had last, if there was one.
+    /// Returns the instance's current or last task, or `None` if it has never been launched.
     pub(super) fn new(instance: &'a Instance, service_ports: &Arc<[u32]>) -> Option<TaskJson<'a>> {
         let placement = instance.location.as_deref();
         let placement = placement.filter(|_| instance.incarnation > 0)?;
-        // Of one that has ended there is no more to say than how.
+        // An inactive task is shown with its state, but without ports, timestamps or version.
         let is_active = is_active(instance.condition);
         let if_active = |it: Option<Timestamp>| it.filter(|_| is_active);
         let volumes = instance.reservation.iter().flat_map(|it| &it.volumes);
@@ -197,7 +197,7 @@ impl<'a> TaskJson<'a> {
     }
 }
 
-/// The id of an instance's nth task.
+/// The ID of an instance's nth task.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InstanceTaskId<'a>(pub(super) &'a InstanceId, pub(super) u32);
 
@@ -207,7 +207,7 @@ impl std::fmt::Display for InstanceTaskId<'_> {
     }
 }
 
-/// An address of a task.
+/// An IP address of a task.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct IpAddressJson<'a> {
@@ -228,7 +228,7 @@ impl IpAddressJson<'_> {
     }
 }
 
-/// What the check that is only reported has found.
+/// The result of the app's `check`, which is only reported and never acted on.
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 enum CheckResultJson {
@@ -246,7 +246,7 @@ enum CheckResultJson {
 }
 
 impl CheckResultJson {
-    /// Nothing of one that had no answer.
+    /// Returns `None` if the check produced no status or exit code.
     fn new(result: TaskCheckResult) -> Option<CheckResultJson> {
         Some(match result {
             TaskCheckResult::Http(status) => CheckResultJson::Http {
@@ -279,7 +279,7 @@ impl<'a> LocalVolumeJson<'a> {
     }
 }
 
-/// What a health check says.
+/// The result of a health check.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct HealthCheckResultJson<'a> {
@@ -296,8 +296,11 @@ struct HealthCheckResultJson<'a> {
     instance_id: AsString<&'a InstanceId>,
 }
 
-/// Checks that have said something, and those of which Marathon would know that they have failed before they may: load
-/// balancers send nobody to a task with such a one.
+/// Returns the results of an instance's health checks.
+///
+/// For a running instance, a plain (non-Mesos) check without a result is included as not alive.
+/// This matches Marathon, which sees such checks fail during the grace period, and keeps load
+/// balancers from routing to the task.
 fn health_check_results(instance: &Instance) -> impl Iterator<Item = HealthCheckResultJson<'_>> {
     let is_running = instance.condition == Condition::Running;
     let checks = instance.app.health_checks.iter().zip(&instance.health);
@@ -314,7 +317,7 @@ fn health_check_results(instance: &Instance) -> impl Iterator<Item = HealthCheck
         })
 }
 
-/// What the readiness check of an instance says.
+/// The result of an instance's readiness check.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ReadinessResultJson<'a> {
@@ -325,7 +328,7 @@ pub(super) struct ReadinessResultJson<'a> {
     last_response: Option<ReadinessResponseJson<'a>>,
 }
 
-/// The last answer to it.
+/// The last HTTP response to a readiness check.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ReadinessResponseJson<'a> {
@@ -344,7 +347,7 @@ impl<'a> From<&'a ReadinessResponse> for ReadinessResponseJson<'a> {
     }
 }
 
-/// Of those that have been asked.
+/// Returns the readiness results of the instances that have been probed.
 pub(super) fn readiness_results<'a>(
     app: &'a App,
     instances: impl Iterator<Item = &'a Instance>,
@@ -361,7 +364,7 @@ pub(super) fn readiness_results<'a>(
     })
 }
 
-/// How the last failed task of an app has ended.
+/// An app's most recent task failure.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct LastFailureJson<'a> {
@@ -391,7 +394,7 @@ impl<'a> LastFailureJson<'a> {
     }
 }
 
-/// How many tasks are what.
+/// Task counts by state and health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct TaskCounts {
     pub(super) staged: u32,
@@ -401,7 +404,7 @@ pub(super) struct TaskCounts {
 }
 
 impl TaskCounts {
-    /// A task without health checks, or whose checks have said nothing yet, is neither healthy nor
+    /// Counts tasks. A task without health checks, or without results yet, is neither healthy nor
     /// unhealthy.
     pub(super) fn from_instances<'a>(instances: impl Iterator<Item = &'a Instance>) -> TaskCounts {
         use Condition::{Provisioned, Running, Staging, Starting};
@@ -422,7 +425,7 @@ impl TaskCounts {
     }
 }
 
-/// The same as fields of an app.
+/// [`TaskCounts`] under the field names used in an app.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct AppCountsJson {
@@ -443,7 +446,7 @@ impl From<TaskCounts> for AppCountsJson {
     }
 }
 
-/// Counts and ages of tasks by their version. What has none is left out.
+/// Task counts and ages, grouped by app version. Empty groups are omitted.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct StatsByVersionJson {
@@ -507,7 +510,7 @@ impl StatsByVersionJson {
 }
 
 impl LifeTimeJson {
-    /// Of those that have started.
+    /// Returns the average and median age of the started instances.
     fn from_instances(instances: &[&Instance], now: Timestamp) -> Option<LifeTimeJson> {
         let started = instances.iter().filter_map(|it| it.started_at);
         let mut ages: Vec<f64> = started.map(|it| now.since(it).as_secs_f64()).collect();
@@ -524,12 +527,12 @@ impl LifeTimeJson {
     }
 }
 
-/// Whether a task of this condition may still do something, as far as is known.
+/// Returns whether a task in this condition may still be active, as far as the scheduler knows.
 fn is_active(condition: Condition) -> bool {
     condition.has_task() && condition != Condition::UnreachableInactive
 }
 
-/// In Mesos' words.
+/// Returns the Mesos task state for a condition.
 pub(super) fn task_state(condition: Condition) -> &'static str {
     match condition {
         Condition::Scheduled | Condition::Provisioned | Condition::Staging => "TASK_STAGING",

@@ -1,4 +1,5 @@
-//! What is about the process: who leads, how it was started, how it does. And what there was once.
+//! Handlers for the process itself (leader, configuration, logging, metrics) and for endpoints that
+//! Marathon has removed.
 
 use super::{
     ApiAction, ShellAction,
@@ -16,7 +17,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// People are led to the pages for them.
+/// Redirects browsers to the web UI.
 pub(super) fn root(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(match ctx.accepts("text/html") {
         true => response::with_header(response::empty(StatusCode::FOUND), header::LOCATION, "/ui/")
@@ -25,7 +26,8 @@ pub(super) fn root(ctx: &RequestContext<'_>) -> HandlerResult {
     })
 }
 
-/// What the client names first of the types that there are; a text for who names none.
+/// Responds in the first supported media type of `Accept`, or in plain text if there is no such
+/// header.
 pub(super) fn ping(ctx: &RequestContext<'_>) -> HandlerResult {
     let media_type = ctx.accepted_media_types().find_map(|it| match it {
         "application/json" | "application/*" => Some("application/json"),
@@ -60,7 +62,7 @@ const LEVELS: &[(&str, &str)] = &[
     ("error", "error"),
 ];
 
-/// What is to be logged from now on, or for a while.
+/// Sets the log level, permanently or for `durationSeconds`.
 pub(super) fn set_logger(ctx: &RequestContext<'_>) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -100,7 +102,7 @@ pub(super) fn prometheus(_: &RequestContext<'_>) -> HandlerResult {
 }
 
 pub(super) fn events(ctx: &RequestContext<'_>) -> HandlerResult {
-    // Who takes anything does not know that this answer never ends.
+    // A wildcard is not enough: a client that accepts anything does not expect an endless response.
     match ctx
         .accepted_media_types()
         .any(|it| it == "text/event-stream")
@@ -113,7 +115,7 @@ pub(super) fn events(ctx: &RequestContext<'_>) -> HandlerResult {
     }
 }
 
-/// `/v2/info`
+/// Handles `/v2/info`.
 pub(super) fn info(ctx: &RequestContext<'_>) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -149,7 +151,7 @@ pub(super) fn leader(ctx: &RequestContext<'_>) -> HandlerResult {
     }
 }
 
-/// The answer leaves first.
+/// Gives up leadership after the response has been sent.
 pub(super) fn abdicate(ctx: &RequestContext<'_>) -> HandlerResult {
     if ["backup", "restore"]
         .iter()
@@ -164,7 +166,7 @@ pub(super) fn abdicate(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(ApiAction::RunInShell(ShellAction::Abdicate { response }))
 }
 
-/// There are none.
+/// Returns an empty list: plugins are not supported.
 pub(super) fn plugins(_: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&json!({ "plugins": [] })).into())
 }

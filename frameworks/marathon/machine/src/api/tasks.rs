@@ -1,4 +1,4 @@
-//! Tasks: lists of them, and their end.
+//! Handlers for listing and killing tasks.
 
 use super::{
     apps::{require_group, wildcard_group},
@@ -16,7 +16,7 @@ use crate::{
 use http::StatusCode;
 use std::{collections::BTreeSet, fmt::Write};
 
-/// `/v2/tasks`
+/// Handles `/v2/tasks`.
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     let state = &ctx.view.state;
     if wants_plain_text(ctx)? {
@@ -34,7 +34,7 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&SingleKey("tasks", LazySeq(tasks))).into())
 }
 
-/// Tasks of one app, or of all in a group (`/shop/*`).
+/// Lists the tasks of one app, or of all apps in a group (`/shop/*`).
 pub(super) fn list_for_app(ctx: &RequestContext<'_>) -> HandlerResult {
     let state = &ctx.view.state;
     let is_plain_text = wants_plain_text(ctx)?;
@@ -62,7 +62,7 @@ fn app_tasks<'a>(state: &'a State, app: &'a App) -> Vec<TaskJson<'a>> {
     tasks.collect()
 }
 
-/// Which tasks `status` and `status[]` ask for. Unknown words do not count.
+/// The `status` and `status[]` query filter. Unknown values are ignored.
 #[derive(Clone, Copy, Debug, Default)]
 struct StatusFilter {
     running: bool,
@@ -86,17 +86,17 @@ impl StatusFilter {
         match condition {
             _ if !self.running && !self.staging => true,
             Condition::Running => self.running,
-            // Those that have been launched or have started are neither.
+            // Provisioned and starting tasks match neither value.
             Condition::Staging => self.staging,
             _ => false,
         }
     }
 }
 
-/// Whether the client reads text alone, as scripts of old do.
+/// Returns whether the client accepts plain text but not JSON, as legacy scripts do.
 ///
 /// # Errors
-/// 406: it does, and that is not switched on.
+/// 406 if the client accepts neither, or only plain text while that format is disabled.
 fn wants_plain_text(ctx: &RequestContext<'_>) -> Result<bool, ErrorResponse> {
     if ctx.accepts("application/json") {
         return Ok(false);
@@ -112,8 +112,8 @@ fn wants_plain_text(ctx: &RequestContext<'_>) -> Result<bool, ErrorResponse> {
     Err(ErrorResponse::new(StatusCode::NOT_ACCEPTABLE, message))
 }
 
-/// A line for each service port: the app's id with `_` for `/`, the port, and `host:port` of each
-/// running task, with tabs between them.
+/// Renders one tab-separated line per service port: the app ID with `_` for `/`, the port, and the
+/// `host:port` of each running task.
 fn render_plain_text<'a>(
     state: &State,
     apps: impl IntoIterator<Item = &'a App>,
@@ -129,7 +129,7 @@ fn render_plain_text<'a>(
         let id = app.id.to_task_id_prefix();
         let mut write_line = |port: &dyn std::fmt::Display, mut endpoints: Vec<String>| {
             endpoints.sort();
-            // Writing to a text does not fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(body, "{id}\t{port}\t");
             for endpoint in endpoints {
                 let _ = write!(body, "{endpoint}\t");
@@ -153,11 +153,11 @@ fn render_plain_text<'a>(
     response::plain_text(StatusCode::OK, body)
 }
 
-/// The app whose tasks are to end.
+/// Returns the app whose tasks are to be killed.
 ///
 /// # Errors
-/// Words that do not go together, which count before anything else. 404: there is no such app, or it is to
-/// have fewer instances and has none.
+/// 400 if both `scale` and `wipe` are set, which is checked first. 404 if the app does not exist,
+/// or if `scale` is set and it has no instances.
 fn app_to_kill<'a>(ctx: &'a RequestContext<'_>) -> Result<&'a App, ErrorResponse> {
     let (scale, _) = parse_kill_flags(ctx)?;
     let has_instances = app_instances(&ctx.view.state, &ctx.id).next().is_some();
@@ -170,7 +170,7 @@ fn app_to_kill<'a>(ctx: &'a RequestContext<'_>) -> Result<&'a App, ErrorResponse
     }
 }
 
-/// Tasks of an app, all or those on one agent.
+/// Kills all tasks of an app, or only those on the given `host`.
 pub(super) fn kill_all(ctx: &RequestContext<'_>) -> HandlerResult {
     let app = app_to_kill(ctx)?.id.clone();
     let host = ctx.query_value("host").filter(|it| *it != "*");
@@ -183,7 +183,7 @@ pub(super) fn kill_all(ctx: &RequestContext<'_>) -> HandlerResult {
     })
 }
 
-/// One task of an app.
+/// Kills one task of an app.
 pub(super) fn kill_one(ctx: &RequestContext<'_>) -> HandlerResult {
     let app = app_to_kill(ctx)?;
     let instance_id = InstanceId::from_task_id(&ctx.path_param).map(|it| it.0);
@@ -198,7 +198,7 @@ pub(super) fn kill_one(ctx: &RequestContext<'_>) -> HandlerResult {
     })
 }
 
-/// Tasks by their ids, of any apps. Those that are not there are passed over.
+/// Kills tasks of any apps by ID. Unknown IDs are skipped.
 pub(super) fn kill_by_ids(ctx: &RequestContext<'_>) -> HandlerResult {
     parse_kill_flags(ctx)?;
     let body: OrderedJson = ctx.parse_body()?;
@@ -236,7 +236,8 @@ fn find_instance<'a>(state: &'a State, id: &InstanceId) -> Option<&'a Instance> 
     Some(state.instances.get(&id.app)?.get(&id.uuid)?)
 }
 
-/// Whether an app gets fewer instances by it, and whether what they keep is given back.
+/// Returns the `scale` (reduce the instance count) and `wipe` (release reservations and volumes)
+/// flags, which are mutually exclusive.
 fn parse_kill_flags(ctx: &RequestContext<'_>) -> Result<(bool, bool), ErrorResponse> {
     match (ctx.query_flag("scale"), ctx.query_flag("wipe")) {
         (true, true) => Err(ErrorResponse::bad_request(
@@ -246,14 +247,15 @@ fn parse_kill_flags(ctx: &RequestContext<'_>) -> Result<(bool, bool), ErrorRespo
     }
 }
 
-/// Ends instances. The answer shows them as they were.
+/// Kills instances. The response shows their state before the kill.
 fn kill(
     ctx: &RequestContext<'_>,
     instances: Vec<&Instance>,
     render: fn(&[TaskJson<'_>]) -> response::ApiResponse,
 ) -> HandlerResult {
     let (scale, wipe) = parse_kill_flags(ctx)?;
-    // What waits for an offer has nothing to be ended, but may have something to be given back.
+    // An instance that is waiting for an offer has no task to kill, but may have a reservation to
+    // release.
     let is_killable = |it: &&Instance| wipe || it.condition.has_task();
     let instances: Vec<InstanceId> = instances
         .into_iter()

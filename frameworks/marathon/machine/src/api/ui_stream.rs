@@ -1,8 +1,8 @@
-//! What the pages of services are told (`/tepui/v1/services`): a small row for each app, and from then on those
-//! alone that have changed.
+//! The update stream for the services web UI (`/tepui/v1/services`): first a compact row for every
+//! app, then only the rows that changed.
 //!
-//! A copy of the state shares its nodes with the next one, so finding what has changed costs as much as has changed,
-//! however many apps there are.
+//! Successive state snapshots share their tree nodes, so the cost of a diff is proportional to the
+//! size of the change and not to the number of apps.
 
 use super::{
     response::AsString,
@@ -17,32 +17,32 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_driver_machine::Timestamp;
 
-/// What there is, or what of it is different now.
+/// One message of the stream: a full snapshot or a delta.
 #[derive(Serialize)]
 struct UiUpdate<'a> {
     apps: Vec<AppRow<'a>>,
-    /// Apps that are no more.
+    /// Apps that were removed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     gone: BTreeSet<&'a PathId>,
-    /// All of them.
+    /// The complete list of groups. A delta omits it if it is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups: Option<Vec<&'a PathId>>,
-    /// All that are under way.
+    /// The complete list of active deployments. A delta omits it if it is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     deployments: Option<Vec<DeploymentProgress>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     framework: Option<&'a str>,
-    /// Nobody leads: this is what was seen last.
+    /// There is no leader, so this is the last known state.
     #[serde(skip_serializing_if = "is_false")]
     past: bool,
     at: f64,
 }
 
-/// An app, without what is zero, empty or false.
+/// An app's row in the UI. Most zero, empty and false fields are omitted.
 #[derive(Serialize)]
 struct AppRow<'a> {
     id: &'a PathId,
-    /// That are wanted.
+    /// The desired instance count.
     instances: u32,
     #[serde(skip_serializing_if = "is_zero")]
     staged: u32,
@@ -52,27 +52,27 @@ struct AppRow<'a> {
     healthy: u32,
     #[serde(skip_serializing_if = "is_zero")]
     unhealthy: u32,
-    /// Instances that are still to be replaced.
+    /// The number of instances that have yet to be replaced.
     #[serde(skip_serializing_if = "is_zero")]
     old: u32,
-    /// Instances that wait to be launched.
+    /// The number of instances waiting to be launched.
     #[serde(skip_serializing_if = "is_zero")]
     waiting: u32,
-    /// Until when failures keep them from that.
+    /// The end of the restart backoff.
     #[serde(skip_serializing_if = "Option::is_none")]
     delayed_until: Option<f64>,
-    /// When one has failed last.
+    /// The time of the last task failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_at: Option<f64>,
-    /// A deployment touches it.
+    /// Whether a deployment affects the app.
     #[serde(skip_serializing_if = "is_false")]
     deploying: bool,
-    /// It has health checks.
+    /// Whether the app has health checks.
     #[serde(skip_serializing_if = "is_false")]
     checked: bool,
     #[serde(skip_serializing_if = "is_false")]
     daemon: bool,
-    /// It keeps data on its agents.
+    /// Whether the app has persistent volumes on its agents.
     #[serde(skip_serializing_if = "is_false")]
     resident: bool,
     cpus: f64,
@@ -82,13 +82,13 @@ struct AppRow<'a> {
     changed: f64,
 }
 
-/// A deployment, as far as `/v2/deployments` does not say it.
+/// Deployment details that `/v2/deployments` does not provide.
 #[derive(Serialize)]
 struct DeploymentProgress {
     id: AsString<DeploymentId>,
-    /// Since when its present step is under way.
+    /// The start time of the current step.
     since: f64,
-    /// From 1.
+    /// The current step, counted from 1.
     step: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waits_for: Vec<AsString<DeploymentId>>,
@@ -104,13 +104,13 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
-/// Seconds since the epoch.
+/// Converts a timestamp to seconds since the Unix epoch.
 fn epoch_seconds(at: Timestamp) -> f64 {
-    // Exact for some hundred thousand years.
+    // The cast is exact for a few hundred thousand years.
     at.0 as f64 / 1000.0
 }
 
-/// Everything. `past` says that nobody leads.
+/// Encodes a full snapshot. `is_stale` indicates that there is no leader.
 pub fn full_snapshot(view: &SchedulerView, now: Timestamp, is_stale: bool) -> Vec<u8> {
     let state = &view.state;
     let deploying = deploying_apps(state);
@@ -126,7 +126,7 @@ pub fn full_snapshot(view: &SchedulerView, now: Timestamp, is_stale: bool) -> Ve
     })
 }
 
-/// What is different from `before`; `None` when nothing is.
+/// Encodes the changes since `before`. Returns `None` if nothing changed.
 pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Option<Vec<u8>> {
     let (old, new) = (&before.state, &view.state);
     let mut changed_apps = BTreeSet::new();
@@ -167,11 +167,11 @@ pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Op
 }
 
 fn encode(update: &UiUpdate<'_>) -> Vec<u8> {
-    // Into memory, with texts as keys: nothing can fail.
+    // Serializing to memory with string keys cannot fail.
     serde_json::to_vec(update).unwrap_or_default()
 }
 
-/// Apps of which something is different.
+/// Returns the IDs of the apps whose entries differ between the two maps.
 fn changed_keys<'a, V: PartialEq>(
     old: &'a OrdMap<PathId, V>,
     new: &'a OrdMap<PathId, V>,
@@ -182,7 +182,7 @@ fn changed_keys<'a, V: PartialEq>(
     })
 }
 
-/// Apps that deployments touch.
+/// Returns the apps affected by active deployments.
 fn deploying_apps(state: &State) -> BTreeSet<&PathId> {
     let deployments = state.deployments.values();
     deployments.flat_map(|it| it.affected_apps()).collect()

@@ -1,4 +1,4 @@
-//! Former definitions of apps.
+//! Handlers for the version history of apps.
 
 use super::{
     error::ErrorResponse,
@@ -7,14 +7,16 @@ use super::{
 };
 use crate::Version;
 
+/// Parses the `{version}` path parameter.
+///
 /// # Errors
-/// 422: it is no time.
+/// 422 if it is not a timestamp.
 pub(super) fn parse_version(ctx: &RequestContext<'_>) -> Result<Version, ErrorResponse> {
     let version = ctx.path_param.parse::<Version>();
     version.map_err(|error| ErrorResponse::unprocessable(error.to_string()))
 }
 
-/// Newest first.
+/// Lists an app's versions, newest first.
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     let app = ctx.app()?;
     let history = ctx.view.state.history.apps.get(&app.id);

@@ -1,4 +1,4 @@
-//! The definition of an app.
+//! The app definition.
 
 use super::{
     Check, Container, HealthCheck, HealthProtocol, KillSelection, Network, PortDefinition,
@@ -8,95 +8,97 @@ use crate::{PathId, Version};
 use std::collections::BTreeMap;
 use tepui_driver_machine::constraint::Constraint;
 
-/// An app: a service that runs as a number of equal instances.
+/// An app: a long-running service made up of identical instances.
 #[derive(Clone, Debug, PartialEq)]
 pub struct App {
-    /// Where it is in the tree of groups.
+    /// The app's path in the group tree.
     pub id: PathId,
-    /// A line for the shell. Without it `args`, or what the image runs.
+    /// The shell command. If unset, `args` or the image's default command runs.
     pub cmd: Option<String>,
-    /// A program and its arguments, or arguments for the image's entry point.
+    /// A program and its arguments, or the arguments for the image's entry point.
     pub args: Vec<String>,
-    /// Whom it runs as; the framework's user without.
+    /// The user to run as. Defaults to the framework's user.
     pub user: Option<String>,
-    /// Its environment.
+    /// Environment variables.
     pub env: BTreeMap<String, EnvValue>,
-    /// How many are wanted; 0 suspends it.
+    /// The desired instance count; 0 suspends the app.
     pub instances: u32,
-    /// Ours: one on every agent that its constraints allow, whatever `instances` says, unless that
-    /// is 0.
+    /// Tepui-specific: runs one instance on every agent that satisfies the constraints. `instances`
+    /// is ignored unless it is 0.
     pub daemon: bool,
-    /// Cores, in whole and parts.
+    /// CPU cores; may be fractional.
     pub cpus: f64,
-    /// Megabytes of memory.
+    /// Memory in megabytes.
     pub mem: f64,
-    /// Megabytes of disk.
+    /// Disk space in megabytes.
     pub disk: f64,
-    /// Graphics processors.
+    /// The number of GPUs.
     pub gpus: u32,
-    /// Up to what it may use more than it asks for.
+    /// Limits up to which an instance may exceed its resource requests.
     pub resource_limits: Option<ResourceLimits>,
-    /// `""` or `//cmd`: none of its own.
+    /// The custom executor; `""` and `//cmd` mean none.
     pub executor: String,
-    /// What an executor takes beside it.
+    /// Additional resources for the executor.
     pub executor_resources: Option<ExecutorResources>,
-    /// Where it may run.
+    /// Placement constraints.
     pub constraints: Vec<Constraint>,
-    /// Roles whose resources it may use; `None`: `*` and its own.
+    /// The roles whose resources the app may use. `None` means `*` and the app's own role.
     pub accepted_resource_roles: Option<Vec<String>>,
-    /// The role that it runs under.
+    /// The role that the app runs under.
     pub role: String,
-    /// What is brought into its sandbox before it starts.
+    /// URIs to fetch into the sandbox before launch.
     pub fetch: Vec<FetchUri>,
-    /// Its networks; never empty.
+    /// The networks to join; never empty.
     pub networks: Vec<Network>,
-    /// Ports on the host's network; `None` on others, where the container maps them.
+    /// Ports on the host network. `None` on other networks, which use the container's port
+    /// mappings.
     pub port_definitions: Option<Vec<PortDefinition>>,
-    /// Ports are to be those of the definitions, not any.
+    /// Whether the host ports must be exactly those in the port definitions.
     pub require_ports: bool,
-    /// What it runs in.
+    /// The container to run in.
     pub container: Option<Container>,
-    /// How long to wait after failures.
+    /// The restart backoff after task failures.
     pub backoff: LaunchBackoffConfig,
-    /// How it is known to work.
+    /// Health checks for each instance.
     pub health_checks: Vec<HealthCheck>,
-    /// When a new instance counts in a deployment; at most one.
+    /// Determines when a new instance counts as ready in a deployment; at most one.
     pub readiness_checks: Vec<ReadinessCheck>,
-    /// Only reported.
+    /// A check whose result is only reported.
     pub check: Option<Check>,
-    /// Seconds between TERM and KILL; the agent's default without.
+    /// Seconds between SIGTERM and SIGKILL. Defaults to the agent's setting.
     pub kill_grace_seconds: Option<u32>,
-    /// Apps and groups that must run before.
+    /// Apps and groups that must be running first.
     pub dependencies: Vec<PathId>,
-    /// How instances are replaced.
+    /// The strategy for replacing instances.
     pub upgrade: UpgradeStrategy,
-    /// What happens when its agent is not reached.
+    /// The strategy for instances on unreachable agents.
     pub unreachable: UnreachableStrategy,
-    /// What happens when its health checks have failed.
+    /// The strategy for instances that fail their health checks.
     pub unhealthy: UnhealthyStrategy,
-    /// Who goes first when there are too many.
+    /// Which instances to kill first when scaling down.
     pub kill_selection: KillSelection,
-    /// Of people and other programs.
+    /// Metadata for users and external tools.
     pub labels: BTreeMap<String, String>,
-    /// Names of secrets and where they are from.
+    /// Maps each secret's name within the app to its source.
     pub secrets: BTreeMap<String, String>,
-    /// It has a terminal.
+    /// Whether to allocate a TTY.
     pub tty: Option<bool>,
-    /// When this definition was accepted.
+    /// The time at which this definition was accepted.
     pub version: Version,
-    /// When it changed in which way.
+    /// The times of the last changes, by kind.
     pub version_info: VersionInfo,
 }
 
 impl App {
-    /// Whether its instances stay where their persistent volumes are.
+    /// Returns whether the app has persistent volumes, which pin its instances to their agents.
     pub fn is_resident(&self) -> bool {
         let volumes = self.container.iter().flat_map(|it| &it.volumes);
         let mut kinds = volumes.map(|it| &it.kind);
         kinds.any(|it| matches!(it, VolumeKind::Persistent(_)))
     }
 
-    /// Health checks that say nothing of a port are about the first one: writes that into them.
+    /// Sets `portIndex` 0 on health checks that specify no port, and removes the resulting
+    /// duplicates.
     pub(crate) fn default_health_check_ports(&mut self) {
         for check in &mut self.health_checks {
             if let HealthProtocol::Http { port, .. } | HealthProtocol::Tcp { port, .. } =
@@ -109,7 +111,7 @@ impl App {
         self.health_checks = HealthCheck::deduplicate(std::mem::take(&mut self.health_checks));
     }
 
-    /// Whether it may never have two instances, not even for a moment.
+    /// Returns whether the app must never have two instances, even briefly.
     pub fn is_single_instance(&self) -> bool {
         self.labels
             .get(SINGLE_INSTANCE_LABEL)
@@ -117,81 +119,82 @@ impl App {
     }
 }
 
-/// The label that makes an app [single](App::is_single).
+/// The label that marks an app as [single-instance](App::is_single_instance).
 pub const SINGLE_INSTANCE_LABEL: &str = "MARATHON_SINGLE_INSTANCE_APP";
 
-/// A variable of the environment.
+/// The value of an environment variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EnvValue {
-    /// This text.
+    /// A literal string.
     Literal(String),
-    /// What the secret of this name (in [`App::secrets`]) holds.
+    /// The value of the named entry in [`App::secrets`].
     Secret(String),
 }
 
-/// Which version changed what. All zero until the app is part of a root group.
+/// The last version in which each kind of change occurred. All zero until the app is added to a
+/// root group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VersionInfo {
-    /// The number of instances, or anything else.
+    /// The last change of any kind, including the instance count.
     pub scaled_at: Version,
-    /// Anything but the number of instances.
+    /// The last change other than the instance count.
     pub configured_at: Version,
-    /// Something that instances must be replaced for, or a restart. Instances of this version or a
-    /// later one are up to date.
+    /// The last restart, or the last change that requires replacing instances. Instances of this
+    /// version or later are up to date.
     pub renewed_at: Version,
 }
 
-/// How the pause grows from one failure to the next.
+/// Exponential backoff between launches after task failures.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LaunchBackoffConfig {
-    /// The first one, in seconds.
+    /// The initial delay in seconds.
     pub seconds: u32,
-    /// By what it is multiplied each time; at least 1.
+    /// The multiplier applied after each failure; at least 1.
     pub factor: f64,
-    /// The longest, in seconds.
+    /// The maximum delay in seconds.
     pub max_seconds: u32,
 }
 
-/// A file or an archive for the sandbox.
+/// A file or archive to fetch into the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchUri {
-    /// From where.
+    /// The source URI.
     pub uri: String,
-    /// It is unpacked.
+    /// Whether to extract the archive.
     pub extract: bool,
-    /// It may be run.
+    /// Whether to make the file executable.
     pub executable: bool,
-    /// It may be taken from a cache.
+    /// Whether the fetcher cache may be used.
     pub cache: bool,
-    /// Its name in the sandbox; the last part of the URI without.
+    /// The file name in the sandbox. Defaults to the last segment of the URI.
     pub dest_path: Option<String>,
 }
 
-/// The share of an executor, as given.
+/// The executor's resources, as specified by the client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ExecutorResources {
-    /// Cores.
+    /// CPU cores.
     pub cpus: f64,
-    /// Megabytes of memory.
+    /// Memory in megabytes.
     pub mem: f64,
-    /// Megabytes of disk.
+    /// Disk space in megabytes.
     pub disk: f64,
 }
 
-/// Limits above what is asked for.
+/// Resource limits above the requested amounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ResourceLimits {
-    /// Cores.
+    /// CPU cores.
     pub cpus: Option<ResourceLimit>,
-    /// Megabytes of memory.
+    /// Memory in megabytes.
     pub mem: Option<ResourceLimit>,
 }
 
-/// How much more than it asked for an instance may take.
+/// The limit for one resource of an instance.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ResourceLimit {
-    /// Up to this.
+    /// A fixed upper limit.
     Amount(f64),
-    /// Whatever is there.
+    /// No limit.
     Unlimited,
 }

@@ -1,4 +1,4 @@
-//! A draft that was looked at becomes an app: defaults are filled in.
+//! Builds an [`App`] from a validated draft by filling in defaults.
 
 use super::{
     App, Check, CheckKind, Container, ContainerEngine, DockerSpec, ExternalVolume, HealthCheck,
@@ -16,19 +16,20 @@ use crate::{PathId, Version, command::CommandRejection};
 use std::time::Duration;
 use tepui_driver_machine::constraint::Constraint;
 
-/// Cores of an app that does not say.
+/// Default CPU cores per instance.
 pub(super) const DEFAULT_CPUS: f64 = 1.0;
 
-/// Megabytes of memory of an app that does not say.
+/// Default memory per instance, in megabytes.
 pub(super) const DEFAULT_MEM: f64 = 128.0;
 
-/// Seconds before the first of Marathon's own checks, which is not for people to choose.
+/// Initial delay of plain (non-Mesos) health checks, in seconds. Users cannot configure it.
 const PLAIN_CHECK_DELAY_SECONDS: u32 = 15;
 
-/// Makes the app, whose version is to be filled in. `network` is for those who name none.
+/// Builds the app; the caller sets its version. `default_network` applies to container networks
+/// without a name.
 ///
 /// # Errors
-/// Checks that are of no kind, or of several.
+/// Fails if a check specifies no kind or conflicting kinds, or if a constraint cannot be parsed.
 pub(crate) fn build_app(
     mut draft: AppDraft,
     default_network: Option<&str>,
@@ -171,7 +172,7 @@ fn build_container(
         docker: draft.docker.map(|it| build_docker(it, draft.engine)),
         volumes: volumes.collect::<Result<_, _>>()?,
         port_mappings: (!uses_host_network).then(|| port_mappings.unwrap_or_default()),
-        // Docker has parameters for that; Marathon leaves it out, too.
+        // As in Marathon, `linuxInfo` is dropped for Docker, which uses `parameters` instead.
         linux_info: draft
             .linux_info
             .filter(|_| draft.engine == ContainerEngine::Mesos),

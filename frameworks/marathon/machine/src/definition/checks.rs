@@ -1,32 +1,36 @@
-//! Checks of an app's instances.
+//! Health, readiness and report-only checks of an app's instances.
 
 use indexmap::IndexSet;
 
-/// How an instance is known to work.
+/// A health check for an app's instances.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HealthCheck {
-    /// How it is asked.
+    /// The probe to run.
     pub protocol: HealthProtocol,
-    /// Failures do not count for so long after the start, in seconds, until the first success.
+    /// The grace period in seconds: failures are ignored for this long after the start, or until
+    /// the first success.
     pub grace_seconds: u32,
-    /// Between two of them.
+    /// Seconds between probes.
     pub interval_seconds: u32,
-    /// Until it has failed. Marathon takes negative numbers, too; they are none.
+    /// Seconds until a probe times out. Marathon also accepts negative values, which are treated as
+    /// 0.
     pub timeout_seconds: i32,
-    /// Before the first one. Nothing can be said of it for plain protocols, which begin at once.
+    /// Seconds before the first probe. Ignored for plain protocols, whose first probe runs within
+    /// one interval of the start.
     pub delay_seconds: u32,
-    /// So many in a row end the instance; 0: never.
+    /// The number of consecutive failures after which the instance is killed; 0 means never.
     pub max_failures: u32,
 }
 
 impl HealthCheck {
-    /// Each once, as they came: what is said twice is one check.
+    /// Removes duplicate checks, preserving the order.
     pub(crate) fn deduplicate(checks: Vec<HealthCheck>) -> Vec<HealthCheck> {
         let unique: IndexSet<HealthCheck> = checks.into_iter().collect();
         unique.into_iter().collect()
     }
 
-    /// Whether agents ran it in Marathon's time, too. The others it made itself.
+    /// Returns whether Marathon also delegates this check to the agent. Marathon runs the other
+    /// kinds itself.
     pub(crate) fn is_mesos_check(&self) -> bool {
         match self.protocol {
             HealthProtocol::Http { mesos, .. } | HealthProtocol::Tcp { mesos, .. } => mesos,
@@ -35,37 +39,37 @@ impl HealthCheck {
     }
 }
 
-/// What a health check does. `MESOS_*` and plain protocols differ in who asked, which is always
-/// the agent here, and in how they are written again.
+/// The probe of a health check. In Marathon, `MESOS_*` and plain protocols differ in where they
+/// run. Here the agent runs both, and the distinction is kept for serialization.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum HealthProtocol {
-    /// `HTTP`, `HTTPS`, `MESOS_HTTP`, `MESOS_HTTPS`: an answer of 200 to 399.
+    /// `HTTP`, `HTTPS`, `MESOS_HTTP`, `MESOS_HTTPS`: passes on a status from 200 to 399.
     Http {
-        /// Whether it is one of the `MESOS_` protocols.
+        /// Whether this is a `MESOS_` protocol.
         mesos: bool,
-        /// With TLS, without a look at the certificate.
+        /// HTTP or HTTPS. The certificate is not verified.
         scheme: HttpScheme,
-        /// `/` without.
+        /// The request path; defaults to `/`.
         path: Option<String>,
-        /// Where.
+        /// The port to probe.
         port: PortRef,
-        /// By IPv6.
+        /// Whether to connect over IPv6.
         ipv6: bool,
     },
-    /// `TCP`, `MESOS_TCP`: a connection.
+    /// `TCP`, `MESOS_TCP`: passes if a connection can be established.
     Tcp {
-        /// Whether it is `MESOS_TCP`.
+        /// Whether this is `MESOS_TCP`.
         mesos: bool,
-        /// Where.
+        /// The port to probe.
         port: PortRef,
-        /// By IPv6.
+        /// Whether to connect over IPv6.
         ipv6: bool,
     },
-    /// `COMMAND`: exit status 0 of a line for the shell, inside.
+    /// `COMMAND`: passes if the shell command, run inside the container, exits with status 0.
     Command(String),
 }
 
-/// With or without TLS.
+/// The URL scheme of an HTTP probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum HttpScheme {
     /// `HTTP`
@@ -75,72 +79,73 @@ pub enum HttpScheme {
     Https,
 }
 
-/// A port of the instance: the first one when nothing is said.
+/// A reference to a port of an instance. Defaults to the first port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PortRef {
-    /// This number, whatever the index says.
+    /// An explicit port number, which takes precedence over the index.
     pub number: Option<u16>,
-    /// The nth of its definitions or mappings, from 0.
+    /// A zero-based index into the port definitions or mappings.
     pub index: Option<u16>,
 }
 
-/// When a new instance is ready, during a deployment.
+/// An HTTP check that determines when a new instance is ready during a deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadinessCheck {
-    /// For results.
+    /// The name shown in results.
     pub name: String,
-    /// With TLS.
+    /// HTTP or HTTPS.
     pub scheme: HttpScheme,
-    /// Of the request.
+    /// The request path.
     pub path: String,
-    /// A port by its name.
+    /// The name of the port to probe.
     pub port_name: String,
-    /// Between two of them.
+    /// Seconds between probes.
     pub interval_seconds: u32,
-    /// Until it has failed; less than the interval.
+    /// Seconds until a probe times out; less than the interval.
     pub timeout_seconds: u32,
-    /// Answers that say yes. Marathon takes numbers that no answer has.
+    /// The status codes that mean ready. Marathon also accepts numbers that are not valid status
+    /// codes.
     pub ready_statuses: Vec<i32>,
-    /// The last answer is shown with the deployment.
+    /// Whether the last response is shown with the deployment.
     pub preserve_last_response: bool,
 }
 
-/// A check that is only reported.
+/// A check whose result is reported but never acted on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// What it does.
+    /// The probe to run.
     pub kind: CheckKind,
-    /// Between two of them.
+    /// Seconds between probes.
     pub interval_seconds: u32,
-    /// Until it has failed.
+    /// Seconds until a probe times out.
     pub timeout_seconds: u32,
-    /// Before the first one.
+    /// Seconds before the first probe.
     pub delay_seconds: u32,
 }
 
-/// What a check does.
+/// The probe of a report-only check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckKind {
-    /// Reports the status of an answer.
+    /// Reports the status code of an HTTP response.
     Http {
-        /// Where.
+        /// The port to probe.
         port: PortRef,
-        /// Of the request, which is one without TLS.
+        /// The request path. The request does not use TLS.
         path: Option<String>,
     },
-    /// Reports whether there is a connection.
+    /// Reports whether a TCP connection can be established.
     Tcp {
-        /// Where.
+        /// The port to probe.
         port: PortRef,
     },
-    /// Reports the exit status.
+    /// Reports the exit status of a command.
     Command(CheckCommand),
 }
 
-/// Something that is run.
+/// The command of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckCommand {
-    /// A line for the shell.
+    /// A shell command.
     Shell(String),
     /// A program and its arguments.
     Argv(Vec<String>),

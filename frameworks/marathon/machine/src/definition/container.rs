@@ -1,183 +1,184 @@
-//! What an app runs in: engine, image, volumes, mapped ports.
+//! Container definitions: engine, image, volumes and port mappings.
 
 use super::{Protocol, network};
 use std::collections::BTreeMap;
 use tepui_driver_machine::constraint::Constraint;
 
-/// What instances run in.
+/// The container in which an app's instances run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Container {
-    /// Who runs it.
+    /// The containerizer that runs it.
     pub engine: ContainerEngine,
-    /// Its image and what Docker is told. `None` for a process without an image.
+    /// The image and Docker options. `None` for a container without an image.
     pub docker: Option<DockerSpec>,
-    /// What is mounted.
+    /// The volumes to mount.
     pub volumes: Vec<Volume>,
-    /// Ports that are mapped, on networks of mode bridge or container. `None` on the host's.
+    /// Port mappings for bridge and container networks. `None` on the host network.
     pub port_mappings: Option<Vec<PortMapping>>,
-    /// What Linux is told.
+    /// Linux-specific settings.
     pub linux_info: Option<LinuxInfo>,
 }
 
-/// Who runs a container.
+/// The containerizer that runs a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContainerEngine {
-    /// `MESOS`: the agent itself.
+    /// `MESOS`: the agent's built-in containerizer.
     Mesos,
     /// `DOCKER`: the Docker engine.
     Docker,
 }
 
-/// An image and how it is run.
+/// A container image and its run options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DockerSpec {
-    /// Its name.
+    /// The image name.
     pub image: String,
-    /// It is pulled also when it is there.
+    /// Whether to pull the image even if it is cached.
     pub force_pull: bool,
-    /// It may do what root may. Always false for [`Engine::Mesos`].
+    /// Whether the container is privileged. Always false for [`ContainerEngine::Mesos`].
     pub privileged: bool,
-    /// Options of `docker run`, in order.
+    /// Options for `docker run`, in order.
     pub parameters: Vec<(String, String)>,
-    /// The secret with the registry's account.
+    /// The secret that holds the registry credentials.
     pub pull_secret: Option<String>,
 }
 
-/// A port of the container.
+/// A mapping from a container port to a host port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortMapping {
-    /// Inside; 0: the same as outside.
+    /// The port inside the container; 0 means the same as the host port.
     pub container_port: u16,
-    /// Outside; 0: any; `None`: it is not mapped (or any, on a bridge).
+    /// The port on the host; 0 means any. `None` means unmapped, or any on a bridge network.
     pub host_port: Option<u16>,
-    /// For load balancers; 0 until one is assigned.
+    /// The port for load balancers; 0 until one is assigned.
     pub service_port: u16,
-    /// What is spoken there.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// What checks and environment call it.
+    /// The name used by checks and environment variables.
     pub name: Option<String>,
-    /// For load balancers.
+    /// Labels for load balancers.
     pub labels: BTreeMap<String, String>,
-    /// Through which networks it is reached; all when empty.
+    /// The networks on which the port is reachable; empty means all.
     pub network_names: Vec<String>,
 }
 
-/// Something that is mounted.
+/// A volume mounted into a container.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Volume {
-    /// Where, inside. Relative: below the sandbox.
+    /// The mount point in the container. A relative path is resolved against the sandbox.
     pub container_path: String,
-    /// It may not be written to.
+    /// Whether the mount is read-only.
     pub read_only: bool,
-    /// What is there.
+    /// The source of the volume.
     pub kind: VolumeKind,
 }
 
-/// What a volume is.
+/// The source of a volume.
 #[derive(Clone, Debug, PartialEq)]
 pub enum VolumeKind {
-    /// A path of the machine, or one below the sandbox when it is relative.
+    /// A host path. A relative path is resolved against the sandbox.
     Host(String),
-    /// Reserved disk that outlives its instance.
+    /// Reserved disk space that outlives the task.
     Persistent(PersistentVolume),
-    /// One of Docker's volume drivers.
+    /// A volume from a Docker volume driver or CSI plugin.
     External(ExternalVolume),
-    /// The text of a secret as a file.
+    /// A secret mounted as a file.
     Secret(String),
 }
 
-/// Reserved disk.
+/// A local persistent volume on reserved disk space.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PersistentVolume {
-    /// On which kind of disk.
+    /// The type of disk to use.
     pub kind: PersistentDiskType,
-    /// Megabytes.
+    /// The size in megabytes.
     pub size: u64,
-    /// At most so many, for whole disks.
+    /// The maximum size in megabytes, for mount disks.
     pub max_size: Option<u64>,
-    /// Of disks with this profile.
+    /// The required disk profile.
     pub profile: Option<String>,
-    /// Of disks at these paths.
+    /// Constraints on the disk's path.
     pub constraints: Vec<Constraint>,
 }
 
-/// Kinds of disks.
+/// The type of disk that holds a persistent volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PersistentDiskType {
-    /// The agent's own.
+    /// The agent's root disk.
     #[default]
     Root,
-    /// A folder on another one.
+    /// A directory on another disk.
     Path,
-    /// A whole one.
+    /// An entire mounted disk.
     Mount,
 }
 
-/// A volume that somebody else provides.
+/// A volume managed by an external storage provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExternalVolume {
-    /// `dvdi`: one of Docker's volume drivers.
+    /// `dvdi`: a Docker volume driver.
     Driver {
-        /// Gigabytes, where it is made on demand; never with [`Engine::Docker`].
+        /// The size in gigabytes if the volume is created on demand. Never set with
+        /// [`ContainerEngine::Docker`].
         size: Option<u64>,
-        /// Its name.
+        /// The volume name.
         name: String,
-        /// `dvdi/driver` names the driver, the others are for it.
+        /// `dvdi/driver` selects the driver, which receives the other options.
         options: BTreeMap<String, String>,
-        /// Several instances may have it.
+        /// Whether several instances may use the volume.
         shared: bool,
     },
-    /// `csi`: a plugin for the Container Storage Interface.
+    /// `csi`: a Container Storage Interface plugin.
     Csi(CsiVolumeSpec),
 }
 
-/// A volume of a CSI plugin.
+/// A volume provided by a CSI plugin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CsiVolumeSpec {
-    /// Its name: the volume's id.
+    /// The CSI volume ID.
     pub name: String,
-    /// Which plugin has it.
+    /// The plugin name.
     pub plugin: String,
-    /// CSI's access mode: `SINGLE_NODE_WRITER` and its kin.
+    /// The CSI access mode, such as `SINGLE_NODE_WRITER`.
     pub access_mode: String,
-    /// It has no file system: `block` instead of `mount`.
+    /// Whether the access type is `block` (no file system) instead of `mount`.
     pub block: bool,
-    /// Its file system, if that is to be chosen.
+    /// The file system type, if specified.
     pub fs_type: Option<String>,
-    /// Options of the mount.
+    /// Mount options.
     pub mount_flags: Vec<String>,
-    /// Names of secrets for staging it.
+    /// The names of the secrets for staging the volume.
     pub stage_secrets: BTreeMap<String, String>,
-    /// Names of secrets for publishing it.
+    /// The names of the secrets for publishing the volume.
     pub publish_secrets: BTreeMap<String, String>,
-    /// What the plugin is told of it.
+    /// The volume context passed to the plugin.
     pub context: BTreeMap<String, String>,
 }
 
 impl CsiVolumeSpec {
-    /// Whether many read what one writes.
+    /// Returns whether the access mode allows one writer and many readers.
     pub(crate) fn is_single_writer(&self) -> bool {
         self.access_mode == "MULTI_NODE_SINGLE_WRITER"
     }
 
-    /// Whether one instance alone can have it.
+    /// Returns whether only one instance can use the volume with this mount mode.
     pub(crate) fn is_exclusive(&self, read_only: bool) -> bool {
         let is_shared = self.access_mode.starts_with("MULTI_NODE");
         !is_shared || self.is_single_writer() && !read_only
     }
 }
 
-/// What Linux is told of a container.
+/// Linux-specific container settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinuxInfo {
-    /// `(profileName, unconfined)`
+    /// The seccomp settings: `(profileName, unconfined)`.
     pub seccomp: Option<(Option<String>, bool)>,
-    /// `(is private, megabytes of /dev/shm)`
+    /// The IPC settings: whether the namespace is private, and the size of `/dev/shm` in megabytes.
     pub ipc: Option<(bool, Option<u32>)>,
 }
 
 impl From<PortMapping> for network::PortDefinition {
-    /// What load balancers see of it.
+    /// Returns the mapping as load balancers see it.
     fn from(mapping: PortMapping) -> Self {
         network::PortDefinition {
             port: mapping.service_port.into(),

@@ -1,7 +1,8 @@
-//! An app as somebody sent it: in old or new form, whole or in part.
+//! Drafts: app definitions as submitted by a client, complete or partial, in the current or a
+//! legacy format.
 //!
-//! `read` makes drafts from JSON, `old` brings them into the newest form, `check` refuses them, and
-//! `build` makes apps of them.
+//! `parse` creates drafts from JSON, `legacy` migrates them to the current format, `validate`
+//! checks them, and `build` turns them into apps.
 
 use super::{
     CheckCommand, ContainerEngine, EnvValue, ExecutorResources, FetchUri, KillSelection, LinuxInfo,
@@ -11,17 +12,17 @@ use super::{
 use crate::Version;
 use std::collections::BTreeMap;
 
-/// Defines the draft with a list of its fields, each of which may be missing.
+/// Defines [`AppDraft`] from a list of fields, making each one optional.
 macro_rules! draft {
     ($($(#[$about:meta])* $field:ident: $type:ty,)*) => {
-        /// What is said of an app. See [`App`](super::App) for what is not explained here.
+        /// The submitted fields of an app. See [`App`](super::App) for those not documented here.
         #[derive(Clone, Debug, Default, PartialEq)]
         pub(crate) struct AppDraft {
             $($(#[$about])* pub $field: Option<$type>,)*
         }
 
         impl AppDraft {
-            /// What this one says, and where it is silent, what the other says.
+            /// Merges two drafts, taking from `other` the fields that are unset in `self`.
             pub fn with_fallback(self, other: AppDraft) -> AppDraft {
                 AppDraft { $($field: self.$field.or(other.$field),)* }
             }
@@ -48,12 +49,12 @@ draft! {
     accepted_resource_roles: Vec<String>,
     role: String,
     fetch: Vec<FetchUri>,
-    /// Old: what to fetch, with what to do with it in its name.
+    /// Legacy form of `fetch`; the file name determines how each URI is handled.
     uris: Vec<String>,
     networks: Vec<Network>,
-    /// Old: an address for each instance.
+    /// Legacy IP-per-task settings.
     ip_address: LegacyIpAddress,
-    /// Old: service ports without names.
+    /// Legacy form of `port_definitions`: unnamed service ports.
     ports: Vec<i32>,
     port_definitions: Vec<PortDefinition>,
     require_ports: bool,
@@ -72,34 +73,35 @@ draft! {
     kill_selection: KillSelection,
     labels: BTreeMap<String, String>,
     secrets: BTreeMap<String, String>,
-    /// That it stays where its volumes are; nothing else of it is kept.
+    /// Marks the app as resident. The field's contents are discarded.
     residency: (),
     tty: bool,
-    /// To go back to. Apps that are sent as a whole may have one, which says nothing.
+    /// The version to roll back to. Ignored in a complete definition.
     version: Version,
-    /// Read only; it counts in rows.
+    /// Read-only for clients; used only in stored records.
     version_info: VersionInfo,
 }
 
-/// Limits as they were sent. Marathon takes any text for one until it looks whether fields go together.
+/// Resource limits as submitted. Marathon accepts any string when parsing and rejects it only
+/// during validation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LimitsDraft {
     pub cpus: Option<Result<ResourceLimit, String>>,
     pub mem: Option<Result<ResourceLimit, String>>,
 }
 
-/// An address for each instance, as people asked for it until 1.4.
+/// The IP-per-task settings used until Marathon 1.4.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LegacyIpAddress {
-    /// Which network gives it.
+    /// The name of the network that assigns the address.
     pub network: Option<String>,
-    /// For whoever runs the network.
+    /// Labels passed to the network provider.
     pub labels: BTreeMap<String, String>,
-    /// Ports that are to be found there.
+    /// The ports to advertise for service discovery.
     pub discovery: Option<Vec<PortMapping>>,
 }
 
-/// A container as it was sent.
+/// A container as submitted.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ContainerDraft {
     pub engine: ContainerEngine,
@@ -110,7 +112,7 @@ pub(crate) struct ContainerDraft {
 }
 
 impl ContainerDraft {
-    /// The agent itself runs it, without an image.
+    /// Returns a `MESOS` container without an image.
     pub fn without_image() -> ContainerDraft {
         ContainerDraft {
             engine: ContainerEngine::Mesos,
@@ -122,7 +124,7 @@ impl ContainerDraft {
     }
 }
 
-/// An image as it was sent.
+/// An image and its options as submitted.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct DockerDraft {
     pub image: String,
@@ -130,15 +132,15 @@ pub(crate) struct DockerDraft {
     pub privileged: bool,
     pub parameters: Vec<(String, String)>,
     pub pull_secret: Option<String>,
-    /// Old: the registry's account in clear. It is refused.
+    /// Whether the legacy plain-text registry credential is present. It is rejected.
     pub credential: bool,
-    /// Old.
+    /// The legacy network mode.
     pub network: Option<LegacyDockerNetwork>,
-    /// Old: they belong to the container.
+    /// The legacy location of the container's port mappings.
     pub port_mappings: Option<Vec<PortMapping>>,
 }
 
-/// What Docker's network was called until 1.4.
+/// The Docker network modes used until Marathon 1.4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LegacyDockerNetwork {
     Bridge,
@@ -147,7 +149,7 @@ pub(crate) enum LegacyDockerNetwork {
     User,
 }
 
-/// A volume as it was sent.
+/// A volume as submitted.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct VolumeDraft {
     pub container_path: String,
@@ -155,7 +157,7 @@ pub(crate) struct VolumeDraft {
     pub kind: VolumeKindDraft,
 }
 
-/// What a volume is to be.
+/// A volume's source as submitted.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum VolumeKindDraft {
     Host(String),
@@ -178,7 +180,7 @@ pub(crate) enum VolumeKindDraft {
 }
 
 impl VolumeKindDraft {
-    /// What volumes may be known by in the whole cluster.
+    /// Returns the cluster-wide name of an external volume.
     pub fn external_name(&self) -> Option<&str> {
         match self {
             VolumeKindDraft::Driver { name, .. } => name.as_deref(),
@@ -188,7 +190,7 @@ impl VolumeKindDraft {
     }
 }
 
-/// A health check as it was sent.
+/// A health check as submitted.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HealthCheckDraft {
     pub protocol: HealthProtocolName,
@@ -203,7 +205,7 @@ pub(crate) struct HealthCheckDraft {
     pub max_failures: u32,
 }
 
-/// What health checks call their protocols.
+/// The `protocol` value of a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthProtocolName {
     Http,
@@ -216,7 +218,8 @@ pub(crate) enum HealthProtocolName {
 }
 
 impl HealthProtocolName {
-    /// Whether Mesos asked, and not Marathon.
+    /// Returns whether Marathon delegates this protocol to Mesos instead of running the check
+    /// itself.
     pub fn is_mesos(self) -> bool {
         !matches!(
             self,
@@ -225,7 +228,7 @@ impl HealthProtocolName {
     }
 }
 
-/// A check as it was sent: it should be of one kind, and may be of none or several.
+/// A check as submitted. It must have exactly one kind, but may have none or several at this stage.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct CheckDraft {
     pub http: Option<(PortRef, Option<String>)>,

@@ -1,32 +1,33 @@
-//! Reads JSON, and tells everything that is wrong in it, each with its place.
+//! JSON parser combinators that collect all errors, each with its field path.
 //!
-//! A reader is a function from a value to what it means. [`Fields`] puts readers together for an object.
-//! What is `null` was not said, and keys that nobody asks for are ignored, as Marathon does.
+//! A parser is a function from a JSON value to a typed result. [`ObjectParser`] combines parsers
+//! for the fields of an object. As in Marathon, `null` counts as absent and unknown keys are
+//! ignored.
 
 use super::{scala_hash_order, validation_errors::MAX_REPORTED_ERRORS};
 use crate::{OrderedJson, command::FieldError};
 use std::{collections::BTreeMap, fmt::Write as _};
 
-/// What a value means, or everything that is wrong in it.
+/// A parsed value, or all errors found in it.
 pub(crate) type ParseResult<T> = Result<T, Vec<JsonFieldError>>;
 
-/// Something that is wrong.
+/// A parse error at a path within a JSON value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct JsonFieldError {
-    /// Where, from the value that was read; the innermost step first.
+    /// The path from the parsed value to the error, innermost segment first.
     reversed_path: Vec<JsonPathSegment>,
-    /// What, and what would be right.
+    /// Describes the error and the expected value.
     message: String,
 }
 
-/// One step into a value.
+/// One segment of a JSON path.
 #[derive(Clone, Debug, PartialEq)]
 enum JsonPathSegment {
     Key(String),
     Index(usize),
 }
 
-/// A value that is not what it should be.
+/// Returns an error for the value being parsed.
 pub(crate) fn parse_error<T>(message: impl Into<String>) -> ParseResult<T> {
     let message = message.into();
     let reversed_path = Vec::new();
@@ -42,11 +43,11 @@ impl JsonFieldError {
         self
     }
 
-    /// `/healthChecks(0)/portIndex`; empty for the whole.
+    /// Formats the path, as in `/healthChecks(0)/portIndex`. Empty for the top-level value.
     fn path(&self) -> String {
         let mut path = String::new();
         for segment in self.reversed_path.iter().rev() {
-            // A string takes everything.
+            // Writing to a `String` cannot fail.
             let _ = match segment {
                 JsonPathSegment::Key(key) => write!(path, "/{key}"),
                 JsonPathSegment::Index(index) => write!(path, "({index})"),
@@ -55,7 +56,7 @@ impl JsonFieldError {
         path
     }
 
-    /// The hash code of its place, as Marathon's JSON library has it.
+    /// Returns the hash code of the path, as computed by Marathon's JSON library.
     fn scala_hash(&self) -> u32 {
         let segments = self.reversed_path.iter().rev().map(|it| match it {
             JsonPathSegment::Key(key) => scala_hash_order::case_class_hash(
@@ -74,7 +75,7 @@ impl JsonFieldError {
     }
 }
 
-/// Faults as clients are told them: by field.
+/// Groups errors by field, the form in which clients receive them.
 pub(crate) fn group_by_field(errors: Vec<JsonFieldError>) -> Vec<FieldError> {
     let mut grouped: Vec<FieldError> = Vec::new();
     for error in errors {
@@ -90,15 +91,15 @@ pub(crate) fn group_by_field(errors: Vec<JsonFieldError>) -> Vec<FieldError> {
     grouped
 }
 
-/// An object that is being read.
+/// Parses the fields of an object and accumulates their errors.
 pub(crate) struct ObjectParser<'a> {
     object: &'a OrderedJson,
-    /// For each field that is wrong, what is.
+    /// The errors of each invalid field.
     field_errors: Vec<Vec<JsonFieldError>>,
 }
 
 impl<'a> ObjectParser<'a> {
-    /// Those of an object. Anything else has none.
+    /// Creates a parser for `value`. A value that is not an object has no fields.
     pub fn new(value: &'a OrderedJson) -> ObjectParser<'a> {
         ObjectParser {
             object: value,
@@ -106,7 +107,7 @@ impl<'a> ObjectParser<'a> {
         }
     }
 
-    /// Whether something is said under this name.
+    /// Returns whether the field is present and not `null`.
     pub fn has(&self, name: &str) -> bool {
         self.get(name).is_some_and(|it| *it != OrderedJson::Null)
     }
@@ -115,7 +116,7 @@ impl<'a> ObjectParser<'a> {
         self.object.get(name)
     }
 
-    /// A field that may be left out.
+    /// Parses an optional field.
     pub fn optional<T>(
         &mut self,
         name: &str,
@@ -125,7 +126,7 @@ impl<'a> ObjectParser<'a> {
         self.record(name, parse(value))
     }
 
-    /// A field with a default.
+    /// Parses an optional field, falling back to `default`.
     pub fn with_default<T>(
         &mut self,
         name: &str,
@@ -135,7 +136,8 @@ impl<'a> ObjectParser<'a> {
         self.optional(name, parse).unwrap_or(default)
     }
 
-    /// A field that must be there. Without it `end` refuses.
+    /// Parses a required field. If it is missing or invalid, returns `None` and [`Self::finish`]
+    /// fails.
     pub fn required_opt<T>(
         &mut self,
         name: &str,
@@ -147,7 +149,8 @@ impl<'a> ObjectParser<'a> {
         self.record(name, parse)
     }
 
-    /// A field that must be there. Until `end` refuses, the default of its type stands in for it.
+    /// Parses a required field. If it is missing or invalid, returns the type's default as a
+    /// placeholder and [`Self::finish`] fails.
     pub fn required<T: Default>(
         &mut self,
         name: &str,
@@ -167,16 +170,17 @@ impl<'a> ObjectParser<'a> {
         None
     }
 
-    /// What was made of the fields, if nothing was wrong.
+    /// Returns `value` if all fields were valid.
     ///
     /// # Errors
-    /// Everything that was.
+    /// Returns all accumulated errors.
     pub fn finish<T>(self, value: T) -> ParseResult<T> {
         let has_multiple_fields = self.field_errors.len() > 1;
         let errors: Vec<JsonFieldError> = self.field_errors.into_iter().flatten().collect();
         match errors.is_empty() {
             true => Ok(value),
-            // Marathon puts faults of several fields into a table, those of one stay as they are.
+            // Marathon puts the errors of several fields into a hash map, which reorders them. The
+            // errors of a single field keep their order.
             false if has_multiple_fields => Err(scala_hash_order::hash_table_order(
                 errors,
                 JsonFieldError::scala_hash,
@@ -186,7 +190,7 @@ impl<'a> ObjectParser<'a> {
     }
 }
 
-/// An object, and nothing else.
+/// Returns a parser for an object, or an error for any other type.
 pub(crate) fn object(value: &OrderedJson) -> ParseResult<ObjectParser<'_>> {
     match value {
         OrderedJson::Object(_) => Ok(ObjectParser::new(value)),
@@ -194,7 +198,7 @@ pub(crate) fn object(value: &OrderedJson) -> ParseResult<ObjectParser<'_>> {
     }
 }
 
-/// A text.
+/// Parses a string.
 pub(crate) fn string(value: &OrderedJson) -> ParseResult<String> {
     match value {
         OrderedJson::String(value_str) => Ok(value_str.clone()),
@@ -202,7 +206,7 @@ pub(crate) fn string(value: &OrderedJson) -> ParseResult<String> {
     }
 }
 
-/// A text with at least one character.
+/// Parses a non-empty string.
 pub(crate) fn non_empty_string(value: &OrderedJson) -> ParseResult<String> {
     let parsed = string(value)?;
     match parsed.is_empty() {
@@ -211,7 +215,8 @@ pub(crate) fn non_empty_string(value: &OrderedJson) -> ParseResult<String> {
     }
 }
 
-/// A text that passes a test; otherwise it is told what it should be.
+/// Parses a string that satisfies `predicate`. `expected` describes the valid values in the error
+/// message.
 pub(crate) fn string_matching(
     predicate: impl Fn(&str) -> bool,
     expected: &'static str,
@@ -225,7 +230,7 @@ pub(crate) fn string_matching(
     }
 }
 
-/// Whether.
+/// Parses a boolean.
 pub(crate) fn boolean(value: &OrderedJson) -> ParseResult<bool> {
     match value {
         OrderedJson::Bool(parsed) => Ok(*parsed),
@@ -233,7 +238,7 @@ pub(crate) fn boolean(value: &OrderedJson) -> ParseResult<bool> {
     }
 }
 
-/// A number that is not less than this.
+/// Parses a number that is at least `min`.
 pub(crate) fn number(min: f64) -> impl Fn(&OrderedJson) -> ParseResult<f64> {
     move |value| match value {
         OrderedJson::Number(number) => match number.as_f64().unwrap_or_default() {
@@ -244,7 +249,7 @@ pub(crate) fn number(min: f64) -> impl Fn(&OrderedJson) -> ParseResult<f64> {
     }
 }
 
-/// A whole number in these bounds; also one that is written with a fraction of zero, or as `1e2`.
+/// Parses an integer in `min..=max`. Forms such as `1.0` and `1e2` are accepted.
 pub(crate) fn integer<T: TryFrom<i64>>(
     min: i64,
     max: i64,
@@ -255,7 +260,7 @@ pub(crate) fn integer<T: TryFrom<i64>>(
             return parse_error(format!("expected an integer, not {actual_type}"));
         };
         let float = number.as_f64().filter(|it| it.fract() == 0.0);
-        // Beyond 2^53 a float is whole anyway, and far out of any bounds of ours.
+        // Beyond 2^53 every float is an integer, and far outside any range used here.
         #[allow(clippy::cast_possible_truncation)]
         let integer = number.as_i64().or(float.map(|it| it as i64));
         let in_range = integer.filter(|it| (min..=max).contains(it));
@@ -268,12 +273,12 @@ pub(crate) fn integer<T: TryFrom<i64>>(
     }
 }
 
-/// A whole number that is not negative, as most fields take.
+/// Parses a non-negative 32-bit integer, the type of most numeric fields.
 pub(crate) fn non_negative_int(value: &OrderedJson) -> ParseResult<u32> {
     integer(0, i32::MAX.into())(value)
 }
 
-/// One of these words, in any letter case.
+/// Parses one of the given keywords, ignoring case.
 pub(crate) fn one_of<T: Copy>(
     choices: &'static [(&'static str, T)],
 ) -> impl Fn(&OrderedJson) -> ParseResult<T> {
@@ -288,7 +293,7 @@ pub(crate) fn one_of<T: Copy>(
     }
 }
 
-/// A list of so many items at most.
+/// Parses an array of at most `max` items.
 pub(crate) fn bounded_list<'a, T>(
     max: usize,
     parse_item: impl Fn(&'a OrderedJson) -> ParseResult<T>,
@@ -302,7 +307,7 @@ pub(crate) fn bounded_list<'a, T>(
     }
 }
 
-/// A list.
+/// Parses an array.
 pub(crate) fn list<'a, T>(
     parse_item: impl Fn(&'a OrderedJson) -> ParseResult<T>,
 ) -> impl Fn(&'a OrderedJson) -> ParseResult<Vec<T>> {
@@ -315,7 +320,7 @@ pub(crate) fn list<'a, T>(
     }
 }
 
-/// Names and what they stand for.
+/// Parses an object as a map with string keys.
 pub(crate) fn map_of<'a, T>(
     parse_item: impl Fn(&'a OrderedJson) -> ParseResult<T>,
 ) -> impl Fn(&'a OrderedJson) -> ParseResult<BTreeMap<String, T>> {

@@ -1,7 +1,7 @@
-//! Old forms of definitions, and the new ones that they stand for.
+//! Validation and migration of deprecated app fields.
 //!
-//! Until 1.4 there were `uris`, `ports`, `ipAddress`, and ports and networks inside of
-//! `container.docker`. They are taken as ever, but never together with what has replaced them.
+//! Marathon up to 1.4 used `uris`, `ports`, `ipAddress`, and ports and networks inside
+//! `container.docker`. These fields are still accepted, but not together with their replacements.
 
 use super::{
     ContainerEngine, FetchUri, Network, NetworkMode, PortDefinition, PortMapping, Protocol,
@@ -15,15 +15,15 @@ use super::{
 use crate::command::CommandRejection;
 use std::collections::BTreeSet;
 
-/// Archives that the fetcher unpacks.
+/// File extensions of archives that the fetcher extracts.
 const ARCHIVE_EXTENSIONS: [&str; 9] = [
     ".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip", ".gz", ".tar",
 ];
 
-/// Looks whether old fields go together with each other and with new ones.
+/// Validates that deprecated fields are consistent with each other and with their replacements.
 ///
 /// # Errors
-/// Everything that does not.
+/// Lists every conflict.
 pub(crate) fn validate(draft: &AppDraft) -> Result<(), CommandRejection> {
     let mut errors = ValidationErrors::default();
     if let Some(container) = &draft.container {
@@ -114,10 +114,12 @@ fn docker_network(container: &ContainerDraft) -> Option<LegacyDockerNetwork> {
     container.docker.as_ref().and_then(|it| it.network)
 }
 
-/// Puts new fields in the place of old ones. `bridge` is the network that once meant a bridge.
+/// Replaces deprecated fields with their current equivalents. `bridge_name` is the network name
+/// that selects bridge mode in `ipAddress`.
 ///
 /// # Errors
-/// What has no new form, or both. `check` finds most of it before, for apps that are sent as a whole.
+/// Fails if a value has no current equivalent, or if both forms are set. For complete definitions,
+/// [`validate`] catches most of these cases earlier.
 pub(crate) fn migrate(draft: &mut AppDraft, bridge_name: &str) -> Result<(), CommandRejection> {
     if let Some(uris) = draft.uris.take().filter(|it| !it.is_empty()) {
         if is_non_empty(&draft.fetch) {
@@ -155,7 +157,7 @@ pub(crate) fn migrate(draft: &mut AppDraft, bridge_name: &str) -> Result<(), Com
     }
 }
 
-/// A file by its name: archives are unpacked.
+/// Converts a `uris` entry to a `fetch` entry. Archives, recognized by extension, are extracted.
 fn fetch_from_uri(uri: String) -> FetchUri {
     let name = uri.split(['?', '#']).next().unwrap_or_default();
     FetchUri {
@@ -167,8 +169,8 @@ fn fetch_from_uri(uri: String) -> FetchUri {
     }
 }
 
-/// A port by its number. A negative one becomes more than any port may be, and is refused where ports
-/// count.
+/// Converts a `ports` entry to a port definition. A negative number becomes an out-of-range port,
+/// which validation rejects where ports matter.
 fn port_definition_from_number(port: i32) -> PortDefinition {
     PortDefinition {
         port: u32::try_from(port).unwrap_or(u32::MAX),
@@ -232,7 +234,7 @@ fn migrate_container(
     Ok(())
 }
 
-/// The port that an app has if none is mentioned.
+/// Returns the port mapping that an app gets if it specifies none.
 pub(crate) fn default_port_mapping() -> PortMapping {
     PortMapping {
         name: Some("default".into()),
@@ -247,8 +249,8 @@ fn default_port_definition() -> PortDefinition {
     }
 }
 
-/// Gives a whole app the ports that its networks ask for, once it has its new form. `has_definitions`:
-/// whether it was sent with port definitions.
+/// Fills in the default ports that a complete, migrated draft needs for its networks.
+/// `has_definitions` is whether the request contained port definitions.
 pub(crate) fn apply_network_defaults(draft: &mut AppDraft, has_definitions: bool) {
     let networks = draft.networks.get_or_insert_default();
     let on_host = networks.is_empty() || networks.iter().any(|it| it.mode == NetworkMode::Host);
@@ -282,7 +284,7 @@ pub(crate) fn apply_network_defaults(draft: &mut AppDraft, has_definitions: bool
     }
 }
 
-/// Health checks that say nothing of a port are about the first one.
+/// Sets `portIndex` to 0 on network health checks that specify no port.
 pub(crate) fn default_health_check_ports(draft: &mut AppDraft) {
     let checks = draft.health_checks.iter_mut().flatten();
     for check in checks.filter(|it| it.protocol != HealthProtocolName::Command) {

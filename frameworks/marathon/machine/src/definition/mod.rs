@@ -1,14 +1,15 @@
-//! What people define: apps, and what is in them.
+//! App definitions: types, parsing, validation and serialization.
 //!
-//! A definition here is in its newest form (Marathon 1.11), with every default filled in, and valid.
+//! An [`App`] is always valid, in the current format (Marathon 1.11), and has all defaults filled
+//! in.
 //!
 //! ```text
-//! JSON ──read──▶ AppDraft ──old──▶ AppDraft ──check──▶ AppDraft ──build──▶ App ──write──▶ JSON, rows
-//!       types            new form       refuses          defaults
+//! JSON ──parse──▶ draft ──legacy──▶ draft ──validate──▶ draft ──build──▶ App ──serialize──▶ JSON, records
+//!        types            migration         rules               defaults
 //! ```
 //!
-//! `make` is the way through all of it. What is wrong is told by field, as much at once and in the order
-//! in which Marathon tells it (`order`).
+//! `pipeline` runs these stages. Errors are reported per field, in the same batches and the same
+//! order as in Marathon (`scala_hash_order`).
 
 mod app;
 mod build;

@@ -2,43 +2,43 @@
 
 use std::collections::BTreeMap;
 
-/// A network that instances are on.
+/// A network that an app's instances join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Network {
-    /// Of which kind.
+    /// The networking mode.
     pub mode: NetworkMode,
-    /// Which one, for [`NetworkMode::Container`].
+    /// The network name, for [`NetworkMode::Container`].
     pub name: Option<String>,
-    /// For whoever runs the network.
+    /// Labels passed to the network provider.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Kinds of networks.
+/// Networking modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetworkMode {
-    /// The machine's own.
+    /// The host's network.
     Host,
-    /// A bridge on the machine, with mapped ports.
+    /// A bridge on the host, with port mappings.
     Bridge,
-    /// One that gives each instance an address.
+    /// A container network that gives each instance its own IP address.
     Container,
 }
 
-/// A port on the host's network.
+/// A port of an app on the host network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PortDefinition {
-    /// The service port, for load balancers; with `requirePorts` also the host's. 0 until one is
-    /// assigned. Numbers above 65535 are kept as they were given, and no machine has them.
+    /// The service port, used by load balancers; with `requirePorts` also the host port. It is 0
+    /// until assigned. Values above 65535 are kept as given, and no host can offer them.
     pub port: u32,
-    /// What checks and environment call it.
+    /// The name used by checks and environment variables.
     pub name: Option<String>,
-    /// What is spoken there.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// For load balancers.
+    /// Labels for load balancers.
     pub labels: BTreeMap<String, String>,
 }
 
-/// What is spoken on a port.
+/// The transport protocol of a port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// `tcp`

@@ -1,4 +1,5 @@
-//! From a client's JSON to an app that can be part of the root group, or to everything that is wrong.
+//! The app definition pipeline: parses, migrates, validates and builds an [`App`] from a client's
+//! JSON, or reports all errors.
 
 use super::{
     App, NetworkMode, build,
@@ -11,26 +12,26 @@ use super::{
 };
 use crate::{OrderedJson, PathId, command::CommandRejection, settings::Settings};
 
-/// What is said of a whole app.
+/// Parses a complete app definition.
 ///
 /// # Errors
-/// Every field that cannot be read.
+/// Lists every field that cannot be parsed.
 pub(crate) fn parse_app(body: &OrderedJson) -> Result<AppDraft, CommandRejection> {
     parse::app(body).map_err(parse_rejection)
 }
 
-/// What is said of an app that may be there already.
+/// Parses a partial definition of an app that may already exist.
 ///
 /// # Errors
-/// Every field that cannot be read.
+/// Lists every field that cannot be parsed.
 pub(crate) fn parse_partial_app(body: &OrderedJson) -> Result<AppDraft, CommandRejection> {
     parse::partial_app(body).map_err(parse_rejection)
 }
 
-/// What is said of a whole app whose id is known otherwise.
+/// Parses a complete app definition, using `id` in place of any ID in the body.
 ///
 /// # Errors
-/// Every field that cannot be read.
+/// Lists every field that cannot be parsed.
 pub(crate) fn parse_app_with_id(
     body: &OrderedJson,
     id: &PathId,
@@ -46,10 +47,10 @@ pub(crate) fn parse_app_with_id(
     parse_app(&OrderedJson::Object(fields))
 }
 
-/// What is to be changed of an app, in its newest form.
+/// Parses a partial app update and migrates its deprecated fields.
 ///
 /// # Errors
-/// Every field that cannot be read, or has no new form.
+/// Lists the fields that cannot be parsed or migrated.
 pub(crate) fn parse_app_update(
     body: &OrderedJson,
     settings: &Settings,
@@ -59,7 +60,8 @@ pub(crate) fn parse_app_update(
     legacy::default_health_check_ports(&mut draft);
     let mut networks = draft.networks.iter().flatten();
     if draft.container.is_none() && networks.any(|it| it.mode != NetworkMode::Host) {
-        // As with Marathon, who leaves the host's network without a word of a container gets a plain one.
+        // As in Marathon, an update that leaves the host network without specifying a container
+        // gets a default container.
         draft.container = Some(ContainerDraft {
             port_mappings: Some(vec![legacy::default_port_mapping()]),
             ..ContainerDraft::without_image()
@@ -72,17 +74,17 @@ pub(crate) fn parse_rejection(errors: Vec<json::JsonFieldError>) -> CommandRejec
     CommandRejection::UnparsableFields(json::group_by_field(errors))
 }
 
-/// An app with some of its fields replaced, before the second round of looking at it.
+/// Applies a partial update to an app. The caller still has to run [`validate_built_app`].
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Lists the validation errors.
 pub(crate) fn apply_update(
     app: &App,
     update: AppDraft,
     settings: &Settings,
     roles: &RoleSettings,
 ) -> Result<App, CommandRejection> {
-    // The only field that Marathon forgets unless it is said again.
+    // This is the only field that Marathon drops unless the update repeats it.
     let executor_resources = update.executor_resources;
     let mut draft = update.with_fallback(to_draft(app)?);
     draft.id = Some(app.id.to_string());
@@ -90,13 +92,15 @@ pub(crate) fn apply_update(
     build_app(draft, &PathId::root(), settings, roles)
 }
 
-/// An app that is sent as a whole to its own path, before the second round of looking at it.
+/// Builds an app from a complete definition sent to the app's own path. The caller still has to run
+/// [`validate_built_app`].
 ///
-/// Marathon makes an app of the body, says that again, and makes the app of what it has said. On the way
-/// health checks get the port that goes without saying, and what executors take is lost.
+/// Marathon builds the app from the body, serializes it, and builds it again from the result. In
+/// that round trip health checks get their implicit port index and `executorResources` is lost.
+/// This function has the same effect.
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Lists the validation errors.
 pub(crate) fn build_replacement(
     draft: AppDraft,
     settings: &Settings,
@@ -110,17 +114,17 @@ pub(crate) fn build_replacement(
     Ok(app)
 }
 
-/// What would have to be said for an app.
+/// Converts an app back into the draft that would produce it.
 fn to_draft(app: &App) -> Result<AppDraft, CommandRejection> {
     let json =
         serde_json::to_value(app).map_err(|it| CommandRejection::Malformed(it.to_string()))?;
     parse::stored_app(&json.into()).map_err(parse_rejection)
 }
 
-/// The app that a draft stands for, in a group.
+/// Builds and fully validates an app from a draft. Relative paths are resolved against `group`.
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Lists the validation errors.
 pub(crate) fn build_and_validate(
     draft: AppDraft,
     group: &PathId,
@@ -132,23 +136,23 @@ pub(crate) fn build_and_validate(
     Ok(app)
 }
 
-/// The second round of looking at an app.
+/// Runs the second validation pass, on the built app.
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Lists the validation errors.
 pub(crate) fn validate_built_app(app: &App, roles: &RoleSettings) -> Result<(), CommandRejection> {
     validate::validate_app(app, roles)?;
-    // Whoever leads next has to read it.
+    // The next leader must be able to read the stored record.
     let round_trip = from_record(&to_record(app));
     round_trip.map(drop).map_err(|error| {
         CommandRejection::Malformed(format!("the app definition cannot be stored: {error}"))
     })
 }
 
-/// Like [`finished`], without the second round of looking at it.
+/// Like [`build_and_validate`], but without the second validation pass.
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Lists the validation errors.
 pub(crate) fn build_app(
     mut draft: AppDraft,
     group: &PathId,
@@ -163,7 +167,7 @@ pub(crate) fn build_app(
         .flatten()
         .for_each(make_absolute);
     legacy::validate(&draft)?;
-    // An empty list says as little as none.
+    // An empty list is equivalent to an absent one.
     draft.networks = draft.networks.take().filter(|it| !it.is_empty());
     let has_definitions = draft
         .port_definitions

@@ -1,24 +1,25 @@
-//! Roles that an app may run under.
+//! The roles that an app may run under.
 
 use std::collections::BTreeSet;
 
-/// Which roles an app can have where it is.
+/// The roles available to an app at its position in the group tree.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleSettings {
-    /// The one that it has if it says nothing.
+    /// The role used if the app specifies none.
     pub default: String,
-    /// Those that it may have.
+    /// The allowed roles.
     pub valid: BTreeSet<String>,
-    /// The one that it has now.
+    /// The app's current role.
     pub current: Option<String>,
-    /// An app that stays where its volumes are may change it: what is reserved keeps the old one.
+    /// Allows a resident app to change its role. Existing reservations keep the old role.
     pub force: bool,
-    /// As before 1.9: the framework has one role, and what an app says of roles is cut down to that.
+    /// Behave like Marathon before 1.9: the framework has a single role, and the app's role fields
+    /// are reduced to it.
     pub lenient: bool,
 }
 
 impl RoleSettings {
-    /// What is wrong with a role, if anything is.
+    /// Returns an error message if `role` is not allowed.
     pub fn validation_error(&self, role: &str) -> Option<String> {
         let valid = self.valid.iter().map(|it| format!("'{it}'"));
         (!self.valid.contains(role)).then(|| {
@@ -30,7 +31,8 @@ impl RoleSettings {
         })
     }
 
-    /// The roles whose resources an app accepts, in the old way: those that mean something.
+    /// Reduces `acceptedResourceRoles` to `*` and `role`, as Marathon did before 1.9. An empty
+    /// result becomes `*`.
     pub fn sanitize_accepted_roles(&self, accepted: &mut Vec<String>, role: &str) {
         accepted.retain(|it| it == "*" || it == role);
         if accepted.is_empty() {

@@ -1,14 +1,16 @@
-//! The order in which Marathon shows what has none.
+//! Reproduces the iteration order of Scala 2.13 hash sets and maps, in which Marathon lists
+//! unordered data.
 //!
-//! Marathon keeps constraints and dependencies in sets, and the problems of a request by field, both in
-//! hash tables of Scala 2.13; clients see them in the order of these tables, which is always the same.
-//! Many a tool shows the first problem only. So ours come in that order, too: a tree of 32 branches by
-//! five bits of the hash each, what stands alone before what shares a branch.
+//! Marathon keeps constraints and dependencies in hash sets, and the errors of a request in a hash
+//! map keyed by field. Clients see them in iteration order, which is deterministic, and many tools
+//! show only the first error. Tepui therefore uses the same order: a 32-way trie indexed by five
+//! hash bits per level, with a node's own entries before its subnodes.
 
 use indexmap::IndexSet;
 use std::hash::Hash;
 
-/// Things of a set as Marathon shows them: each once, up to four of them as they came.
+/// Deduplicates `items` and orders them like a Scala `Set`. Sets of up to four elements keep
+/// insertion order.
 pub(crate) fn set_order<T: Eq + Hash>(items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
     let unique: IndexSet<T> = items.into_iter().collect();
     let unique: Vec<T> = unique.into_iter().collect();
@@ -18,7 +20,7 @@ pub(crate) fn set_order<T: Eq + Hash>(items: Vec<T>, hash: impl Fn(&T) -> u32) -
     }
 }
 
-/// Things as a hash table shows them.
+/// Returns `items` in the iteration order of a Scala hash table.
 pub(crate) fn hash_table_order<T>(items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
     let keyed = items.into_iter().map(|it| (improve_hash(hash(&it)), it));
     let mut sorted = Vec::new();
@@ -41,7 +43,7 @@ fn flatten_trie_node<T>(items: Vec<(u32, T)>, shift: u32, sorted: &mut Vec<T>) {
     }
 }
 
-/// Spreads a hash code over all bits, as the tables do.
+/// Spreads a hash code over all bits, as Scala's hash tables do.
 fn improve_hash(code: u32) -> u32 {
     let mut hash = code.wrapping_add(!(code << 9));
     hash ^= hash >> 14;
@@ -49,7 +51,7 @@ fn improve_hash(code: u32) -> u32 {
     hash ^ (hash >> 10)
 }
 
-/// The hash code of a text, as Java has it.
+/// Returns Java's `String.hashCode`.
 pub(crate) fn string_hash(string: &str) -> u32 {
     let units = string.encode_utf16();
     units.fold(0, |hash, it| {
@@ -57,11 +59,11 @@ pub(crate) fn string_hash(string: &str) -> u32 {
     })
 }
 
-/// The hash code of a sequence of things with these codes.
+/// Returns the hash code of a Scala `Seq` whose elements have these hash codes.
 pub(crate) fn seq_hash(codes: &[u32]) -> u32 {
     let seed = string_hash("Seq");
     match codes {
-        // What could be a range of numbers has the code of that range.
+        // An arithmetic progression hashes like the equivalent `RangeJson`.
         [first, second, rest @ ..] if is_arithmetic_progression(*first, *second, rest) => {
             let last = *rest.last().unwrap_or(second);
             let step = second.wrapping_sub(*first);
@@ -72,7 +74,7 @@ pub(crate) fn seq_hash(codes: &[u32]) -> u32 {
     }
 }
 
-/// The hash code of a Scala case class with these fields.
+/// Returns the hash code of a Scala case class whose fields have these hash codes.
 pub(crate) fn case_class_hash(name: &str, fields: &[u32]) -> u32 {
     let named = mix(0xcafe_babe, string_hash(name));
     finalize_hash(fields.iter().copied().fold(named, mix), fields.len())
@@ -88,7 +90,7 @@ fn is_arithmetic_progression(first: u32, second: u32, rest: &[u32]) -> bool {
     })
 }
 
-// MurmurHash3 for 32 bits.
+// 32-bit MurmurHash3.
 
 fn mix(hash: u32, data: u32) -> u32 {
     let data = data.wrapping_mul(0xcc9e_2d51).rotate_left(15);
@@ -110,7 +112,7 @@ fn avalanche(mut hash: u32) -> u32 {
 mod tests {
     use super::*;
 
-    /// Seen in answers of Marathon 1.11.
+    /// The expected orders were observed in responses from Marathon 1.11.
     #[test]
     fn order_matches_marathon() {
         let expected = [
@@ -141,7 +143,7 @@ mod tests {
         );
     }
 
-    /// Compared with each other, they would take hours.
+    /// Pairwise comparison of this many items would take hours.
     #[test]
     fn large_set_is_deduplicated_quickly() {
         let items = (0..1_000_000_u32).chain(0..1_000_000);

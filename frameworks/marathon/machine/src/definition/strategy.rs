@@ -1,26 +1,26 @@
-//! How instances are replaced, ended and given up.
+//! App strategies for upgrades, unreachable instances, unhealthy instances and kill selection.
 
 use std::time::Duration;
 
-/// How many instances there are while they are replaced.
+/// `upgradeStrategy`: limits on the number of instances during a rolling upgrade.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct UpgradeStrategy {
-    /// Of those wanted, so many stay healthy: 0 to 1.
+    /// Fraction of the desired instances that must stay healthy, from 0 to 1.
     pub minimum_health_capacity: f64,
-    /// So many more than wanted there may be: 0 to 1.
+    /// Maximum surge above the desired instance count, as a fraction from 0 to 1.
     pub maximum_over_capacity: f64,
-    /// Ours: changes that a running instance need not notice (labels, checks, back-off, strategies,
-    /// dependencies) replace nothing.
+    /// Tepui-specific: apply changes that do not affect a running task (labels, checks, backoff,
+    /// strategies, dependencies) without replacing instances.
     pub in_place: bool,
-    /// Ours: a deployment that has lasted so many seconds goes back to what was before.
+    /// Tepui-specific: roll back a deployment that has not completed after this many seconds.
     pub deadline_seconds: Option<u32>,
-    /// Ours: a deployment in which more new instances than this have failed goes back to what was
-    /// before.
+    /// Tepui-specific: roll back a deployment once more than this many new instances have failed.
     pub max_failures: Option<u32>,
 }
 
 impl UpgradeStrategy {
-    /// For an app that others cannot stand in for, since its volumes are with it.
+    /// Returns the default for resident apps. They cannot surge, because each instance is tied to
+    /// its volumes.
     pub(super) fn resident_default() -> UpgradeStrategy {
         UpgradeStrategy {
             minimum_health_capacity: 0.5,
@@ -31,7 +31,7 @@ impl UpgradeStrategy {
 }
 
 impl Default for UpgradeStrategy {
-    /// A whole new set beside the old one.
+    /// Starts a complete set of new instances alongside the old ones.
     fn default() -> UpgradeStrategy {
         UpgradeStrategy {
             minimum_health_capacity: 1.0,
@@ -43,31 +43,31 @@ impl Default for UpgradeStrategy {
     }
 }
 
-/// What happens to instances whose agent is not reached.
+/// `unreachableStrategy`: how instances on unreachable agents are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnreachableStrategy {
-    /// `"disabled"`: they are waited for.
+    /// `"disabled"`: wait for the instance indefinitely.
     Disabled,
-    /// They are replaced, and then forgotten.
+    /// Replace the instance, and later expunge it.
     Replace {
-        /// After this time there is a replacement.
+        /// Time after which a replacement is launched.
         inactive_after: Duration,
-        /// After this time it is killed if it comes back.
+        /// Time after which the instance is expunged. Its task is killed if it comes back later.
         expunge_after: Duration,
     },
 }
 
-/// What happens to instances whose health checks have failed.
+/// `unhealthyStrategy`: how instances that fail their health checks are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnhealthyStrategy {
-    /// `KILL_FIRST`: they end, and are replaced then.
+    /// `KILL_FIRST`: kill the instance, then replace it.
     #[default]
     KillFirst,
-    /// Ours, `REPLACE_FIRST`: they end when their replacements are healthy.
+    /// `REPLACE_FIRST` (Tepui-specific): kill the instance once its replacement is healthy.
     ReplaceFirst,
 }
 
-/// Who goes first when there are too many.
+/// `killSelection`: which instances are killed first when there are too many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KillSelection {
     /// `YOUNGEST_FIRST`

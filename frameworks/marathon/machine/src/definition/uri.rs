@@ -1,10 +1,12 @@
-//! Whether a text is a URI, as Java has it.
+//! URI syntax validation, following Java's rules.
 
-/// Characters of ASCII that no URI has, beside blanks and controls.
+/// ASCII characters that are illegal in a URI, in addition to whitespace and control characters.
 const ILLEGAL_CHARS: &str = "\"<>\\^`{|}";
 
+/// Validates the syntax of a URI.
+///
 /// # Errors
-/// What is wrong with it.
+/// Returns a message that describes the syntax error.
 pub(crate) fn validate(uri: &str) -> Result<(), String> {
     let invalid = |error: &str| Err(format!("'{uri}' is not a valid URI: {error}"));
     let is_illegal = |it: char| it.is_whitespace() || it.is_control() || ILLEGAL_CHARS.contains(it);

@@ -1,12 +1,12 @@
-//! Problems of a request, collected before it is refused.
+//! Collects the validation errors of a request, so that they are reported together.
 
 use super::scala_hash_order;
 use crate::command::{CommandRejection, FieldError};
 
-/// Sentences that are told: who has more has made one mistake many times.
+/// Maximum number of error messages reported. Beyond that, one mistake is usually being repeated.
 pub(crate) const MAX_REPORTED_ERRORS: usize = 100;
 
-/// What is wrong with fields that can be read.
+/// Validation errors for fields that parsed successfully.
 #[derive(Debug, Default)]
 pub(crate) struct ValidationErrors {
     fields: Vec<FieldError>,
@@ -14,7 +14,8 @@ pub(crate) struct ValidationErrors {
 }
 
 impl ValidationErrors {
-    /// Something is wrong with a field: `/` is the whole, `/container/volumes(0)` the first volume.
+    /// Adds an error for a field. `/` is the whole object, and `/container/volumes(0)` the first
+    /// volume.
     pub fn add(&mut self, path: impl Into<String>, error: impl Into<String>) {
         if self.count == MAX_REPORTED_ERRORS {
             return;
@@ -30,15 +31,17 @@ impl ValidationErrors {
         }
     }
 
-    /// Something is wrong unless this holds.
+    /// Adds an error unless `condition` holds.
     pub fn ensure(&mut self, condition: bool, path: &str, error: &str) {
         if !condition {
             self.add(path, error);
         }
     }
 
+    /// Finishes validation.
+    ///
     /// # Errors
-    /// All of them, if there are any.
+    /// Returns all collected errors, if there are any.
     pub fn into_result(self) -> Result<(), CommandRejection> {
         match self.fields.is_empty() {
             true => Ok(()),
@@ -51,7 +54,7 @@ impl ValidationErrors {
     }
 }
 
-/// Refuses because of one field.
+/// Returns a validation error for a single field.
 pub(crate) fn reject_field<T>(path: &str, error: impl Into<String>) -> Result<T, CommandRejection> {
     Err(CommandRejection::InvalidFields(vec![FieldError {
         path: path.to_owned(),

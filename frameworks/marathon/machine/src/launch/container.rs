@@ -1,4 +1,4 @@
-//! What a task runs in: engine, image, volumes, networks.
+//! Builds a task's `ContainerInfo`: containerizer, image, volumes and networks.
 
 use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
 use crate::definition::{
@@ -12,7 +12,7 @@ use tepui_model::wire::{
     volume::{Mode, Source, source},
 };
 
-/// What the agent is told of the container; `None` for a plain process.
+/// Builds the `ContainerInfo`, or returns `None` for a plain process.
 pub(super) fn build_container_info(
     launch: &LaunchContext<'_>,
     ports: &[AssignedPort<'_>],
@@ -69,7 +69,7 @@ fn build_docker_info(
         key: key.to_owned(),
         value: value.to_owned(),
     };
-    // By it, tools find the container of a task.
+    // Tools use this label to find a task's container.
     let mut parameters = vec![parameter(
         "label",
         &format!("MESOS_TASK_ID={}", launch.task_id),
@@ -118,7 +118,8 @@ fn build_image(launch: &LaunchContext<'_>, docker: &DockerSpec) -> Result<Image,
     })
 }
 
-/// Networks beside the machine's own. Docker's bridge is said in its own words.
+/// Builds a `NetworkInfo` for each non-host network. Docker's bridge network is set in `DockerInfo`
+/// instead.
 fn build_network_infos(
     launch: &LaunchContext<'_>,
     mode: NetworkMode,
@@ -181,7 +182,8 @@ fn build_linux_info(container: &Container) -> Option<wire::LinuxInfo> {
     })
 }
 
-/// What is mounted; `None` for persistent volumes, which come with the task's resources.
+/// Builds a volume mount. Returns `None` for a persistent volume, which is part of the task's
+/// resources instead.
 fn build_volume(
     launch: &LaunchContext<'_>,
     engine: ContainerEngine,
@@ -229,7 +231,8 @@ fn build_volume(
     }))
 }
 
-/// `dvdi/driver` names the driver, `dvdi/size` is its option `size`.
+/// Builds a Docker volume driver source. `dvdi/driver` names the driver; other `dvdi/` keys become
+/// driver options without the prefix, such as `size`.
 fn build_dvdi_volume(
     engine: ContainerEngine,
     size: Option<u64>,

@@ -1,15 +1,15 @@
-//! The environment of a task: what its definition says, and what every task is told.
+//! Builds a task's environment from the app's `env` and the variables generated for every task.
 
 use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
 use crate::definition::EnvValue;
 use std::collections::BTreeMap;
 use tepui_model::wire::{Environment, environment::Variable};
 
-/// Longer labels, and their names with the prefix, are left out.
+/// A label is omitted if its value or its prefixed name reaches this length.
 const MAX_LABEL_LENGTH: usize = 512;
 const LABEL_PREFIX: &str = "MARATHON_APP_LABEL_";
 
-/// All variables. Those of the definition win over what is generated.
+/// Builds the environment. Variables from the app definition override generated ones.
 pub(super) fn build_environment(
     launch: &LaunchContext<'_>,
     ports: &[AssignedPort<'_>],
@@ -56,7 +56,7 @@ fn generated_variables(
     set("MESOS_TASK_ID", launch.task_id.clone());
     set("MARATHON_APP_ID", app.id.to_string());
     set("MARATHON_APP_VERSION", app.version.to_string());
-    // As Java writes them: `16.0`.
+    // Formatted like Java doubles: `16.0`.
     set("MARATHON_APP_RESOURCE_CPUS", format!("{:?}", app.cpus));
     set("MARATHON_APP_RESOURCE_MEM", format!("{:?}", app.mem));
     set("MARATHON_APP_RESOURCE_DISK", format!("{:?}", app.disk));
@@ -73,7 +73,7 @@ fn generated_variables(
     variables
 }
 
-/// `PORT0`, `PORT_8080`, `PORT_WEB` and their kin.
+/// Returns the port variables: `PORT0`, `PORT_8080`, `PORT_WEB`, `PORT` and `PORTS`.
 fn port_variables(ports: &[AssignedPort<'_>]) -> BTreeMap<String, String> {
     let mut variables = BTreeMap::new();
     for (index, port) in ports.iter().enumerate() {
@@ -116,7 +116,8 @@ fn label_variables(labels: &BTreeMap<String, String>) -> BTreeMap<String, String
     variables
 }
 
-/// A name that shells accept: whatever they do not is one `_`.
+/// Converts a label name to an uppercase shell variable name. Each run of invalid characters
+/// becomes one `_`.
 fn sanitize_variable_name(name: &str) -> String {
     let mut sanitized = String::with_capacity(name.len());
     for character in name.chars() {
@@ -124,7 +125,7 @@ fn sanitize_variable_name(name: &str) -> String {
             'a'..='z' | 'A'..='Z' | '0'..='9' | '_' => {
                 sanitized.push(character.to_ascii_uppercase())
             }
-            // One for each run of them, beside those that were there.
+            // NUL stands in for the run, so that it does not merge with existing underscores.
             _ if sanitized.ends_with('\0') => {}
             _ => sanitized.push('\0'),
         }

@@ -1,4 +1,4 @@
-//! The task of an instance: its app's definition in its place, as agents understand it.
+//! Builds the Mesos `TaskInfo` for an instance from its app definition and the matched offer.
 
 mod container;
 mod environment;
@@ -21,36 +21,37 @@ use tepui_model::{
     wire::{self, CommandInfo, DiscoveryInfo, TaskInfo, command_info::Uri},
 };
 
-/// An instance that has found its place.
+/// The inputs for building the task of an instance that has matched an offer.
 pub(crate) struct LaunchContext<'a> {
-    /// What it runs.
+    /// The app definition to run.
     pub app: &'a App,
-    /// Names its task.
+    /// The task's ID.
     pub task_id: String,
-    /// The agent.
+    /// The agent's ID.
     pub agent_id: wire::AgentId,
-    /// The agent's name.
+    /// The agent's hostname.
     pub hostname: &'a str,
-    /// For each port of [`demand`] what it got.
+    /// The host port assigned to each port in [`resource_requirements`].
     pub ports: &'a [Option<u16>],
-    /// What it was given of the agent.
+    /// The resources taken from the offer.
     pub resources: Vec<wire::Resource>,
-    /// Whether its group makes its name the role of all that is in it, if that was said.
+    /// The `enforceRole` setting of the app's top-level group, if set.
     pub enforces_role: Option<bool>,
     /// All secrets, by name.
     pub secrets: &'a OrdMap<String, SecretValue>,
-    /// Flags.
+    /// The scheduler's settings.
     pub settings: &'a Settings,
 }
 
-/// A secret that is not there.
+/// Error for a reference to a secret that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("secret '{0}' does not exist")]
 pub(crate) struct MissingSecret(pub String);
 
-/// What an instance needs of an agent.
+/// Returns the resources that one instance of `app` needs from an agent.
 pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceRequirements {
-    // Definitions are checked; what an agent could never have is more than any has.
+    // Definitions are validated, so only an amount too large to represent can fail. It becomes one
+    // that no agent has.
     let amount = |name, value| Scalar::from_f64(name, value).unwrap_or(Scalar::MAX);
     let defaults = ResourceRequirements::new(Role::from(app.role.as_str()));
     let role = |it: &String| Role::from(it.as_str());
@@ -72,10 +73,10 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
     }
 }
 
-/// The task, ready for LAUNCH.
+/// Builds the task for a LAUNCH operation.
 ///
 /// # Errors
-/// It needs a secret that is not there.
+/// Fails if the app references a secret that does not exist.
 pub(crate) fn build_task_info(launch: LaunchContext<'_>) -> Result<TaskInfo, MissingSecret> {
     let app = launch.app;
     let seed = hash::bytes(hash::SEED, launch.task_id.as_bytes());
@@ -117,20 +118,22 @@ pub(crate) fn build_task_info(launch: LaunchContext<'_>) -> Result<TaskInfo, Mis
     })
 }
 
-/// The executor that an app brings along, if it does.
+/// Returns the path of the app's custom executor, if it has one.
 fn custom_executor(app: &App) -> Option<&str> {
     let path = app.executor.as_str();
     (!matches!(path, "" | "//cmd")).then_some(path)
 }
 
-/// Names the executor of a task: each has its own, for what one is started with is its app's.
+/// Returns the executor ID for a task. Each task gets its own executor, because the executor is
+/// started with app-specific settings.
 fn executor_id(task_id: &str) -> wire::ExecutorId {
     wire::ExecutorId {
         value: format!("marathon-{task_id}"),
     }
 }
 
-/// Ends the executor that an app has brought along for a task, which has ended.
+/// Returns the SHUTDOWN call for the custom executor of a terminated task, or `None` if the app has
+/// no custom executor.
 pub(crate) fn executor_shutdown_call(
     app: &App,
     task_id: &str,
@@ -143,7 +146,8 @@ pub(crate) fn executor_shutdown_call(
     Some(call::shutdown(agent_id, executor_id(task_id)))
 }
 
-/// The program that an app brings along, with its command as arguments. The definition comes as the task's data.
+/// Builds the custom executor, which gets the app's command as its arguments. The app definition is
+/// passed as the task's `data`.
 fn build_executor_info(
     path: &str,
     launch: &LaunchContext<'_>,
@@ -183,7 +187,7 @@ fn build_command_info(
     });
     let (shell, value) = match &app.cmd {
         Some(line) => (true, Some(line.clone())),
-        // An image has an entry point of its own, which takes all of them.
+        // The image's entry point receives all the arguments.
         None if has_image => (false, None),
         None => (false, app.args.first().cloned()),
     };
@@ -197,7 +201,7 @@ fn build_command_info(
     })
 }
 
-/// How other programs find it, through the masters.
+/// Builds the `DiscoveryInfo` that service discovery tools read from the master.
 fn build_discovery_info(app: &App, ports: &[AssignedPort<'_>]) -> DiscoveryInfo {
     let is_host = ports::network_mode(app) == NetworkMode::Host;
     let ports = ports.iter().flat_map(|port| {
@@ -235,7 +239,8 @@ fn build_discovery_info(app: &App, ports: &[AssignedPort<'_>]) -> DiscoveryInfo 
     }
 }
 
-/// The labels for each network through which a port is reached that the machine does not have.
+/// Returns one set of labels for each container network on which a port without a host mapping is
+/// reachable.
 fn network_scope_labels(app: &App, port: &AssignedPort<'_>) -> Vec<Vec<(&'static str, String)>> {
     let names = app.networks.iter().filter_map(|it| it.name.as_ref());
     let reachable = names.filter(|it| port.networks.is_empty() || port.networks.contains(it));
@@ -246,7 +251,7 @@ fn network_scope_labels(app: &App, port: &AssignedPort<'_>) -> Vec<Vec<(&'static
     labels.collect()
 }
 
-/// So much more than its share it may use.
+/// Returns the resource limits up to which the task may burst above its requests.
 fn resource_limits(app: &App) -> BTreeMap<String, wire::value::Scalar> {
     let limits = app.resource_limits.unwrap_or_default();
     let by_name = [("cpus", limits.cpus), ("mem", limits.mem)];
@@ -269,9 +274,9 @@ fn to_wire_labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {
     (!labels.is_empty()).then_some(wire::Labels { labels })
 }
 
-/// What an app calls by a name of its own, as agents take it.
+/// Resolves an app's secret name to a `wire::Secret` that contains the value.
 fn resolve_secret(launch: &LaunchContext<'_>, name: &str) -> Result<wire::Secret, MissingSecret> {
-    // Definitions name the source; what is not declared is a source itself.
+    // The app's `secrets` map names to sources. An undeclared name is itself used as the source.
     let source = launch.app.secrets.get(name).map_or(name, String::as_str);
     let source = source.trim_start_matches('/');
     let value = launch.secrets.get(source);
@@ -283,7 +288,8 @@ fn resolve_secret(launch: &LaunchContext<'_>, name: &str) -> Result<wire::Secret
     })
 }
 
-/// As the masters know the place of an instance's ports, for readers: those of the machine alone.
+/// Returns the assigned host ports, as reported by the API. Ports without a host mapping are
+/// omitted.
 pub(crate) fn host_ports(ports: &[Option<u16>]) -> Vec<u16> {
     ports.iter().flatten().copied().collect()
 }

@@ -1,4 +1,4 @@
-//! The ports of an app, before and after an instance has its place.
+//! Port assignment: the ports that an app requests from an offer, and the ports that its task gets.
 
 use crate::{
     App,
@@ -8,45 +8,46 @@ use std::collections::{BTreeMap, BTreeSet};
 use tepui_driver_machine::offer_matching;
 use tepui_model::hash;
 
-/// A port of an instance that has its place.
+/// A port of an instance that has matched an offer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AssignedPort<'a> {
-    /// What the definition calls it.
+    /// The port's name in the app definition.
     pub name: Option<&'a str>,
-    /// The number in the definition, inside where ports are mapped; 0: any.
+    /// The number in the app definition; for a port mapping, the container port. 0 means any.
     pub declared_port: u32,
-    /// On the machine.
+    /// The port on the host, if any.
     pub host_port: Option<u16>,
-    /// As the task itself knows it.
+    /// The port as seen by the task.
     pub container_port: u16,
-    /// What is spoken there.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// For load balancers.
+    /// Labels for load balancers.
     pub labels: &'a BTreeMap<String, String>,
-    /// Networks through which it is reached; all when empty.
+    /// The networks on which the port is reachable. Empty means all.
     pub networks: &'a [String],
 }
 
 impl AssignedPort<'_> {
-    /// By which others find it: the machine's, or inside the container's own network.
+    /// Returns the port that clients connect to: the host port if there is one, otherwise the
+    /// container port.
     pub fn advertised_port(&self) -> u16 {
         self.host_port.unwrap_or(self.container_port)
     }
 }
 
-/// Of which kind the networks of an app are. They are all of one.
+/// Returns the app's networking mode. All networks of an app have the same mode.
 pub(super) fn network_mode(app: &App) -> NetworkMode {
     let first: Option<&Network> = app.networks.first();
     first.map_or(NetworkMode::Host, |it| it.mode)
 }
 
-/// Which ports of a machine an instance needs.
+/// Returns the host ports that an instance needs.
 pub(super) fn port_requests(app: &App) -> Vec<offer_matching::PortRequest> {
     use offer_matching::PortRequest::{Any, Exactly, None as Nothing};
     let mode = network_mode(app);
     if mode == NetworkMode::Host {
         let definitions = app.port_definitions.iter().flatten();
-        // No machine has port 0, which is what a number beyond all ports becomes.
+        // An out-of-range number becomes port 0, which no host offers.
         let exact = |port: u32| Exactly(u16::try_from(port).unwrap_or(0));
         let ports = definitions.map(|it| match app.require_ports {
             true if it.port != 0 => exact(it.port),
@@ -69,7 +70,8 @@ fn port_mappings(app: &App) -> &[crate::definition::PortMapping] {
     mappings.unwrap_or_default()
 }
 
-/// The ports of an instance that was given these of its machine. `draw` makes random choices.
+/// Combines the app's ports with the assigned `host_ports`. `seed` drives the choice of random
+/// container ports.
 pub(super) fn assign_ports<'a>(
     app: &'a App,
     host_ports: &[Option<u16>],
@@ -113,7 +115,7 @@ pub(super) fn assign_ports<'a>(
     ports.collect()
 }
 
-/// A port above the reserved ones that nothing else of the container has.
+/// Picks a pseudo-random port above 1024 that the container does not use yet.
 fn pick_free_port(used: &BTreeSet<u16>, seed: u64) -> u16 {
     const MIN_PORT: u64 = 1025;
     let count = u64::from(u16::MAX) - MIN_PORT + 1;
@@ -124,11 +126,11 @@ fn pick_free_port(used: &BTreeSet<u16>, seed: u64) -> u16 {
     candidates.next().unwrap_or(u16::MAX)
 }
 
-/// The port that a check means, as the task itself knows it.
+/// Returns the port that a check refers to, as seen by the task.
 pub(super) fn resolve_check_port(ports: &[AssignedPort<'_>], port: PortRef) -> u32 {
     match port.number {
         Some(number) => number.into(),
-        // Definitions are checked: there is one.
+        // The definition has been validated, so the index is in range.
         None => {
             let index = usize::from(port.index.unwrap_or(0));
             ports.get(index).map_or(0, |it| it.container_port.into())
@@ -137,7 +139,7 @@ pub(super) fn resolve_check_port(ports: &[AssignedPort<'_>], port: PortRef) -> u
 }
 
 impl Protocol {
-    /// Each protocol by itself, as Mesos wants them.
+    /// Returns the Mesos names of the protocols. Mesos expects one entry per protocol.
     pub(super) fn wire_names(self) -> &'static [&'static str] {
         match self {
             Protocol::Tcp => &["tcp"],

@@ -1,4 +1,5 @@
-//! Checks of a task, all of them run by its agent, and what their results mean.
+//! Translates an app's health checks, readiness checks and report-only check into probes and checks
+//! that the agent runs.
 
 use super::ports::{self, AssignedPort};
 use crate::{
@@ -16,18 +17,19 @@ use tepui_model::{
 pub(crate) const READINESS_PROBE_NAME: &str = "ready";
 const HEALTH_PROBE_PREFIX: &str = "health-";
 
-/// Answers of a readiness check that are kept are cut to this length.
+/// Preserved readiness check responses are truncated to this length.
 const MAX_RESPONSE_BYTES: u32 = 4096;
 
-/// A server gets this long before somebody looks at it, if its definition does not say otherwise.
+/// Delay before the first Marathon-level (HTTP, HTTPS, TCP) health check, unless its interval is
+/// shorter.
 const MAX_INITIAL_DELAY_SECONDS: u32 = 5;
 
-/// Which health check of the definition a probe is.
+/// Returns the index of the health check that a probe name refers to.
 pub(crate) fn health_check_index(name: &str) -> Option<usize> {
     name.strip_prefix(HEALTH_PROBE_PREFIX)?.parse().ok()
 }
 
-/// All probes of a task.
+/// Builds all health and readiness probes of a task.
 pub(super) fn build_probes(app: &App, ports: &[AssignedPort<'_>]) -> Vec<Probe> {
     let health = app.health_checks.iter().enumerate();
     let health = health.map(|(index, it)| build_health_probe(app, ports, index, it));
@@ -47,8 +49,8 @@ fn build_health_probe(
         HealthProtocol::Http { mesos, .. } | HealthProtocol::Tcp { mesos, .. } => !mesos,
         HealthProtocol::Command(_) => false,
     };
-    // Where Marathon itself looked, it began soon, and ended an instance with the failure after the
-    // last that was allowed.
+    // For the checks that Marathon runs itself, it starts early and kills an instance only on the
+    // failure after the last allowed one.
     let (delay, failures) = match is_marathon_check {
         true => (
             check.interval_seconds.min(MAX_INITIAL_DELAY_SECONDS),
@@ -106,7 +108,7 @@ fn build_readiness_probe(ports: &[AssignedPort<'_>], check: &ReadinessCheck) -> 
     Probe {
         name: READINESS_PROBE_NAME.to_owned(),
         http: Some(probe::Http {
-            // Definitions are checked: there is one of this name.
+            // The definition has been validated, so a port with this name exists.
             port: port.map_or(0, |it| it.container_port.into()),
             path: Some(check.path.clone()),
             tls: Some(check.scheme == HttpScheme::Https),
@@ -128,7 +130,7 @@ fn build_readiness_probe(ports: &[AssignedPort<'_>], check: &ReadinessCheck) -> 
     }
 }
 
-/// The check that is only reported.
+/// Builds the `CheckInfo` for the app's report-only `check`.
 pub(super) fn build_check_info(app: &App, ports: &[AssignedPort<'_>]) -> Option<CheckInfo> {
     use check_info::Type;
     let check = app.check.as_ref()?;

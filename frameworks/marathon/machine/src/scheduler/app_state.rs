@@ -1,4 +1,5 @@
-//! What is wanted of one app right now, and what this leadership knows of its instances.
+//! Per-app working state: the app's current target and the leader's in-memory view of its
+//! instances.
 
 use super::{instance_index::InstanceIndex, launch_backoff::LaunchBackoff, reservations};
 use crate::{
@@ -16,37 +17,37 @@ use tepui_driver_machine::{
 };
 use tepui_model::time::Instant;
 
-/// What is to become of the instances of an app.
+/// The desired state of an app's instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AppTarget {
-    /// So many run, of whatever configuration.
+    /// Run this many instances, of any configuration.
     Maintain(u32),
-    /// So many run, and all are of the app's configuration in the end.
+    /// Run this many instances, and eventually only ones with the app's current configuration.
     Replace(u32),
-    /// None is left.
+    /// Stop all instances.
     Stop,
 }
 
-/// A deployment's action that is under way.
+/// A deployment action in progress.
 #[derive(Debug)]
 pub(super) struct ActiveAction {
-    /// Of which deployment.
+    /// The deployment that the action belongs to.
     pub deployment: DeploymentId,
-    /// What is to be reached.
+    /// The kind of action.
     pub kind: ActionKind,
-    /// Instances that were made for it, or did not run at some time since it began, and whether each
-    /// works.
+    /// Instances that were created for the action or were not running at some point since it began,
+    /// and whether each is up.
     awaited: BTreeMap<u128, bool>,
-    /// How many of them do not.
+    /// Number of awaited instances that are not up.
     awaited_not_up: usize,
-    /// Whether offers were looked at since it began.
+    /// Whether any offers have been examined since the action began.
     pub has_seen_offers: bool,
-    /// Agents whose instance has given way to a new one, where each is to have one.
+    /// For a daemon app: agents whose old instance was stopped to make way for a new one.
     pub vacated_agents: BTreeSet<String>,
 }
 
 impl ActiveAction {
-    /// Nothing was made for it.
+    /// Creates an action that awaits no instances yet.
     pub fn new(deployment: DeploymentId, kind: ActionKind) -> ActiveAction {
         ActiveAction {
             deployment,
@@ -58,12 +59,12 @@ impl ActiveAction {
         }
     }
 
-    /// Waits for an instance, too.
+    /// Adds an instance to the awaited set, as not up.
     pub fn wait_for(&mut self, uuid: u128) {
         self.awaited_not_up += usize::from(self.awaited.insert(uuid, false) != Some(false));
     }
 
-    /// Whether an instance works; `None`: nobody waits for it any more.
+    /// Records whether an awaited instance is up. `None` removes it from the awaited set.
     fn update_awaited(&mut self, uuid: u128, is_up: Option<bool>) {
         let before = match is_up {
             None => self.awaited.remove(&uuid),
@@ -80,43 +81,43 @@ impl ActiveAction {
     }
 }
 
-/// An app, as it is worked on.
+/// The scheduler's working state for one app.
 #[derive(Debug)]
 pub(super) struct AppState {
-    /// What its instances are started with; `None`: none is started any more.
+    /// The definition that instances are launched with. With `None`, no more are launched.
     pub app: Option<Arc<App>>,
-    /// What is to become of them.
+    /// The desired state of the instances.
     pub target: AppTarget,
-    /// Whose turn it is to change it.
+    /// The deployment action that is currently changing the app.
     pub active_action: Option<ActiveAction>,
-    /// Deployments that touch it, those that wait included, in the order in which they were accepted.
+    /// Deployments that affect the app, including queued ones, in the order they were accepted.
     pub deployments: BTreeSet<(Version, DeploymentId)>,
-    /// Its instances, counted.
+    /// The app's instances, counted by stage.
     pub instance_index: InstanceIndex,
-    /// Where those of the app's configuration are.
+    /// Tracks where the instances with the current configuration run, to evaluate constraints.
     pub constraint_tracker: ConstraintTracker,
-    /// Agents with an instance, where each is to have one, and how many they have.
+    /// For a daemon app: the number of instances on each agent that has any.
     pub daemon_agents: BTreeMap<String, u32>,
-    /// What an instance needs of an agent.
+    /// The resources that one instance needs from an agent.
     pub requirements: Option<Arc<ResourceRequirements>>,
-    /// After failures.
+    /// The launch backoff after task failures.
     pub launch_backoff: Option<LaunchBackoff>,
-    /// Since when somebody waits for an offer.
+    /// The time since which instances have been waiting for an offer.
     pub queued_since: Option<Timestamp>,
-    /// What became of offers since it is configured as it is.
+    /// Offer statistics since the last configuration change.
     pub offer_stats: OfferStatistics,
-    /// How often an instance began to wait, or something changed for one that waits.
+    /// Incremented whenever an instance starts waiting or a waiting instance changes.
     pub waiting_generation: u64,
-    /// For which role offers are asked for, and for whom that was said last.
+    /// The role for which offers are requested, and the `waiting_generation` of the last request.
     pub offer_request: Option<(String, u64)>,
-    /// Why none can be launched, whatever is offered.
+    /// The reason why no instance can be launched, regardless of offers.
     pub launch_blocker: Option<String>,
-    /// Versions whose health checks were told of.
+    /// Versions for which `add_health_check_event` has been emitted.
     pub announced_check_versions: BTreeSet<Version>,
 }
 
 impl AppState {
-    /// Without instances.
+    /// Creates the state of an app without instances.
     pub fn new(app: Option<Arc<App>>, target: AppTarget, settings: &Settings) -> AppState {
         let mut app_state = AppState {
             app: None,
@@ -139,7 +140,7 @@ impl AppState {
         app_state
     }
 
-    /// Something else is wanted from now on; the instances are counted anew.
+    /// Sets a new definition and target, and rebuilds the instance counts.
     pub fn set_target<'a>(
         &mut self,
         app: Option<Arc<App>>,
@@ -153,7 +154,7 @@ impl AppState {
             self.launch_backoff = None;
             self.offer_stats = OfferStatistics::default();
         }
-        // Definitions are checked: their constraints can be used.
+        // The definition has been validated, so its constraints compile.
         let constraints = app
             .as_ref()
             .map(|it| ConstraintTracker::new(&it.constraints));
@@ -169,7 +170,7 @@ impl AppState {
         instances.for_each(|it| self.add_instance(it));
     }
 
-    /// An instance is as it is now.
+    /// Adds an instance, in its current state, to the counts.
     pub fn add_instance(&mut self, instance: &Instance) {
         self.instance_index.add(instance);
         self.waiting_generation += u64::from(instance.is_waiting());
@@ -186,7 +187,8 @@ impl AppState {
             match instance.is_starting() {
                 true => action.wait_for(uuid),
                 false => {
-                    // Others work in the place of one that was lost for long.
+                    // An instance that has been unreachable for too long has a replacement and is
+                    // not awaited.
                     let is_replaced = instance.condition == Condition::UnreachableInactive;
                     let is_staying = instance.goal == Goal::Running && !is_replaced;
                     action.update_awaited(uuid, is_staying.then(|| instance.is_up()));
@@ -195,7 +197,7 @@ impl AppState {
         }
     }
 
-    /// An instance is not any more what it was when it was added.
+    /// Removes an instance from the counts. It must be in the state in which it was added.
     pub fn remove_instance(&mut self, instance: &Instance) {
         self.instance_index.remove(instance);
         if instance.counts_for_constraints(self.app.as_deref())
@@ -213,28 +215,28 @@ impl AppState {
         }
     }
 
-    /// The agent of an instance, where each agent is to have one.
+    /// Returns the ID of the instance's agent if the app is a daemon.
     fn daemon_agent_id<'a>(&self, instance: &'a Instance) -> Option<&'a str> {
         let is_daemon = self.app.as_ref().is_some_and(|it| it.daemon);
         let location = instance.location.as_ref().filter(|_| is_daemon);
         location.map(|it| it.agent_id.as_str())
     }
 
-    /// How many agents have had an instance that gave way.
+    /// Returns the number of agents vacated by the active action.
     pub fn vacated_agent_count(&self) -> usize {
         self.active_action
             .as_ref()
             .map_or(0, |it| it.vacated_agents.len())
     }
 
-    /// Agents that are to have an instance again and have none yet.
+    /// Returns the number of vacated agents that have no new instance yet.
     pub fn unfilled_agent_count(&self) -> u32 {
         let vacated = self.active_action.iter().flat_map(|it| &it.vacated_agents);
         let unfilled = vacated.filter(|it| !self.daemon_agents.contains_key(*it));
         u32::try_from(unfilled.count()).unwrap_or(u32::MAX)
     }
 
-    /// An instance is gone for good.
+    /// Removes a deleted instance from the counts and stops awaiting it.
     pub fn expunge_instance(&mut self, instance: &Instance) {
         self.remove_instance(instance);
         if let Some(action) = &mut self.active_action {
@@ -242,18 +244,18 @@ impl AppState {
         }
     }
 
-    /// Whether it is to have one instance on every agent.
+    /// Returns whether the app should run one instance on every agent.
     pub fn is_daemon(&self) -> bool {
         self.target_count() > 0 && self.app.as_ref().is_some_and(|it| it.daemon)
     }
 
-    /// Whether an instance could be launched now, if there was an offer.
+    /// Returns whether an instance could be launched now, given an offer.
     pub fn can_launch(&self, now: Instant) -> bool {
         let is_backing_off = self.launch_backoff.is_some_and(|it| it.until > now);
         self.app.is_some() && !is_backing_off && self.launch_blocker.is_none()
     }
 
-    /// How many are to run.
+    /// Returns the desired number of instances.
     pub fn target_count(&self) -> u32 {
         match self.target {
             AppTarget::Maintain(count) | AppTarget::Replace(count) => count,
@@ -261,7 +263,7 @@ impl AppState {
         }
     }
 
-    /// Whether what the errand is for is reached.
+    /// Returns whether the active action has reached its goal.
     pub fn is_action_complete(&self) -> bool {
         let Some(action) = &self.active_action else {
             return false;
@@ -278,7 +280,7 @@ impl AppState {
                 }
             }
             ActionKind::Scale => {
-                // How many agents there are for a daemon is known when they were offered.
+                // A daemon's instance count is only known once agents have sent offers.
                 let is_at_target = match self.is_daemon() {
                     true => action.has_seen_offers,
                     false => self.instance_index.active_count() == target_count,
@@ -290,21 +292,21 @@ impl AppState {
         }
     }
 
-    /// Whether nobody has any business with it.
+    /// Returns whether the app has no definition, deployments or instances left.
     pub fn is_idle(&self) -> bool {
         self.app.is_none() && self.deployments.is_empty() && self.instance_index.is_empty()
     }
 }
 
 impl Instance {
-    /// Whether it is to run and does not yet, or not any more: a task of it is still to come.
+    /// Returns whether the instance should run but is still waiting for a task to start or restart.
     fn is_starting(&self) -> bool {
         let is_running = self.condition == Condition::Running && !self.is_restarting;
         self.goal == Goal::Running && !is_running && !self.condition.is_unreachable()
     }
 
-    /// Whether it counts for the constraints of an app: those of the same configuration do that run, or will
-    /// run where their volumes are.
+    /// Returns whether the instance counts toward the constraints of `app`: it has the same
+    /// configuration, and either a reachable task or a reservation that pins it to an agent.
     pub(crate) fn counts_for_constraints(&self, app: Option<&App>) -> bool {
         let renewed_at = app.map(|it| it.version_info.renewed_at);
         let has_reachable_task = self.condition.has_task() && !self.condition.is_unreachable();

@@ -1,4 +1,4 @@
-//! Going back: a deployment is given up, and what it has changed becomes as it was before.
+//! Deployment cancellation and rollback.
 
 use super::{MarathonScheduler, commands::DeployOptions};
 use crate::{
@@ -9,11 +9,12 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Why a deployment has failed that somebody wanted no more: Marathon's word for it, which clients compare.
+/// Failure reason of a canceled deployment. This is Marathon's wording; clients match on it.
 pub(super) const CANCELED_REASON: &str = "The upgrade has been cancelled";
 
 impl MarathonScheduler {
-    /// `DELETE /v2/deployments/ID`
+    /// Handles `DELETE /v2/deployments/ID`: rolls the deployment back, or with `force` only aborts
+    /// it.
     pub(super) fn cancel_deployment(&mut self, id: DeploymentId, force: bool) -> CommandReply {
         if !self.state.deployments.contains_key(&id) {
             let message = format!("DeploymentPlan {id} does not exist");
@@ -28,7 +29,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// Leads back to what was before a deployment. Instances of then that are still there are kept.
+    /// Creates a deployment that restores the state before deployment `id`. Old instances that
+    /// still exist are kept.
     pub(super) fn roll_back_deployment(&mut self, id: DeploymentId, reason: &str) -> CommandReply {
         let Some(deployment) = self.state.deployments.get(&id).cloned() else {
             return CommandReply::Done;
@@ -54,8 +56,8 @@ impl MarathonScheduler {
 }
 
 impl MarathonScheduler {
-    /// What a deployment has changed, without the apps that somebody has changed again since and whose next
-    /// deployment waits for this one: nobody wants back what was before that.
+    /// Returns the changes that a rollback of `deployment` reverts. Apps that a later, queued
+    /// deployment changes again are excluded, because the later change supersedes the rollback.
     fn changes_to_roll_back(&self, deployment: &Deployment) -> RootGroupChanges {
         let others = self.state.deployments.values();
         let later = others.filter(|it| it.waits_for.contains(&deployment.id));
@@ -71,7 +73,8 @@ impl MarathonScheduler {
         changes
     }
 
-    /// Deployments that wait for one that is taken back would go back to what it has made. They go back to what was there
+    /// Updates the rollback versions of deployments queued behind `failed`. Their own rollback
+    /// would otherwise restore the version that `failed` introduced; it now restores the one
     /// before.
     fn update_rollback_versions(&mut self, failed: &Deployment) {
         let version = |app: &Option<Arc<App>>| app.as_ref().map(|it| it.version);
@@ -96,7 +99,8 @@ impl MarathonScheduler {
     }
 }
 
-/// Instances of the definitions that come back are up to date: they need not be replaced.
+/// Restores `renewed_at` in the rolled-back definitions, so that their surviving instances count as
+/// up to date and are not replaced.
 fn restore_renewal_times(next: &mut RootGroupUpdate, rolled_back: &RootGroupChanges) {
     for (id, change) in &mut next.changes.apps {
         let before = rolled_back.apps.get(id).and_then(|it| it.from.as_ref());

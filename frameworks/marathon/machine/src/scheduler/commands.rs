@@ -1,4 +1,5 @@
-//! What clients want: the next definitions, and the deployment that leads there.
+//! Client command handling: computes the new definitions and creates the deployment that rolls them
+//! out.
 
 use super::{
     MarathonScheduler,
@@ -20,16 +21,16 @@ use std::{
 };
 use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp};
 
-/// How a change is made.
+/// Options that control how a change is deployed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DeployOptions<'a> {
-    /// Deployments in its way are cancelled.
+    /// Cancel conflicting deployments.
     pub force: bool,
-    /// It waits for deployments in its way.
+    /// Wait for conflicting deployments.
     pub queue: bool,
-    /// Only the plan is wanted.
+    /// Only return the plan.
     pub dry_run: bool,
-    /// It takes back a deployment, for this reason.
+    /// The deployment that this change rolls back, and the reason.
     pub rollback_of: Option<(DeploymentId, &'a str)>,
 }
 
@@ -63,7 +64,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// The version of the next change: later than all before, whatever the clock says.
+    /// Returns the version for the next change. Versions increase strictly, even if the clock goes
+    /// backward.
     pub(super) fn next_version(&self) -> Version {
         let after_last = self.state.version.after(Duration::from_millis(1));
         self.now.wall.max(after_last)
@@ -106,7 +108,7 @@ impl MarathonScheduler {
         reply
     }
 
-    /// Groups say something else of themselves, in the version that there is: nothing is deployed.
+    /// Applies a change of group settings to the current version, without a deployment.
     fn patch_groups(&mut self, next: RootGroupUpdate) -> CommandReply {
         let existing = self.state.history.changes.get(&next.version);
         let mut merged =
@@ -130,7 +132,8 @@ impl MarathonScheduler {
         CommandReply::Done
     }
 
-    /// Something else is wanted from now on, and a deployment leads there.
+    /// Stores the new definitions and creates their deployment. Rejects the change if it conflicts
+    /// with another deployment or exceeds the storage quota.
     pub(super) fn accept_deployment(
         &mut self,
         next: RootGroupUpdate,
@@ -188,14 +191,16 @@ impl MarathonScheduler {
         self.record_version(next.version, &deployment.changes);
         self.register_deployment(&deployment);
         if options.force {
-            // The newest first, so that none begins since another one ends.
+            // Abort the newest first, so that aborting one does not start another that is queued
+            // behind it.
             for id in conflicts.into_iter().rev() {
                 let reason = options.rollback_of.filter(|(it, _)| *it == id);
                 let reason = reason.map_or(CANCELED_REASON, |(_, it)| it);
                 self.abort_deployment(id, reason);
             }
         } else {
-            // One that is taken back before it has begun is not waited for, but what it waited for is.
+            // The rollback of a deployment that has not started does not wait for that deployment,
+            // but does wait for the ones ahead of it.
             let rolled_back = options.rollback_of.map(|(id, _)| id);
             let others = conflicts.into_iter().filter(|it| Some(*it) != rolled_back);
             let others: Vec<DeploymentId> = others.collect();
@@ -218,12 +223,12 @@ impl MarathonScheduler {
         }
     }
 
-    /// Apps know who is about to touch them.
+    /// Registers a deployment with each app that it affects.
     fn register_deployment(&mut self, deployment: &Deployment) {
         let key = (deployment.version, deployment.id);
         for app in deployment.affected_apps() {
             let app_state = self.app_states.entry(app.clone()).or_insert_with(|| {
-                // New ones have nothing yet.
+                // A new app has no definition or instances yet.
                 AppState::new(None, AppTarget::Maintain(0), &self.settings)
             });
             app_state.deployments.insert(key);
@@ -231,7 +236,7 @@ impl MarathonScheduler {
     }
 
     fn submit_deployment(&mut self, deployment: Deployment) {
-        // Without a step that touches them, definitions count at once.
+        // Definitions of apps that no step affects take effect immediately.
         let unaffected = deployment.changes.apps.keys();
         let affected = deployment.affected_apps();
         let unaffected: Vec<PathId> = unaffected
@@ -252,7 +257,8 @@ impl MarathonScheduler {
         self.start_deployment(&deployment);
     }
 
-    /// Deployments that touch the same apps, and this one, in the order in which they were accepted.
+    /// Returns the deployments that affect any of the same apps, plus `extra`, in the order they
+    /// were accepted.
     fn conflicting_deployments(
         &self,
         deployment: &Deployment,
@@ -266,7 +272,7 @@ impl MarathonScheduler {
         all.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// When it gives up: as soon as one of its apps says so.
+    /// Returns the deadline of a deployment, from the smallest `deadlineSeconds` among its apps.
     fn deployment_deadline(&self, deployment: &Deployment) -> Option<Timestamp> {
         let affected = deployment.affected_apps();
         let changes = deployment.changes.apps.iter();
@@ -296,7 +302,7 @@ impl MarathonScheduler {
             None => drop(self.secrets.remove(name)),
         }
         self.out.writes.push(write);
-        // Who waited for it may be launched now.
+        // Apps that were blocked by a missing secret may be able to launch now.
         let blocked = self
             .app_states
             .iter_mut()

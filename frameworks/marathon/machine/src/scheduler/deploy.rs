@@ -1,4 +1,5 @@
-//! How deployments go through their steps.
+//! Deployment execution: runs the steps of a deployment in order, and rolls back on failures or a
+//! missed deadline.
 
 use super::{
     MarathonScheduler,
@@ -17,20 +18,21 @@ use std::{
     time::Duration,
 };
 
-/// Between two tries to go back to what was.
+/// Delay before a rejected automatic rollback is retried.
 const ROLLBACK_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the present step of a deployment waits for.
+/// In-memory progress of a running deployment.
 #[derive(Debug, Default)]
 pub(super) struct RunningDeployment {
-    /// Apps with which something is still to be done.
+    /// Apps whose action in the current step is not complete.
     pub remaining_apps: BTreeSet<PathId>,
-    /// New instances that have failed since it began, as far as this leadership knows.
+    /// Number of new instances that have failed since the deployment began. Counts only the current
+    /// leader term.
     pub failures: u32,
 }
 
 impl MarathonScheduler {
-    /// A deployment begins, unless it waits for others.
+    /// Starts a deployment, unless it is queued behind others.
     pub(super) fn start_deployment(&mut self, deployment: &Arc<Deployment>) {
         if !deployment.waits_for.is_empty() {
             return;
@@ -44,7 +46,7 @@ impl MarathonScheduler {
         self.start_step(deployment);
     }
 
-    /// The present step of a deployment begins.
+    /// Starts the current step of a deployment, or completes the deployment if no step is left.
     fn start_step(&mut self, deployment: &Arc<Deployment>) {
         let Some(step) = deployment.steps.get(deployment.current_step) else {
             return self.complete_deployment(deployment.id);
@@ -60,7 +62,7 @@ impl MarathonScheduler {
         self.track_step(deployment);
     }
 
-    /// Gives an app what is to become of it.
+    /// Sets an app's target according to a deployment action.
     pub(super) fn assign_action(
         &mut self,
         deployment: &Deployment,
@@ -72,7 +74,7 @@ impl MarathonScheduler {
         let existing = self.app_states.get(&action.app);
         let existing = existing.map_or(0, |it| it.instance_index.active_count());
         let target = match (action.kind, &new_app) {
-            // Of an app whose removal was taken back there may be some.
+            // Instances may still exist if the app's deletion was rolled back.
             (ActionKind::Start, _) => AppTarget::Maintain(existing),
             (ActionKind::Scale, Some(new_app)) => AppTarget::Maintain(new_app.instances),
             (ActionKind::Restart, Some(new_app)) => AppTarget::Replace(new_app.instances),
@@ -84,12 +86,12 @@ impl MarathonScheduler {
             None => self.emit_checks_removed(&action.app),
         }
         if action.kind == ActionKind::Restart {
-            // What failed before says nothing of what comes now.
+            // Failures of the old version must not delay the new one.
             self.reset_launch_backoff(&action.app);
         }
     }
 
-    /// Something else is wanted of an app from now on.
+    /// Sets an app's definition, target and active action, and marks the app dirty.
     pub(super) fn set_app_target(
         &mut self,
         id: &PathId,
@@ -114,7 +116,7 @@ impl MarathonScheduler {
         self.dirty_apps.insert(id.clone());
     }
 
-    /// Notes which apps are still to be done; without any the step is over.
+    /// Records the apps that the current step waits for. A step without apps is complete at once.
     pub(super) fn track_step(&mut self, deployment: &Deployment) {
         let step = deployment.steps.get(deployment.current_step);
         let actions = step.into_iter().flat_map(|it| &it.actions);
@@ -125,7 +127,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// What a deployment wanted of an app is reached: from now on it is kept as it is.
+    /// Completes the app's active action. From then on the app is maintained in its current state.
     pub(super) fn complete_action(&mut self, id: &PathId) {
         let Some(app_state) = self.app_states.get_mut(id) else {
             return;
@@ -150,7 +152,7 @@ impl MarathonScheduler {
         self.dirty_apps.insert(id.clone());
     }
 
-    /// The present step of a deployment is done.
+    /// Moves a deployment on after its current step has completed.
     pub(super) fn advance_deployment(&mut self, id: DeploymentId) {
         let Some(before) = self.state.deployments.get(&id).cloned() else {
             return;
@@ -178,8 +180,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// A deployment is over, however it ended: whoever waits for it may begin, and apps that nobody
-    /// touches any more are kept as they are wanted now.
+    /// Cleans up after a deployment has ended, successfully or not. Deployments queued behind it
+    /// may start, and apps without any deployment revert to their default target.
     fn close_deployment(&mut self, id: DeploymentId) {
         let Some(deployment) = self.remove_deployment(id) else {
             return;
@@ -216,7 +218,7 @@ impl MarathonScheduler {
             let next = self.put_deployment(Deployment {
                 waits_for,
                 step_started_at: self.now.wall,
-                // Its time begins when it does.
+                // Time spent in the queue does not count toward the deadline.
                 deadline: next.deadline.map(|it| it.after(waited)),
                 ..(*next).clone()
             });
@@ -224,7 +226,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// A deployment is given up where it is: what there is of each app stays, in whatever mixture.
+    /// Aborts a deployment without a rollback. Each app keeps its current mix of old and new
+    /// instances.
     pub(super) fn abort_deployment(&mut self, id: DeploymentId, reason: &str) {
         let Some(deployment) = self.state.deployments.get(&id).cloned() else {
             return;
@@ -251,7 +254,7 @@ impl MarathonScheduler {
         self.close_deployment(id);
     }
 
-    /// What is wanted of an app that no deployment touches.
+    /// Returns the definition and target of an app that no deployment affects.
     pub(super) fn default_target(&self, id: &PathId) -> (Option<Arc<App>>, AppTarget) {
         match self.state.apps.get(id) {
             Some(app) => (Some(app.clone()), AppTarget::Maintain(app.instances)),
@@ -259,7 +262,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// An instance has failed that a deployment has made.
+    /// Counts the failure of a new instance against its deployment, and rolls back once
+    /// `maxFailures` is exceeded.
     pub(super) fn count_deployment_failure(&mut self, instance: &Instance) {
         let Some(app_state) = self.app_states.get(&instance.id.app) else {
             return;
@@ -272,7 +276,7 @@ impl MarathonScheduler {
         let Some(max_failures) = app.upgrade.max_failures.filter(|_| is_new) else {
             return;
         };
-        // What somebody went back to has failed, too: going back again would lead nowhere.
+        // A failing rollback is not rolled back in turn; that would lead nowhere.
         if self
             .state
             .deployments
@@ -294,7 +298,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// A deployment that has lasted too long goes back to what was before.
+    /// Rolls back a deployment that has passed its deadline.
     pub(super) fn check_deployment_deadline(&mut self, id: DeploymentId) {
         let deployment = self.state.deployments.get(&id);
         let deadline = deployment.and_then(|it| it.deadline);
@@ -303,7 +307,7 @@ impl MarathonScheduler {
         }
         let reply = self.roll_back_deployment(id, "deployment deadline exceeded");
         if let CommandReply::Rejected(_) = reply {
-            // There may be room later.
+            // The storage quota may allow it later.
             let retry_at = self.now.wall.after(ROLLBACK_RETRY_INTERVAL);
             self.timers.set_at_wall_time(
                 self.now,
@@ -313,7 +317,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// Says which health checks an app has, once a version.
+    /// Emits `add_health_check_event` for each health check of the app, once per version.
     fn emit_checks_added(&mut self, app: &Arc<App>) {
         let Some(app_state) = self.app_states.get_mut(&app.id) else {
             return;
@@ -345,7 +349,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// The errand of an app as a new leader finds it: what was made since the step began belongs to it.
+    /// Rebuilds an app's active action on a new leader. Instances created since the step began are
+    /// attributed to it.
     pub(super) fn recover_active_action(
         &self,
         deployment: &Deployment,

@@ -1,4 +1,4 @@
-//! What the checks of an instance say, as its agent reports them.
+//! Health, readiness and report-only check results, as reported in status updates.
 
 use super::{MarathonScheduler, statuses::timestamp_from_seconds};
 use crate::{
@@ -17,21 +17,21 @@ use tepui_model::{
     wire::{CheckStatusInfo, TaskStatus, check_info},
 };
 
-/// What is new in a status.
+/// The health changes contained in one status update.
 #[derive(Debug, Default)]
 pub(super) struct HealthChanges {
-    /// Places of health checks that have failed again.
+    /// Indexes of the health checks that have failed again.
     failed_checks: Vec<usize>,
-    /// Whether a health check says something else than before.
+    /// The new result of each health check whose result changed.
     transitions: Vec<bool>,
-    /// What all of them say together, if that is new.
+    /// The combined health of the instance, if it changed.
     overall_health: Option<bool>,
-    /// Whether one of them is told of by the status itself, as those are that agents ran in Marathon's
-    /// time, too.
+    /// Whether a Mesos-level health check changed or failed. Marathon learns of those through
+    /// status updates, so a `status_update_event` is emitted too.
     pub emits_status_event: bool,
 }
 
-/// Takes over what a status says of an instance's checks.
+/// Applies the check results in a status update to the instance, and returns what changed.
 pub(super) fn apply_check_results(instance: &mut Instance, status: &TaskStatus) -> HealthChanges {
     let mut changes = HealthChanges::default();
     let before = instance.is_healthy();
@@ -148,7 +148,8 @@ impl MarathonScheduler {
 }
 
 impl Instance {
-    /// What its health checks say together: all of them well, one of them not, or nothing yet.
+    /// Returns the combined health: `Some(true)` if all checks pass, `Some(false)` if any fails,
+    /// and `None` if there are no checks or results are still missing.
     pub fn is_healthy(&self) -> Option<bool> {
         let mut results = self.health.iter().map(|it| it.alive);
         match results.clone().any(|it| it == Some(false)) {
@@ -158,7 +159,8 @@ impl Instance {
         }
     }
 
-    /// Whether it works, as far as its definition says how that is known.
+    /// Returns whether the instance is running, not being restarted, and passing any health and
+    /// readiness checks.
     pub fn is_up(&self) -> bool {
         let is_healthy = self.app.health_checks.is_empty() || self.is_healthy() == Some(true);
         let is_ready = self.app.readiness_checks.is_empty()
@@ -166,7 +168,8 @@ impl Instance {
         self.condition == Condition::Running && !self.is_restarting && is_healthy && is_ready
     }
 
-    /// Whether it is to end as soon as there is another one in its place.
+    /// Returns whether the instance is unhealthy under `REPLACE_FIRST`, and should be killed once
+    /// it has a replacement.
     pub(super) fn needs_replacement(&self) -> bool {
         let checks = self.app.health_checks.iter().zip(&self.health);
         let mut failed = checks.filter(|(check, health)| {
@@ -176,12 +179,12 @@ impl Instance {
         self.app.unhealthy == UnhealthyStrategy::ReplaceFirst && failed.next().is_some()
     }
 
-    /// Whether it is to run, and has no task.
+    /// Returns whether the instance should run but has no task.
     pub fn is_waiting(&self) -> bool {
         self.goal == Goal::Running && !self.condition.has_task()
     }
 
-    /// The id of its task.
+    /// Returns the ID of the instance's current task.
     pub fn task_id(&self) -> String {
         self.id.task_id(self.incarnation)
     }

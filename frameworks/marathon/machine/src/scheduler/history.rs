@@ -1,4 +1,4 @@
-//! Former versions: what is remembered, and for how long.
+//! Version history of apps and groups, and its retention.
 
 use super::{MarathonScheduler, records};
 use crate::{PathId, Version, state::RootGroupChanges};
@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use tepui_driver_machine::RecordWrite;
 
 impl MarathonScheduler {
-    /// Takes a change into the history, and forgets what is too old for it.
+    /// Adds a change to the history and prunes versions beyond the retention limit.
     pub(super) fn record_version(&mut self, version: Version, changes: &Arc<RootGroupChanges>) {
         let history = &mut self.state.history;
         history.changes.insert(version, changes.clone());
@@ -15,7 +15,7 @@ impl MarathonScheduler {
             versions.insert(app.version, app.clone());
         }
         let mut apps_to_prune: BTreeSet<PathId> = changes.apps.keys().cloned().collect();
-        // One that a deployment needs is forgotten with a later change.
+        // A version that a deployment still needs is pruned on a later change.
         while self.state.history.changes.len() > self.settings.max_versions.max(1)
             && let Some(oldest) = self.prunable_versions.pop_first()
         {
@@ -31,8 +31,8 @@ impl MarathonScheduler {
             .for_each(|it| self.prune_app_versions(it));
     }
 
-    /// Forgets definitions of an app: of one that is there all but the newest, of one that is not all to
-    /// which nothing leads back.
+    /// Prunes an app's unreferenced definitions: those beyond the newest `max_versions` if the app
+    /// exists, and all of them if it has been deleted.
     fn prune_app_versions(&mut self, id: &PathId) {
         let max_versions = match self.state.apps.contains_key(id) {
             true => self.settings.max_versions.max(1),
@@ -59,7 +59,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// Definitions that instances run, that changes lead to or from, or to which a deployment may go back.
+    /// Returns the app versions referenced by instances, by changes in the history, or as a
+    /// deployment's rollback version.
     fn referenced_versions(&self, id: &PathId) -> BTreeSet<Version> {
         let instances = self.state.instances.get(id);
         let instances = instances.into_iter().flat_map(|it| it.values());

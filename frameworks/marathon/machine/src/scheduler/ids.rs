@@ -1,9 +1,9 @@
-//! New ids: UUIDs of version 7, which begin with the time.
+//! Generates UUIDv7 IDs, which start with a timestamp, and pseudo-random numbers.
 
 use tepui_driver_machine::Timestamp;
 use tepui_model::hash;
 
-/// Makes ids that no other leadership makes.
+/// Generates IDs that are unique across leader terms.
 #[derive(Debug)]
 pub(super) struct UuidGenerator {
     seed: u64,
@@ -15,8 +15,8 @@ impl UuidGenerator {
         UuidGenerator { seed, count: 0 }
     }
 
-    /// A new one. Those of one millisecond are in the order in which they were made, as long as they are
-    /// less than 4,096.
+    /// Returns a new UUID. UUIDs from the same millisecond sort in creation order, until the 12-bit
+    /// counter wraps at 4,096.
     pub fn next_uuid(&mut self, now: Timestamp) -> u128 {
         self.count += 1;
         let random = hash::bytes(self.seed, &self.count.to_le_bytes());
@@ -27,22 +27,22 @@ impl UuidGenerator {
         time << 80 | version | sequence << 64 | variant | u128::from(random >> 2)
     }
 
-    /// Something to make choices by.
+    /// Returns a pseudo-random number.
     pub fn next_random(&mut self) -> u64 {
         self.count += 1;
         hash::bytes(self.seed, &self.count.to_le_bytes())
     }
 
-    /// A place in a list of this length.
+    /// Returns a pseudo-random index into a list of `length` items.
     pub fn random_index(&mut self, length: usize) -> usize {
-        // Spread evenly enough over so few; what is left is less than the length.
+        // The modulo bias is negligible for such small lengths, and the remainder fits in `usize`.
         (self.next_random() % length.max(1) as u64) as usize
     }
 }
 
-/// When one of these was made.
+/// Returns the creation time encoded in a UUIDv7.
 pub(super) fn created_at(id: u128) -> Timestamp {
-    // 48 bits are positive.
+    // 48 bits always fit in an `i64`.
     Timestamp(i64::try_from(id >> 80).unwrap_or(i64::MAX))
 }
 

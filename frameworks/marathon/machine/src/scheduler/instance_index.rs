@@ -1,4 +1,5 @@
-//! The instances of one app, counted and in order, so that a step need not look at each of them.
+//! Index of one app's instances: counted by stage and sorted in kill order, so that a step does not
+//! have to scan them all.
 
 use super::rollout::InstanceCounts;
 use crate::{
@@ -9,63 +10,64 @@ use crate::{
 use std::{collections::BTreeSet, iter};
 use tepui_driver_machine::Timestamp;
 
-/// How far an instance has come. Those that would be missed least come first.
+/// Lifecycle stage of an instance, in kill order: the instances whose loss matters least come
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum InstanceStage {
-    /// It has no task.
+    /// The instance has no task.
     Waiting,
-    /// Its task is to end, and another one is to follow.
+    /// Its task is being killed and will be relaunched.
     Restarting,
-    /// Its agent is not reached, and has what is reserved for it.
+    /// Its agent is unreachable and holds its reservation.
     UnreachableResident,
-    /// Its agent is not reached.
+    /// Its agent is unreachable.
     Unreachable,
-    /// Its task was launched.
+    /// Its task has been launched.
     Launched,
-    /// Its task gets ready.
+    /// Its task is starting.
     Starting,
-    /// It runs; its checks do not say that it works, or not yet.
+    /// Its task is running but does not pass its health or readiness checks, or not yet.
     Running,
-    /// It works.
+    /// Its task is running, healthy and ready.
     Up,
 }
 
 const STAGE_COUNT: usize = 8;
 
-/// Who goes first: by stage, then by age as the app's definition says.
+/// Sort key for the kill order: stage, then age according to the app's `killSelection`, then UUID.
 type KillOrderKey = (InstanceStage, i64, u128);
 
-/// Instances in order.
+/// A set of instances in kill order, with a count per stage.
 #[derive(Debug, Default)]
 struct RankedInstances {
     members: BTreeSet<KillOrderKey>,
     counts: [u32; STAGE_COUNT],
 }
 
-/// The instances of one app.
+/// The instances of one app, by category.
 #[derive(Debug)]
 pub(super) struct InstanceIndex {
     renewed_at: Option<Version>,
     kill_selection: KillSelection,
-    /// They are to run on, and are not of the app's configuration.
+    /// Instances that should keep running and have an outdated configuration.
     old: RankedInstances,
-    /// They are to run on, and are of the app's configuration.
+    /// Instances that should keep running and have the app's current configuration.
     new: RankedInstances,
-    /// They are to run until others work in their place.
+    /// Unhealthy instances that keep running until their replacements are up.
     unhealthy: RankedInstances,
-    /// Not reached for so long that they were replaced.
+    /// Instances that have been unreachable long enough to be replaced.
     inactive: BTreeSet<u128>,
-    /// They are to end, and what is reserved for them stays.
+    /// Instances that are being stopped and keep their reservation.
     stopping: BTreeSet<u128>,
-    /// They are to end, and are not reached: they may have.
+    /// Instances that are being stopped but are unreachable, so they may have terminated already.
     stopping_unreachable: BTreeSet<u128>,
-    /// They have ended, and what is reserved for them stays.
+    /// Instances that have terminated and keep their reservation.
     stopped: BTreeSet<u128>,
-    /// They are to end for good.
+    /// Instances that are being removed permanently.
     decommissioned: BTreeSet<u128>,
 }
 
-/// Where an instance belongs.
+/// The set of [`InstanceIndex`] that an instance belongs to.
 enum InstanceCategory {
     Old,
     New,
@@ -78,7 +80,8 @@ enum InstanceCategory {
 }
 
 impl InstanceIndex {
-    /// Without instances. Those of this definition's configuration are new; without one all are old.
+    /// Creates an empty index. Instances with the configuration of `app` count as new; if `app` is
+    /// `None`, all count as old.
     pub fn new(app: Option<&App>) -> InstanceIndex {
         InstanceIndex {
             renewed_at: app.map(|it| it.version_info.renewed_at),
@@ -127,7 +130,7 @@ impl InstanceIndex {
         )
     }
 
-    /// An instance is as it is now.
+    /// Adds an instance in its current state.
     pub fn add(&mut self, instance: &Instance) {
         let (uuid, key) = (instance.id.uuid, self.kill_order_key(instance));
         let is_new = match self.category(instance) {
@@ -143,7 +146,7 @@ impl InstanceIndex {
         debug_assert!(is_new, "{} is counted twice", instance.id);
     }
 
-    /// An instance is not any more what it was when it was added.
+    /// Removes an instance, which must be in the state in which it was added.
     pub fn remove(&mut self, instance: &Instance) {
         let (uuid, key) = (&instance.id.uuid, self.kill_order_key(instance));
         let was_present = match self.category(instance) {
@@ -159,7 +162,7 @@ impl InstanceIndex {
         debug_assert!(was_present, "{} was not counted", instance.id);
     }
 
-    /// Counted for a replacement: those that are sick are as good as old.
+    /// Returns the counts for a rollout. Unhealthy instances that await replacement count as old.
     pub fn instance_counts(&self) -> InstanceCounts {
         use InstanceStage::*;
         InstanceCounts {
@@ -181,32 +184,32 @@ impl InstanceIndex {
         }
     }
 
-    /// How many are to run on, whatever their configuration.
+    /// Returns the number of old and new instances that should keep running.
     pub fn active_count(&self) -> u32 {
         self.old.len() + self.new.len()
     }
 
-    /// How many of them work.
+    /// Returns the number of old and new instances that are up.
     pub fn up_count(&self) -> u32 {
         self.old.count(&[InstanceStage::Up]) + self.new.count(&[InstanceStage::Up])
     }
 
-    /// How many have to end and have not.
+    /// Returns the number of instances that are being stopped and have not terminated yet.
     pub fn terminating_count(&self) -> u32 {
         saturating_u32(self.decommissioned.len() + self.stopping.len())
     }
 
-    /// How many wait for an offer.
+    /// Returns the number of instances that wait for an offer.
     pub fn waiting_count(&self) -> u32 {
         self.old.count(&[InstanceStage::Waiting]) + self.new.count(&[InstanceStage::Waiting])
     }
 
-    /// Whether there is none of any kind.
+    /// Returns whether the index holds no instance in any category.
     pub fn is_empty(&self) -> bool {
         self.decommissioned.is_empty() && self.not_decommissioned().next().is_none()
     }
 
-    /// Those that do not work, and are to end when others do.
+    /// Returns the unhealthy instances, which are stopped once their replacements are up.
     pub fn unhealthy_instances(&self) -> Vec<u128> {
         self.unhealthy
             .members
@@ -215,8 +218,8 @@ impl InstanceIndex {
             .collect()
     }
 
-    /// Those of an old configuration that go first, and the sick among them. Who comes back to its volume is waited for:
-    /// another one would begin without it.
+    /// Returns the first `count` old or unhealthy instances in kill order. Unreachable resident
+    /// instances are skipped, because a replacement would start without their volumes.
     pub fn old_instances_to_kill(&self, count: u32) -> Vec<u128> {
         let candidates = merge_sorted(&self.old, &self.unhealthy)
             .filter(|(stage, ..)| *stage != InstanceStage::UnreachableResident);
@@ -226,17 +229,18 @@ impl InstanceIndex {
             .collect()
     }
 
-    /// All that are to run on, with those first that go first.
+    /// Returns the old and new instances in kill order.
     pub fn in_kill_order(&self) -> impl Iterator<Item = u128> {
         merge_sorted(&self.old, &self.new).map(|(.., uuid)| uuid)
     }
 
-    /// Those that were replaced since nobody reached them.
+    /// Returns the instances that were replaced because they are unreachable.
     pub fn inactive_instances(&self) -> impl Iterator<Item = u128> {
         self.inactive.iter().copied()
     }
 
-    /// Those that wait for an offer: new ones first, and of equals the one that was made first.
+    /// Returns the instances that wait for an offer: new ones before old ones, each in order of
+    /// creation.
     pub fn waiting_instances(&self) -> impl Iterator<Item = u128> {
         let waiting = self.waiting_in(&self.new).chain(self.waiting_in(&self.old));
         waiting.map(|(.., uuid)| *uuid)
@@ -255,12 +259,12 @@ impl InstanceIndex {
         })
     }
 
-    /// Those that have ended, and for which something is still reserved.
+    /// Returns the terminated instances that still hold a reservation.
     pub fn stopped_instances(&self) -> impl Iterator<Item = u128> {
         self.stopped.iter().copied()
     }
 
-    /// All that were not told to end for good.
+    /// Returns all instances that are not decommissioned.
     pub fn not_decommissioned(&self) -> impl Iterator<Item = u128> {
         let sets = [&self.old, &self.new, &self.unhealthy].into_iter();
         let members = sets.flat_map(|it| &it.members).map(|(.., uuid)| uuid);
@@ -313,7 +317,7 @@ impl RankedInstances {
     }
 }
 
-/// The members of both in one order.
+/// Merges two sets into one sequence in kill order.
 fn merge_sorted<'a>(
     a: &'a RankedInstances,
     b: &'a RankedInstances,

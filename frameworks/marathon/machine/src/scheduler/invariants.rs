@@ -1,4 +1,4 @@
-//! What is always true between two steps. Tests look after each.
+//! Invariants that hold between steps. Tests check them after every step.
 
 use super::{
     MarathonScheduler,
@@ -9,7 +9,11 @@ use crate::instance::Goal;
 use std::collections::BTreeSet;
 
 impl MarathonScheduler {
-    /// Panics when tables do not agree, or when something is left that nobody looks after.
+    /// Checks the scheduler's invariants.
+    ///
+    /// # Panics
+    /// Panics if the internal tables are inconsistent, or if an app, instance or deployment is not
+    /// tracked.
     pub fn check_invariants(&self) {
         self.check_instances();
         self.check_app_states();
@@ -100,7 +104,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// Each deployment does something, or waits for something that can be named.
+    /// Checks that every deployment is either making progress or waiting for a specific deployment
+    /// or app.
     fn check_deployments(&self) {
         for (id, deployment) in &self.state.deployments {
             for app in deployment.affected_apps() {

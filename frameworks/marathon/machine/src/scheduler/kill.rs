@@ -1,4 +1,4 @@
-//! Instances that somebody ends by name.
+//! Handles client requests to kill specific instances.
 
 use super::{MarathonScheduler, commands::DeployOptions};
 use crate::{
@@ -8,7 +8,8 @@ use crate::{
 use std::sync::Arc;
 
 impl MarathonScheduler {
-    /// Ends instances; others follow, with the same volumes unless these are given back.
+    /// Kills instances so that they are relaunched. They keep their persistent volumes unless
+    /// `wipe` is set.
     pub(super) fn kill_instances(&mut self, ids: &[InstanceId], wipe: bool) -> CommandReply {
         let instances = self.find_instances(ids);
         for instance in &instances {
@@ -20,7 +21,7 @@ impl MarathonScheduler {
         CommandReply::Killed(instances)
     }
 
-    /// Ends instances, and there are fewer afterwards, which is a deployment.
+    /// Kills instances and scales their apps down accordingly, which creates a deployment.
     pub(super) fn kill_and_scale(
         &mut self,
         ids: &[InstanceId],

@@ -1,4 +1,6 @@
-//! Pauses after failures: each is longer than the one before.
+//! Launch backoff: the exponentially growing delay before an app's tasks are relaunched after
+//! failures (crash loop). Configured by `backoffSeconds`, `backoffFactor` and
+//! `maxLaunchDelaySeconds`.
 
 use super::{MarathonScheduler, timers::SchedulerTimer};
 use crate::{PathId, definition::LaunchBackoffConfig};
@@ -6,27 +8,28 @@ use std::time::Duration;
 use tepui_driver_machine::{Now, Timestamp};
 use tepui_model::time::Instant;
 
-/// The pause of one app. It is forgotten when its configuration changes, when somebody ends it, and when
-/// nothing has failed for the longest time that a pause may last.
+/// The launch backoff of one app. It is reset when the app's configuration changes or a client
+/// requests it, and expires when no instance has failed or started running for
+/// `maxLaunchDelaySeconds`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LaunchBackoff {
-    /// How long it is.
+    /// The current delay.
     delay: Duration,
-    /// Until when nothing is launched.
+    /// No instance is launched before this time.
     pub until: Instant,
-    /// The same for people.
+    /// `until` as wall-clock time, for the API.
     pub until_wall: Timestamp,
-    /// When an instance was last heard to run or to fail.
+    /// When an instance last started running or failed.
     last_activity: Instant,
 }
 
 impl LaunchBackoff {
-    /// Whether it is not forgotten yet.
+    /// Returns whether the backoff has not expired yet.
     pub fn is_current(&self, config: &LaunchBackoffConfig, now: Instant) -> bool {
         now.saturating_since(self.last_activity) <= Duration::from_secs(config.max_seconds.into())
     }
 
-    /// The pause after one more failure.
+    /// Returns the backoff after one more failure.
     fn after_failure(
         previous: Option<LaunchBackoff>,
         config: &LaunchBackoffConfig,
@@ -38,7 +41,7 @@ impl LaunchBackoff {
             None => Duration::from_secs(config.seconds.into()),
             Some(previous) => {
                 let seconds = previous.delay.as_secs_f64() * config.factor;
-                // More than any duration is more than the longest.
+                // A value that overflows `Duration` also exceeds the maximum delay.
                 Duration::try_from_secs_f64(seconds).unwrap_or(max_delay)
             }
         };
@@ -53,7 +56,8 @@ impl LaunchBackoff {
 }
 
 impl MarathonScheduler {
-    /// An instance of the present configuration has failed, or ended by itself.
+    /// Starts or increases the launch backoff after a task of the app has failed or exited on its
+    /// own.
     pub(super) fn increase_launch_backoff(&mut self, id: &PathId) {
         let now = self.now;
         let Some(app_state) = self.app_states.get_mut(id) else {
@@ -66,7 +70,8 @@ impl MarathonScheduler {
             .set(backoff.until, SchedulerTimer::Backoff(id.clone()));
     }
 
-    /// An instance runs: failures long after this are new ones.
+    /// Records that an instance has started running. A failure long after this starts a new
+    /// backoff.
     pub(super) fn touch_launch_backoff(&mut self, id: &PathId) {
         let now = self.now.monotonic;
         if let Some(backoff) = self
@@ -78,7 +83,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// The next instance is launched without a pause. Answers whether there was one that waits.
+    /// Resets the launch backoff, so that the next instance launches without delay. Returns whether
+    /// any instance is waiting.
     pub(super) fn reset_launch_backoff(&mut self, id: &PathId) -> bool {
         let Some(app_state) = self.app_states.get_mut(id) else {
             return false;

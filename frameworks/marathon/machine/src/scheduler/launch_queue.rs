@@ -1,28 +1,29 @@
-//! Who wants offers: roles, as long as something of theirs waits for one.
+//! The launch queue: tracks by role which launches and reservation releases are waiting for offers.
+//! A role requests offers while it has waiters.
 
 use super::MarathonScheduler;
 use crate::{Instance, InstanceId, PathId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What waits for offers, by role.
+/// The launches and releases that are waiting for offers, by role.
 #[derive(Debug, Default)]
 pub(super) struct LaunchQueue(BTreeMap<String, BTreeSet<OfferWaiter>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum OfferWaiter {
-    /// Instances of an app are to be launched.
+    /// The app has instances to launch.
     Launch(PathId),
-    /// What was reserved for an instance is to be given back.
+    /// The instance's reservation has to be released.
     Release(InstanceId),
 }
 
 impl LaunchQueue {
-    /// Those of which something waits.
+    /// Returns the roles that have waiters.
     pub fn roles(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }
 
-    /// Apps of a role with instances that could be launched.
+    /// Returns the apps of `role` that have launchable instances.
     pub fn apps(&self, role: &str) -> Vec<PathId> {
         let waiters = self.0.get(role).into_iter().flatten();
         let apps = waiters.filter_map(|it| match it {
@@ -36,7 +37,7 @@ impl LaunchQueue {
         self.0.entry(role.to_owned()).or_default().insert(waiter);
     }
 
-    /// Answers whether nobody of this role wants anything any more.
+    /// Removes a waiter. Returns whether it was the role's last one.
     pub fn remove(&mut self, role: &str, waiter: &OfferWaiter) -> bool {
         let Some(waiters) = self.0.get_mut(role) else {
             return false;
@@ -50,7 +51,8 @@ impl LaunchQueue {
 }
 
 impl MarathonScheduler {
-    /// Offers are wanted for an app as long as one of its instances could be launched.
+    /// Requests offers for an app while it has a launchable instance, and withdraws the request
+    /// otherwise.
     pub(super) fn update_offer_demand(&mut self, id: &PathId) {
         let now = self.now.monotonic;
         let Some(app_state) = self.app_states.get_mut(id) else {
@@ -81,7 +83,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// What an instance leaves may be what others of its app wait for.
+    /// Requests offers again after an instance is removed, because that may satisfy a constraint
+    /// that blocks other instances of its app.
     pub(super) fn revive_for_constrained_app(&mut self, instance: &Instance) {
         let Some(app_state) = self.app_states.get(&instance.id.app) else {
             return;

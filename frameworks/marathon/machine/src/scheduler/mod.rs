@@ -1,24 +1,28 @@
-//! The machine of services: asks and statuses in, rows and calls out.
+//! The Marathon scheduler's state machine. It takes client commands, offers and status updates, and
+//! returns record writes, calls to the master, replies and events.
 //!
-//! A step does one thing and then puts things in order: [`Services::settle`] looks at every app whose
-//! instances may not be as wanted, and moves them towards that by one rule (`tend`). What is wanted is the
-//! app's [`Duty`](desk::Duty), which the deployment that touches the app gives it (`deploy`); without one it
-//! is the app's definition. So nothing depends on what happened before, and a new leader goes on from
-//! the rows alone.
+//! Each step handles one input and then reconciles: [`MarathonScheduler::reconcile_dirty_apps`]
+//! visits every app whose instances may differ from the desired state and applies one rule to it
+//! (`reconcile_instances`). The desired state is the app's [`AppTarget`](app_state::AppTarget). It
+//! is set by the deployment that affects the app (`deploy`), or else follows from the app
+//! definition. Decisions depend only on the current state, so a new leader resumes from the stored
+//! records alone.
 //!
-//! | file | what it does |
+//! | module | responsibility |
 //! |---|---|
-//! | `asks` | takes what clients want, and makes deployments of it |
-//! | `cancel`, `kill` | goes back; ends instances by name |
-//! | `plan`, `deploy` | the steps of a deployment, and how it goes through them |
-//! | `desk`, `roster` | what is wanted of an app, and its instances in order |
-//! | `tend`, `rollout` | makes, ends and replaces instances |
-//! | `offers`, `seats` | launches those that wait |
-//! | `hunger`, `roles` | who wants offers, and under which roles |
-//! | `claims`, `leftovers` | what is reserved for them, and for those that are gone |
-//! | `statuses`, `health`, `lost` | what became of tasks |
-//! | `check`, `capacity` | what must always hold |
-//! | `ledger`, `rows`, `birth` | the only ways to change what is stored |
+//! | `commands` | handles client commands and turns them into deployments |
+//! | `cancel`, `kill` | deployment cancellation and rollback; killing instances by ID |
+//! | `plan`, `deploy` | planning and executing the steps of a deployment |
+//! | `app_state`, `instance_index` | the target of each app, and its instances by stage |
+//! | `reconcile_instances`, `rollout` | starting, stopping and replacing instances |
+//! | `offers`, `placement` | matching offers and launching waiting instances |
+//! | `launch_queue`, `roles` | which apps need offers, and for which roles |
+//! | `launch_backoff` | exponential launch delay after task failures |
+//! | `reservations`, `orphaned_reservations` | reservations of resident instances and of deleted ones |
+//! | `statuses`, `health`, `unreachable` | status updates, check results and unreachable agents |
+//! | `task_reconciliation` | the session with the master, and task reconciliation |
+//! | `invariants`, `upgrade_invariants` | invariant checks |
+//! | `store`, `records`, `recovery` | changing, encoding and recovering the stored state |
 
 mod app_state;
 mod cancel;
@@ -72,45 +76,47 @@ use tepui_driver_machine::{
 use tepui_model::{time::Instant, wire};
 use timers::TimerQueue;
 
-/// So many instances are made, ended or launched in one step. What is left follows at once, in the next
-/// one: steps are stored as a whole, and have to fit.
+/// Maximum number of instances created, stopped or launched in one step. The writes of a step are
+/// stored atomically and limited in size; the remaining work follows immediately in the next step.
 const MAX_OPERATIONS_PER_STEP: u32 = 1000;
 
-/// From so many of a hundred bytes of the quota on nobody gets another task.
+/// Storage quota usage, in percent, above which not even relaunches are allowed.
 const RELAUNCH_QUOTA_PERCENT: u64 = 98;
 
-/// So many tasks are being ended at a time.
+/// Maximum number of task kills in flight.
 const MAX_CONCURRENT_KILLS: usize = 1000;
 
-/// Decides for all services. See the module.
+/// The state machine that schedules all Marathon apps. See the module documentation.
 pub struct MarathonScheduler {
     settings: Settings,
     state: State,
-    /// For each app that is there, or has instances or a deployment.
+    /// Working state of each app that is defined, has instances or is affected by a deployment.
     app_states: BTreeMap<PathId, AppState>,
-    /// Where something may have to be done: looked at before the step ends.
+    /// Apps that may need reconciling. They are visited before the step ends.
     dirty_apps: BTreeSet<PathId>,
-    /// Apps that a deployment's present step still waits for.
+    /// Progress of the current step of each running deployment.
     deployment_progress: BTreeMap<DeploymentId, deploy::RunningDeployment>,
-    /// Deployments whose present step is done.
+    /// Deployments whose current step is complete.
     completed_steps: BTreeSet<DeploymentId>,
     queued_apps: OrdMap<PathId, Arc<LaunchQueueEntry>>,
     secrets: OrdMap<String, SecretValue>,
-    /// Instances that are gone, and what is reserved for them is still to be given back.
+    /// Reservations of deleted instances that still have to be released.
     orphaned_reservations: orphaned_reservations::OrphanedReservations,
     session: task_reconciliation::MasterSubscription,
     kills: KillQueue,
     offer_demand: OfferDemand,
     launch_queue: launch_queue::LaunchQueue,
     roles: roles::RoleRefCounts,
-    /// Versions of the root group that no deployment leads to any more: they may be forgotten.
+    /// Root group versions that no deployment targets, and that may therefore be pruned from the
+    /// history.
     prunable_versions: BTreeSet<Version>,
     timers: TimerQueue,
     ids: UuidGenerator,
     storage_quota: StorageQuota,
-    /// There was no room for what comes of a launch: offers are asked for again when there is.
+    /// Whether the storage quota has blocked launches. Offers are requested again once there is
+    /// space.
     is_blocked_by_quota: bool,
-    /// The time of the step under way.
+    /// The time of the current step.
     now: Now,
     work_budget: u32,
     pending_changes: PendingChanges,
@@ -160,7 +166,8 @@ impl Scheduler for MarathonScheduler {
                 self.offer_demand.handle_rejection(&reason, now.monotonic)
             }
             SchedulerInput::Offers(offers) => open_offers = self.open_offers(offers),
-            // Offers are used or declined in the step in which they come.
+            // Offers are accepted or declined in the step that receives them, so there is nothing
+            // to rescind.
             SchedulerInput::Rescind(_) => {}
             SchedulerInput::AgentLost(agent) => self.forget_vacated_agent(&agent.value),
             SchedulerInput::StatusUpdate(status) => self.handle_status_update(&status),
@@ -226,8 +233,8 @@ impl Scheduler for MarathonScheduler {
 }
 
 impl MarathonScheduler {
-    /// Looks at every app whose instances may not be as wanted, until all are, or enough is done for one
-    /// step.
+    /// Advances deployments and reconciles dirty apps until none is left or the step's work budget
+    /// is spent.
     fn reconcile_dirty_apps(&mut self) {
         while self.work_budget > 0 {
             if let Some(id) = self.completed_steps.pop_first() {
@@ -240,8 +247,11 @@ impl MarathonScheduler {
         }
     }
 
-    /// Whether there is room for what comes of a launch. What ran before is to run again also when there is none for others:
-    /// who had a task, and who replaces one of an app that no deployment works on.
+    /// Returns whether the storage quota allows the writes that a launch causes.
+    ///
+    /// Relaunches get a higher limit than new launches, so that existing workloads keep running. A
+    /// relaunch is the launch of an instance that already had a task, or of a replacement in an app
+    /// that no deployment is changing.
     fn has_quota_for_launch(&self, app: &PathId, instance: Option<&Instance>) -> bool {
         let bytes = self.pending_changes.bytes();
         let had_task = instance.is_some_and(|it| it.incarnation > 0);

@@ -1,4 +1,4 @@
-//! Offers: instances that wait are launched where there is room for them.
+//! Offer handling: launches waiting instances on matching offers and declines the rest.
 
 use super::{MarathonScheduler, reservations};
 use crate::{
@@ -17,31 +17,31 @@ use tepui_driver_machine::{
 };
 use tepui_model::wire::{self, Filters, OfferId, offer::Operation};
 
-/// An offer in hand.
+/// An offer that is being filled with operations and tasks.
 pub(super) struct OfferInUse {
     pub remainder: OfferRemainder,
-    /// What is to be done with it before the launches, in this order.
+    /// Operations to apply before the launches, in this order.
     pub operations: Vec<Operation>,
-    /// Something that was reserved is given back.
+    /// Whether the operations release a reservation.
     pub releases_reservation: bool,
     pub tasks: Vec<wire::TaskInfo>,
-    /// Bytes of them.
+    /// Encoded size of `tasks`.
     pub task_bytes: usize,
 }
 
-/// Bytes of tasks that are launched with one offer, beyond the last one: masters take 64 MB, and less of what is made of many
-/// small parts.
+/// No more tasks are added to an offer once their encoded size reaches this limit. The master
+/// accepts requests of up to 64 MB, and less if they consist of many small messages.
 const MAX_TASK_BYTES_PER_OFFER: usize = 4 << 20;
 
 impl OfferInUse {
-    /// Whether it has as many tasks as it may have.
+    /// Returns whether the offer has reached its limit on task count or size.
     pub fn is_full(&self, max_tasks: usize) -> bool {
         self.tasks.len() >= max_tasks || self.task_bytes >= MAX_TASK_BYTES_PER_OFFER
     }
 }
 
 impl MarathonScheduler {
-    /// Offers that came, ready to be filled. Those of which nothing can be made are declined.
+    /// Prepares received offers for matching, and declines those that cannot be parsed.
     pub(super) fn open_offers(&mut self, offers: Vec<wire::Offer>) -> Vec<OfferInUse> {
         let context = MatchContext {
             seed: self.ids.next_random(),
@@ -63,7 +63,7 @@ impl MarathonScheduler {
             if !self.session.offering_agents.contains(agent) {
                 self.session.offering_agents.insert(agent.clone());
             }
-            // Readers are told why something waits.
+            // Kept so that the API can explain why an app is waiting.
             if !self.queued_apps.is_empty() {
                 self.session.record_offer(&offer, self.now.wall);
             }
@@ -72,7 +72,7 @@ impl MarathonScheduler {
         open
     }
 
-    /// What decides about offers beside them.
+    /// Returns the inputs to offer matching other than the offer itself.
     pub(super) fn match_context(&self) -> MatchContext {
         MatchContext {
             now: self.now.wall,
@@ -88,14 +88,15 @@ impl MarathonScheduler {
         }
     }
 
-    /// Fills offers with what waits, and gives the rest back.
+    /// Fills offers with waiting instances, accepts the used offers and declines the rest.
     pub(super) fn match_offers(&mut self, mut offers: Vec<OfferInUse>) {
         for offer in &mut offers {
             self.release_orphaned_reservations(offer);
             self.launch_on_reservations(offer);
         }
-        // When there was no time for all who wait, the rest is to come back at once. So is what was given
-        // back by an agent: that it was is seen by what is offered then.
+        // If this step could not try every waiting instance, the remaining resources must be
+        // offered again at once. So must released reservations: only the next offer shows that the
+        // release succeeded.
         let has_more = self.place_waiting_instances(&mut offers);
         let no_filter = Filters {
             refuse_seconds: Some(Duration::ZERO.as_secs_f64()),
@@ -135,7 +136,7 @@ impl MarathonScheduler {
             .is_some();
     }
 
-    /// Launches instances where their volumes are.
+    /// Launches resident instances whose reservations and volumes are in this offer.
     fn launch_on_reservations(&mut self, offer: &mut OfferInUse) {
         for owner in offer.remainder.reservation_owners() {
             let instance = reservations::owning_instance(&owner).and_then(|it| self.instance(&it));
@@ -159,7 +160,7 @@ impl MarathonScheduler {
             let Some(app_state) = self.app_states.get_mut(&instance.id.app) else {
                 continue;
             };
-            // Its own place does not speak against it.
+            // The instance must not count against its own constraints.
             app_state.remove_instance(&instance);
             let matched = offer
                 .remainder
@@ -171,7 +172,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// What an app needs, if it can launch something.
+    /// Returns the app's definition and resource requirements, if it may launch an instance now.
     pub(super) fn launch_requirements(
         &self,
         id: &PathId,
@@ -183,7 +184,8 @@ impl MarathonScheduler {
         Some((app_state.app.clone()?, app_state.requirements.clone()?))
     }
 
-    /// Makes the task of an instance that has its place. Answers whether it could be made.
+    /// Builds the task for an instance that has matched an offer, and adds it to the offer. Returns
+    /// `false` if a secret is missing.
     pub(super) fn launch_instance(
         &mut self,
         offer: &mut OfferInUse,
@@ -192,7 +194,7 @@ impl MarathonScheduler {
         offer_match: OfferMatch,
         reservation: Option<Reservation>,
     ) -> bool {
-        // One that was only scaled since runs what it ran.
+        // If the app has only been scaled since, the instance keeps its version.
         let app = match is_same_task(&instance.app, target_app) {
             true => instance.app.clone(),
             false => target_app.clone(),
@@ -250,7 +252,7 @@ impl MarathonScheduler {
         true
     }
 
-    /// Whether the group of the top level makes its name the role of all that is in it.
+    /// Returns the `enforceRole` setting of the app's top-level group.
     fn enforces_group_role(&self, id: &PathId) -> Option<bool> {
         let top_level = id.segments().next()?;
         let group = self.state.groups.get(&PathId::root().join(top_level))?;
@@ -268,7 +270,7 @@ pub(super) fn with_reservation(
     }
 }
 
-/// Whether nothing differs that a task would notice.
+/// Returns whether two definitions produce the same task, ignoring instance count and version.
 fn is_same_task(a: &App, b: &App) -> bool {
     let normalize = |app: &App| App {
         instances: 0,

@@ -1,4 +1,4 @@
-//! What was reserved for instances that are gone, until their agents have it back.
+//! Tracks the reservations of deleted instances until they have been released on their agents.
 
 use super::{
     MarathonScheduler, launch_queue::OfferWaiter, offers::OfferInUse,
@@ -14,14 +14,15 @@ use std::{
 };
 use tepui_driver_machine::{RecordWrite, Timestamp};
 
-/// For so long offers are wanted for nothing else. Should it be seen later, it is given back, too.
+/// How long offers are requested solely to release a reservation. One that shows up in a later
+/// offer is still released.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
-/// What was never offered for so long, while nothing was heard of a task that has it, is not there: the
-/// call that was to make it was never heard.
+/// A reservation that is not offered for this long, with no status update from a task using it, is
+/// assumed not to exist: the call that should have created it was lost.
 const MISSING_RESERVATION_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// By agent and role, as it is offered.
+/// Orphaned reservations, keyed like offers by agent and role.
 #[derive(Debug, Default)]
 pub(super) struct OrphanedReservations(
     BTreeMap<(String, String), BTreeMap<InstanceId, OrphanedReservation>>,
@@ -30,14 +31,15 @@ pub(super) struct OrphanedReservations(
 #[derive(Debug)]
 struct OrphanedReservation {
     record: OrphanedReservationRecord,
-    /// Since when nothing was heard of it.
+    /// When tracking began, or when a task using the reservation was last reported.
     last_activity: Timestamp,
-    /// It was offered, and given back. If it is not offered again, that was done.
+    /// Whether the reservation has been offered and its release requested. If a later offer lacks
+    /// it, the release succeeded.
     was_offered: bool,
 }
 
 impl OrphanedReservations {
-    /// The role of each.
+    /// Returns the role of each orphaned reservation.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         let all = self.0.values().flat_map(|it| it.values());
         all.map(|it| it.record.role.as_str())
@@ -45,7 +47,7 @@ impl OrphanedReservations {
 }
 
 impl MarathonScheduler {
-    /// Nobody needs what was reserved for an instance: it is given back when its agent offers it.
+    /// Records that an instance's reservation is to be released the next time its agent offers it.
     pub(super) fn schedule_release(&mut self, instance: &Instance, reservation: &Reservation) {
         let Some(location) = &instance.location else {
             return;
@@ -61,7 +63,7 @@ impl MarathonScheduler {
         self.track_orphaned_reservation(instance.id.clone(), record);
     }
 
-    /// Offers are wanted until something was given back.
+    /// Tracks an orphaned reservation, and requests offers until it is released.
     pub(super) fn track_orphaned_reservation(
         &mut self,
         id: InstanceId,
@@ -85,7 +87,8 @@ impl MarathonScheduler {
             .insert(id, orphan);
     }
 
-    /// Gives back what an agent keeps for instances that are gone.
+    /// Adds operations that release the offer's reservations for deleted instances, and stops
+    /// tracking reservations that are gone.
     pub(super) fn release_orphaned_reservations(&mut self, offer: &mut OfferInUse) {
         let Some(framework_id) = self.session.framework_id.clone() else {
             return;
@@ -120,7 +123,7 @@ impl MarathonScheduler {
         self.remove_orphaned_reservations(&key, finished);
     }
 
-    /// A task of an instance that is gone still has what was reserved for it.
+    /// Records that a task of a deleted instance is still using its reservation.
     pub(super) fn mark_reservation_in_use(&mut self, id: &InstanceId, agent: &str) {
         let first = (agent.to_owned(), String::new());
         let on_agent = self.orphaned_reservations.0.range_mut(first..);
@@ -130,7 +133,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// Waits no more for agents that did not come back.
+    /// Stops tracking reservations whose agent has not returned within [`RELEASE_TIMEOUT`].
     pub(super) fn expire_orphaned_reservations(&mut self) {
         let now = self.now.wall;
         let mut expired = Vec::new();
@@ -146,7 +149,7 @@ impl MarathonScheduler {
             .for_each(|(key, ids)| self.remove_orphaned_reservations(&key, ids));
     }
 
-    /// What was reserved for instances is not there any more.
+    /// Stops tracking the given reservations and deletes their records.
     fn remove_orphaned_reservations(&mut self, key: &(String, String), ids: Vec<InstanceId>) {
         let Some(orphans) = self.orphaned_reservations.0.get_mut(key) else {
             return;

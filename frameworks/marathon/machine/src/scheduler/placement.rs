@@ -1,4 +1,5 @@
-//! Instances that may be anywhere find a place: one of each app after the other, each on the next agent.
+//! Places waiting instances that are not tied to an agent. Placement is round robin: apps take
+//! turns with one instance each, and each instance of an app starts at the next offer.
 
 use super::{
     MAX_OPERATIONS_PER_STEP, MarathonScheduler,
@@ -13,26 +14,28 @@ use std::{
 };
 use tepui_driver_machine::offer_matching::{MismatchReason, OfferMatch, ResourceRequirements};
 
-/// So many instances an offer gets at least if nobody says otherwise, as with Marathon.
+/// Lower limit for the number of instances allowed per offer when `--max_instances_per_offer` is
+/// not set. This is Marathon's default.
 const MIN_INSTANCES_PER_OFFER: usize = 5;
 
-/// So often offers are asked in one step. Whoever was not seated by then is, or is not, with the next.
+/// Maximum number of offer match attempts per step. Instances that remain unplaced are tried with
+/// the next offers.
 const MAX_MATCH_ATTEMPTS: u32 = 50_000;
 
-/// An app whose instances wait, and where they may still find a place in this step.
+/// An app with waiting instances, and the offers that may still match it in this step.
 struct PendingApp {
     app: Arc<App>,
     requirements: Arc<ResourceRequirements>,
     offer_cursor: OfferCursor,
-    /// Those that a constraint has closed: another instance may open them.
+    /// Offers rejected by a constraint. Placing another instance may make them eligible.
     blocked_by_constraint: Vec<usize>,
-    /// For the statistics: what became of each offer.
+    /// Match result per offer, for the launch queue statistics.
     outcomes: BTreeMap<usize, Result<(), MismatchReason>>,
 }
 
-/// Offers in the order in which they are asked: each once, and then those of which there may be more.
+/// Iterates over the offers to try: each offer once, then those that may fit another instance.
 struct OfferCursor {
-    /// Those of the app's role, by their places in the list of all.
+    /// The offers for the app's role, as indices into the list of all offers.
     offer_indices: Arc<[usize]>,
     start: usize,
     visited: usize,
@@ -51,9 +54,9 @@ impl Iterator for OfferCursor {
     }
 }
 
-/// What may still be done in this step.
+/// The placement work that is still allowed in this step.
 struct PlacementBudget {
-    /// Launched with one offer.
+    /// Maximum number of instances launched with one offer.
     max_per_offer: usize,
     launches: u32,
     match_attempts: u32,
@@ -66,7 +69,8 @@ impl PlacementBudget {
 }
 
 impl MarathonScheduler {
-    /// Launches all who find a place. Answers whether some could not even look for one.
+    /// Launches every waiting instance that matches an offer. Returns whether a limit was reached,
+    /// so that some instances may not have been tried.
     pub(super) fn place_waiting_instances(&mut self, offers: &mut [OfferInUse]) -> bool {
         let mut budget = PlacementBudget {
             max_per_offer: self.max_launches_per_offer(offers.len()),
@@ -78,7 +82,8 @@ impl MarathonScheduler {
             && let Some(mut pending) = pending_apps.pop_front()
         {
             if pending.app.daemon && !self.has_quota_for_launch(&pending.app.id, None) {
-                // How many agents there are for it is not known before it was on each.
+                // The number of agents that match a daemon app is unknown until it has been placed
+                // on all of them.
                 continue;
             }
             match self.place_next_instance(&mut pending, offers, &mut budget) {
@@ -93,8 +98,9 @@ impl MarathonScheduler {
         is_full || !pending_apps.is_empty()
     }
 
-    /// How many instances are launched with one offer. What waits is shared among all agents at once:
-    /// offer after offer would take longer than the tasks.
+    /// Returns the maximum number of instances to launch with one offer. By default, waiting
+    /// instances are divided among all agents at once, because launching them in repeated offer
+    /// rounds would take longer than starting the tasks.
     fn max_launches_per_offer(&self, offer_count: usize) -> usize {
         let share = || {
             let waiting: usize = self.queued_apps.values().map(|it| it.count as usize).sum();
@@ -104,7 +110,8 @@ impl MarathonScheduler {
         self.settings.max_instances_per_offer.unwrap_or_else(share)
     }
 
-    /// Who waits, beginning with anyone, each with the offers for its role, beginning with any.
+    /// Returns the apps that wait for offers, each with the offers for its role. The first app, and
+    /// the first offer of each app, are chosen at random.
     fn pending_apps(&mut self, offers: &[OfferInUse]) -> VecDeque<PendingApp> {
         let mut offer_indices: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, offer) in offers.iter().enumerate() {
@@ -140,7 +147,7 @@ impl MarathonScheduler {
         pending_apps
     }
 
-    /// Places one instance of an app. Answers whether there may be a place for another one.
+    /// Places one instance of an app. Returns whether another instance may fit as well.
     fn place_next_instance(
         &mut self,
         pending: &mut PendingApp,
@@ -148,7 +155,7 @@ impl MarathonScheduler {
         budget: &mut PlacementBudget,
     ) -> bool {
         let instance = match pending.app.daemon {
-            // It is made when there is a place for it.
+            // A daemon instance is created only once an offer matches.
             true => None,
             false => match self.next_waiting_instance(&pending.app.id) {
                 None => return false,
@@ -186,7 +193,7 @@ impl MarathonScheduler {
                 false => drop(pending.outcomes.remove(&index)),
             }
             if !launched && pending.app.daemon {
-                // It was made for this place alone.
+                // The daemon instance was created for this offer only.
                 self.expunge_instance(&instance.id);
             }
             budget.launches -= u32::from(launched);
@@ -200,7 +207,7 @@ impl MarathonScheduler {
         false
     }
 
-    /// Whether the agent of an offer has an instance of an app that has one on each.
+    /// Returns whether the offer's agent already has an instance of the daemon app.
     fn has_daemon_instance(&self, app: &PathId, offer: &OfferInUse) -> bool {
         let app_state = self.app_states.get(app);
         app_state.is_some_and(|it| {
@@ -243,7 +250,8 @@ impl MarathonScheduler {
         )
     }
 
-    /// The next instance of an app that waits and is bound to no place, if there is room for it.
+    /// Returns the app's next waiting instance that has no reservation and that the storage quota
+    /// allows to launch.
     fn next_waiting_instance(&self, id: &PathId) -> Option<Arc<Instance>> {
         let app_state = self.app_states.get(id)?;
         let waiting = app_state.instance_index.waiting_instances();

@@ -1,8 +1,8 @@
-//! The steps of a deployment: what is done to which app, and in which order.
+//! Deployment planning: decides which action applies to which app, and in what order.
 //!
-//! Apps that are removed end first. New ones are there then, without an instance. After that comes one
-//! step for each layer of dependencies: apps that depend on nothing, those that depend on these, and so
-//! on. What is done in one step is done side by side.
+//! Deleted apps are stopped first. New apps are then created without instances. One step follows
+//! for each dependency layer: apps without dependencies, then the apps that depend on those, and so
+//! on. The actions of a step run in parallel.
 
 use crate::{
     App, PathId,
@@ -14,7 +14,8 @@ use std::{
     slice, vec,
 };
 
-/// The steps that lead from what was to what is wanted; none where no instance notices.
+/// Returns the steps that apply `changes` to reach `target`. There are none if no instance is
+/// affected.
 pub(super) fn plan_steps(target: &RootGroup, changes: &RootGroupChanges) -> Vec<DeploymentStep> {
     let (mut removed, mut created) = (Vec::new(), Vec::new());
     let mut layers: BTreeMap<usize, Vec<DeploymentAction>> = BTreeMap::new();
@@ -41,7 +42,7 @@ pub(super) fn plan_steps(target: &RootGroup, changes: &RootGroupChanges) -> Vec<
     steps.map(|actions| DeploymentStep { actions }).collect()
 }
 
-/// What is done to the instances of an app that is there afterwards.
+/// Returns the action for the instances of an app that exists after the change, if one is needed.
 fn instance_action(change: &ValueChange<App>) -> Option<ActionKind> {
     let to = change.to.as_ref()?;
     match &change.from {
@@ -56,30 +57,31 @@ fn instance_action(change: &ValueChange<App>) -> Option<ActionKind> {
     }
 }
 
-/// How long the longest chain of dependencies below each app and group is.
+/// Computes the length of the longest dependency chain below each app and group.
 struct DependencyDepths<'a> {
     tree: &'a RootGroup,
-    /// `None`: its dependencies are being looked at.
+    /// `None` while the node's dependencies are being visited.
     depths: HashMap<PathId, Option<usize>>,
-    /// What groups depend on is for all apps in them, and looked at once.
+    /// A group's dependencies apply to all apps in it, but are visited only once.
     group_dependencies: HashMap<PathId, GroupDependencies<'a>>,
-    /// Groups that depend on something whose depth was not known when its turn came.
+    /// For each dependency whose depth was unknown when it was reached, the groups that depend on
+    /// it.
     waiting_groups: HashMap<PathId, Vec<PathId>>,
 }
 
-/// What a group depends on.
+/// The traversal state of one group's dependencies.
 struct GroupDependencies<'a> {
-    /// Which of it no app has come to.
+    /// Dependencies that no app has visited yet.
     unvisited: slice::Iter<'a, PathId>,
-    /// Of the rest, as far as that is known.
+    /// The greatest known depth among the visited dependencies.
     max_depth: Option<usize>,
 }
 
-/// An app or a group whose dependencies are being looked at.
+/// A stack frame of the depth-first search: an app or group whose dependencies are being visited.
 struct SearchFrame {
     id: PathId,
     dependencies: vec::IntoIter<PathId>,
-    /// The group above an app whose dependencies come after its own.
+    /// For an app: the next enclosing group, whose dependencies are visited after the app's own.
     group: Option<PathId>,
     max_depth: Option<usize>,
 }
@@ -94,12 +96,12 @@ impl<'a> DependencyDepths<'a> {
         }
     }
 
-    /// 0 for an app that depends on nothing.
+    /// Returns the dependency depth of `id`, which is 0 for an app without dependencies.
     fn depth_of(&mut self, id: &PathId) -> usize {
         if let Some(Some(depth)) = self.depths.get(id) {
             return *depth;
         }
-        // Without recursion: a chain may be as long as there are apps.
+        // Iterative, because a chain can be as long as the number of apps.
         let mut stack = vec![self.enter(id)];
         let mut last = 0;
         while let Some(frame) = stack.last_mut() {
@@ -110,7 +112,7 @@ impl<'a> DependencyDepths<'a> {
             {
                 match self.depths.get(&next) {
                     Some(Some(depth)) => frame.max_depth = frame.max_depth.max(Some(*depth)),
-                    // A cycle. Definitions have none; it is cut here.
+                    // A cycle. Validation rejects cycles, so the edge is simply ignored.
                     Some(None) => {}
                     None => stack.push(self.enter(&next)),
                 }
@@ -146,8 +148,8 @@ impl<'a> DependencyDepths<'a> {
         }
     }
 
-    /// What an app depends on since its groups do, if no app has come to it yet. What others have come to is in the
-    /// depth of the group.
+    /// Returns the next dependency that the app inherits from its groups and that no app has
+    /// visited yet. Visited ones are already included in the group's depth.
     fn next_group_dependency(&mut self, frame: &mut SearchFrame) -> Option<PathId> {
         while let Some(id) = &frame.group {
             let group = self.tree.groups.get(id);
@@ -191,7 +193,7 @@ mod tests {
     use crate::{definition::from_record, state::Group};
     use std::sync::Arc;
 
-    /// Groups, or apps where `is_app` says so, and what each depends on.
+    /// Builds a tree from `(id, is_app, dependencies)` entries.
     fn build_tree<'a>(
         entries: impl IntoIterator<Item = (&'a str, bool, Vec<PathId>)>,
     ) -> RootGroup {
@@ -217,7 +219,7 @@ mod tests {
         tree
     }
 
-    /// The apps of each step but the first, which makes them all.
+    /// Returns the apps of each step except the first, which creates them all.
     fn step_layers(tree: &RootGroup) -> Vec<Vec<PathId>> {
         let new = |app: &Arc<App>| ValueChange {
             from: None,
@@ -241,7 +243,7 @@ mod tests {
             ("/db", false, vec![]),
             ("/db/one", true, vec![]),
             ("/db/two", true, paths(&["/db/one"])),
-            // One of its own apps comes before the others, and another one before that.
+            // The group depends on one of its own apps, which in turn depends on another.
             ("/shop", false, paths(&["/shop/cache", "/db"])),
             ("/shop/cache", true, paths(&["/shop/disk"])),
             ("/shop/disk", true, vec![]),
@@ -258,7 +260,7 @@ mod tests {
         assert_eq!(step_layers(&tree), expected);
     }
 
-    /// One by one, these would be ten thousand million dependencies.
+    /// Expanded per app, these would be ten billion dependencies.
     #[test]
     fn large_group_with_many_dependencies_is_planned_quickly() {
         let names = |group: &str| -> Vec<String> {

@@ -1,4 +1,5 @@
-//! The one rule: instances are made, ended and replaced until they are as their app's duty says.
+//! Per-app reconciler: creates, stops and replaces instances until they match the app's
+//! [`AppTarget`].
 
 use super::{
     MarathonScheduler,
@@ -15,7 +16,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use tepui_driver_machine::constraint;
 
 impl MarathonScheduler {
-    /// Moves the instances of an app towards what is wanted, as far as that can be done now.
+    /// Moves an app's instances toward its target, as far as is possible in this step.
     pub(super) fn reconcile_app(&mut self, id: &PathId) {
         let Some(app_state) = self.app_states.get(id) else {
             return;
@@ -37,7 +38,7 @@ impl MarathonScheduler {
             }
         }
         if self.work_budget == 0 {
-            // There may be more to do.
+            // The step's budget is exhausted, so work may remain.
             self.dirty_apps.insert(id.clone());
         }
         self.update_queue_entry(id);
@@ -52,7 +53,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// Ends all, with what is reserved for them.
+    /// Decommissions all instances of an app, which also releases their reservations.
     fn decommission_all(&mut self, id: &PathId) {
         let Some(app_state) = self.app_states.get(id) else {
             return;
@@ -68,12 +69,12 @@ impl MarathonScheduler {
         }
     }
 
-    /// As many as are wanted, whatever their configuration.
+    /// Scales an app to `target` instances, regardless of their configuration.
     fn scale_to(&mut self, id: &PathId, target: u32) {
         let Some(app_state) = self.app_states.get(id) else {
             return;
         };
-        // Those of a daemon are made where an agent has none.
+        // Daemon instances are created during offer matching, on agents that have none.
         if app_state.is_daemon() {
             return;
         }
@@ -85,7 +86,7 @@ impl MarathonScheduler {
         self.retire_replaced_unhealthy(id, target);
     }
 
-    /// Ends those that do not work and have a replacement that does.
+    /// Stops the unhealthy instances whose replacements are up.
     fn retire_replaced_unhealthy(&mut self, id: &PathId, target: u32) {
         let Some(app_state) = self.app_states.get(id) else {
             return;
@@ -98,7 +99,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// Others run in the place of instances that nobody reaches. They are not to come back as they were.
+    /// Retires inactive (unreachable and already replaced) instances with an outdated
+    /// configuration, so that they do not resume if their agent returns.
     fn retire_outdated_inactive(&mut self, id: &PathId) {
         let Some((app, app_state)) = self.app_with_state(id) else {
             return;
@@ -117,14 +119,16 @@ impl MarathonScheduler {
         }
     }
 
-    /// Those of an old configuration give way to new ones.
+    /// Replaces instances with an outdated configuration, within the limits of the app's upgrade
+    /// strategy.
     fn roll_out(&mut self, id: &PathId, target: u32) {
         while self.work_budget > 0 {
             let Some((app, app_state)) = self.app_with_state(id) else {
                 return;
             };
             let counts = app_state.instance_index.instance_counts();
-            // There are as many of a daemon as agents have one, or had one until it gave way.
+            // A daemon's target is the number of agents that have an instance, or had one that was
+            // stopped for replacement.
             let target = match app.daemon && target > 0 {
                 true => {
                     counts.old()
@@ -160,7 +164,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// The agent of an instance waits for another one, if it is there and still to have one.
+    /// Marks the agent of a daemon instance as awaiting a replacement, if it is reachable and still
+    /// satisfies the constraints.
     fn mark_agent_vacated(&mut self, id: &PathId, uuid: u128) {
         let instance = self.instance(&instance_id(id, uuid));
         let instance = instance.filter(|it| !it.condition.is_unreachable());
@@ -178,7 +183,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// The next leader has to know them, too. It would take them for agents that never had one, and end others meanwhile.
+    /// Stores the vacated agents with the deployment. Otherwise the next leader would treat them as
+    /// agents that never had an instance, and would stop further instances in the meantime.
     fn store_vacated_agents(&mut self, id: &PathId) {
         let Some((app, app_state)) = self.app_with_state(id) else {
             return;
@@ -207,7 +213,8 @@ impl MarathonScheduler {
         self.put_deployment(deployment);
     }
 
-    /// An agent is gone, or away for long: nobody waits for what it was to have.
+    /// Stops waiting for a daemon replacement on an agent that is gone or has been unreachable for
+    /// long.
     pub(super) fn forget_vacated_agent(&mut self, agent: &str) {
         for (id, app_state) in &mut self.app_states {
             let action = app_state.active_action.as_mut();
@@ -217,8 +224,9 @@ impl MarathonScheduler {
         }
     }
 
-    /// Which agents were lost while the masters were not reached, nobody says: those are taken for it that have offered
-    /// nothing since.
+    /// Treats vacated agents as lost if they have sent no offer within [`AGENT_REREGISTER_TIMEOUT`]
+    /// of subscribing. The master does not report agents that were lost while the framework was
+    /// disconnected.
     pub(super) fn forget_silent_vacated_agents(&mut self) {
         if !self.session.is_connected
             || self.session.subscribed_at + AGENT_REREGISTER_TIMEOUT > self.now.monotonic
@@ -239,7 +247,7 @@ impl MarathonScheduler {
         Some((app_state.app.clone()?, app_state))
     }
 
-    /// Makes instances: first those again for which something is reserved.
+    /// Adds `count` instances. Stopped instances that hold a reservation are reused first.
     fn start_instances(&mut self, id: &PathId, count: u32) {
         let count = count.min(self.work_budget);
         let Some((app, app_state)) = self.app_with_state(id) else {
@@ -271,7 +279,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// A new instance, which waits for an offer.
+    /// Creates an instance that waits for an offer.
     pub(super) fn create_instance(&mut self, app: &Arc<App>) -> Arc<Instance> {
         let uuid = self.ids.next_uuid(self.now.wall);
         self.await_instance(&app.id, uuid);
@@ -303,7 +311,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// Ends so many: those that would be missed least, and such that constraints hold for the rest.
+    /// Stops `count` instances, preferring those whose loss matters least and keeping the
+    /// constraints satisfied for the rest.
     fn stop_instances(&mut self, id: &PathId, count: u32) {
         let count = count.min(self.work_budget);
         let Some(app_state) = self.app_states.get(id).filter(|_| count > 0) else {
@@ -348,7 +357,7 @@ impl MarathonScheduler {
         victims
     }
 
-    /// Shows what waits to be launched.
+    /// Updates the app's entry in the launch queue that clients read.
     pub(super) fn update_queue_entry(&mut self, id: &PathId) {
         let now = self.now;
         let waiting = self.app_states.get_mut(id).and_then(|app_state| {
@@ -379,7 +388,7 @@ impl MarathonScheduler {
     }
 }
 
-/// The id of an instance of an app.
+/// Returns the ID of the app's instance with this UUID.
 pub(super) fn instance_id(app: &PathId, uuid: u128) -> InstanceId {
     InstanceId {
         app: app.clone(),

@@ -1,4 +1,4 @@
-//! A new leadership: everything is made from the rows again.
+//! Recovery: rebuilds the scheduler from the stored records at the start of a leader term.
 
 use super::{
     MarathonScheduler,
@@ -24,7 +24,7 @@ use tepui_driver_machine::{
     offer_demand::OfferDemand,
 };
 
-/// Rows by their kind.
+/// Stored records, grouped by name prefix.
 #[derive(Default)]
 struct RecordsByKind {
     definitions: Vec<StoredRecord>,
@@ -142,7 +142,7 @@ pub(super) fn recover(
     Ok(scheduler)
 }
 
-/// Versions of apps, and which are wanted.
+/// Loads all app versions, and the current version of each app.
 fn load_definitions(state: &mut State, by_kind: &RecordsByKind) -> Result<(), InvalidRecord> {
     for record in &by_kind.definitions {
         let app = crate::definition::from_record(&record.value)
@@ -208,7 +208,7 @@ fn load_changes(state: &mut State, records: &[StoredRecord]) -> Result<(), Inval
 }
 
 fn load_groups(state: &mut State, records: &[StoredRecord]) -> Result<(), InvalidRecord> {
-    // The root is always there.
+    // The root group always exists.
     state
         .groups
         .insert(PathId::root(), Arc::new(Group::default()));
@@ -251,7 +251,7 @@ fn load_deployments(state: &mut State, by_kind: &RecordsByKind) -> Result<(), In
 }
 
 impl MarathonScheduler {
-    /// Finds out what is to become of each app, and goes on with it.
+    /// Restores each app's target, and resumes deployments, kills and timers.
     fn resume(&mut self) {
         let default_role = self.settings.role.clone();
         self.acquire_role(&default_role);
@@ -277,7 +277,8 @@ impl MarathonScheduler {
                 app_state.deployments.insert((it.version, it.id));
             }
         }
-        // The oldest last: where others wait for it, it decides.
+        // Resume the oldest deployment last, so that its target overrides those of deployments
+        // queued behind it.
         for deployment in deployments.iter().rev() {
             self.resume_deployment(deployment);
         }
@@ -299,12 +300,13 @@ impl MarathonScheduler {
                     let active_action = self.recover_active_action(deployment, action);
                     self.assign_action(deployment, action, active_action);
                 } else if !has_started || index > deployment.current_step {
-                    // Not its turn yet: it is kept as it was.
+                    // The app's step has not started, so the app keeps its previous definition.
                     let before = change.from.clone();
                     let count = before.as_ref().map_or(0, |it| it.instances);
                     self.set_app_target(&action.app, before, AppTarget::Maintain(count), None);
                     if let Some(app_state) = self.app_states.get_mut(&action.app) {
-                        // What it was to be before may not have been reached either.
+                        // The previous target may not have been reached either, so keep any extra
+                        // instances.
                         app_state.target =
                             AppTarget::Maintain(count.max(app_state.instance_index.active_count()));
                     }
@@ -331,7 +333,8 @@ impl MarathonScheduler {
             self.kill_task(instance);
         }
         if instance.started_at.is_none() {
-            // It may run since nobody led, and the masters have to say so first.
+            // The task may have started while there was no leader. Give the master time to report
+            // that before timing out.
             let (confirm_timeout, _) = self.settings.launch_timeouts;
             let timer = SchedulerTimer::LaunchTimeout(instance.id.clone(), instance.incarnation);
             self.timers.set_after(self.now, confirm_timeout, timer);

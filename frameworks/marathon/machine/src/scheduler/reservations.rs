@@ -1,4 +1,4 @@
-//! What is reserved for instances that stay where their volumes are.
+//! Reservations and persistent volumes of resident instances.
 
 use crate::{
     App, Instance, Settings,
@@ -14,7 +14,7 @@ use tepui_driver_machine::{
 };
 use tepui_model::{PersistenceId, Principal, Scalar};
 
-/// Persistent volumes of an app, each with where it is inside.
+/// Returns the app's persistent volumes, each with its container path.
 fn persistent_volumes(app: &App) -> impl Iterator<Item = (&str, &PersistentVolume)> {
     let all = app.container.iter().flat_map(|it| &it.volumes);
     all.filter_map(|it| match &it.kind {
@@ -23,7 +23,7 @@ fn persistent_volumes(app: &App) -> impl Iterator<Item = (&str, &PersistentVolum
     })
 }
 
-/// What is to be reserved for an instance that never had a place.
+/// Creates the reservation for an instance that has never been placed.
 pub(super) fn new_reservation(app: &App, mut next_uuid: impl FnMut() -> u128) -> Reservation {
     let volumes = persistent_volumes(app).map(|(path, _)| LocalVolume {
         container_path: path.to_owned(),
@@ -35,7 +35,8 @@ pub(super) fn new_reservation(app: &App, mut next_uuid: impl FnMut() -> u128) ->
     }
 }
 
-/// What an instance of an app needs of an agent where it has never been.
+/// Returns the requirements of a new instance, including a reservation template if the app is
+/// resident.
 pub(super) fn requirements_for_new_instance(
     app: &App,
     settings: &Settings,
@@ -60,7 +61,7 @@ pub(super) fn requirements_for_new_instance(
     }
 }
 
-/// How an instance signs what is reserved for it.
+/// Returns the owner labels that mark an instance's reservation.
 pub(super) fn reservation_owner(framework_id: Option<&str>, id: &InstanceId) -> ReservationOwner {
     ReservationOwner {
         framework_id: framework_id.unwrap_or_default().to_owned(),
@@ -68,12 +69,12 @@ pub(super) fn reservation_owner(framework_id: Option<&str>, id: &InstanceId) -> 
     }
 }
 
-/// Whose something is.
+/// Returns the instance that a reservation's owner labels name.
 pub(super) fn owning_instance(owner: &ReservationOwner) -> Option<InstanceId> {
     InstanceId::from_task_id(&owner.instance_id).map(|(id, _)| id)
 }
 
-/// What an instance already has somewhere.
+/// Returns the instance's existing reservation, in the form used for offer matching.
 pub(super) fn existing_reservation(
     settings: &Settings,
     app: &App,
@@ -86,7 +87,7 @@ pub(super) fn existing_reservation(
     to_instance_reservation(settings, app, &reservation, owner, false)
 }
 
-/// What an app claims where it has never been, for one of its instances.
+/// Fills in the app's reservation template with the owner and volume IDs of one new instance.
 pub(super) fn reservation_for_instance(
     template: &InstanceReservation,
     app: &App,
@@ -106,7 +107,7 @@ pub(super) fn reservation_for_instance(
     }
 }
 
-/// A reservation as offers are matched against it.
+/// Converts a reservation to the form used for offer matching.
 fn to_instance_reservation(
     settings: &Settings,
     app: &App,
@@ -127,7 +128,8 @@ fn to_instance_reservation(
         size: megabytes(volume.size),
         max_size: volume.max_size.map(megabytes),
         profile: volume.profile.clone(),
-        // Where those are that it has is known. Definitions are checked: their constraints can be used.
+        // Existing volumes are already placed, so constraints apply only to new ones. The
+        // definition has been validated, so they compile.
         constraints: match is_new {
             true => ConstraintTracker::new(&volume.constraints).unwrap_or_default(),
             false => ConstraintTracker::default(),

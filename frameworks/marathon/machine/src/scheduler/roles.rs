@@ -1,20 +1,21 @@
-//! Under which roles the framework is offered something.
+//! Tracks the roles for which the framework subscribes to offers.
 
 use super::MarathonScheduler;
 use crate::Instance;
 use std::collections::BTreeMap;
 
-/// How many apps, instances, reservations and leftovers there are of each role.
+/// Reference count per role: the number of apps, instances, reservations and orphaned reservations
+/// that use it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct RoleRefCounts(BTreeMap<String, usize>);
 
 impl RoleRefCounts {
-    /// All of them.
+    /// Returns the roles that are in use.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }
 
-    /// Answers whether this is the first of its role.
+    /// Adds a reference to `role`. Returns whether it is the first one.
     pub fn add(&mut self, role: &str) -> bool {
         match self.0.get_mut(role) {
             Some(count) => {
@@ -25,7 +26,7 @@ impl RoleRefCounts {
         }
     }
 
-    /// Answers whether that was the last of its role.
+    /// Drops a reference to `role`. Returns whether it was the last one.
     fn remove(&mut self, role: &str) -> bool {
         let Some(count) = self.0.get_mut(role) else {
             return false;
@@ -40,27 +41,29 @@ impl RoleRefCounts {
 }
 
 impl MarathonScheduler {
-    /// Something is of this role.
+    /// Adds a reference to `role`, and subscribes to the role if it is new.
     pub(super) fn acquire_role(&mut self, role: &str) {
         if self.roles.add(role) {
             self.offer_demand.add_role(role);
         }
     }
 
-    /// It is not any more. Nothing is offered to a role of which nothing is left.
+    /// Drops a reference to `role`. After the last one, the role receives no more offers.
     pub(super) fn release_role(&mut self, role: &str) {
         if self.roles.remove(role) {
             self.offer_demand.remove_role(role);
         }
     }
 
-    /// An instance has changed, was made (without `before`), or is gone (without `after`).
+    /// Updates the reference counts when an instance changes, is created (`before` is `None`) or is
+    /// removed (`after` is `None`).
     pub(super) fn update_role_refs(&mut self, before: Option<&Instance>, after: Option<&Instance>) {
         let (old, new) = (before.map(Instance::roles), after.map(Instance::roles));
         if old == new {
             return;
         }
-        // First those that come, so that nobody leaves who is still here.
+        // Acquire before releasing, so that the count of a role that stays in use never drops to
+        // zero.
         for role in new.into_iter().flatten().flatten() {
             self.acquire_role(role);
         }
@@ -71,7 +74,7 @@ impl MarathonScheduler {
 }
 
 impl Instance {
-    /// Of what it uses, and of what is reserved for it.
+    /// Returns the role of the instance's app and the role of its reservation, if any.
     pub(super) fn roles(&self) -> [Option<&str>; 2] {
         let reserved = self
             .reservation

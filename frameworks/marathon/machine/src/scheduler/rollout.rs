@@ -1,39 +1,45 @@
-//! How many instances may start and end while old ones are replaced by new ones.
+//! Rolling upgrades: computes how many instances may be started and stopped while old instances are
+//! replaced by new ones.
 
 use crate::definition::UpgradeStrategy;
 
-/// The instances of an app, counted. What is to run on is old or new; the rest is leaving.
+/// Instance counts of one app. An instance that should keep running is old or new, by its
+/// configuration; the others are terminating. An instance is "up" if it is running, healthy and
+/// ready.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct InstanceCounts {
-    /// Old ones that work.
+    /// Old instances that are up.
     pub old_up: u32,
-    /// Old ones that run, but do not work by what their checks say.
+    /// Old instances that are running but do not pass their health or readiness checks.
     pub old_unhealthy: u32,
-    /// Old ones that do not run: not yet, not any more, or nobody knows.
+    /// Old instances that are not running: not yet, not anymore, or unreachable.
     pub old_not_running: u32,
-    /// Old ones that nobody reaches, and that come back to what is reserved for them.
+    /// Old instances that are unreachable and are expected to return to their reservation.
     pub old_unreachable_resident: u32,
-    /// New ones, however far they have come.
+    /// New instances in any state.
     pub new: u32,
-    /// Those of them that work.
+    /// New instances that are up.
     pub new_up: u32,
-    /// Instances that were told to end and have not yet.
+    /// Instances that are being stopped and have not terminated yet.
     pub terminating: u32,
 }
 
-/// What may be done now.
+/// The starts and stops that a rollout may perform now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RolloutStep {
-    /// So many new ones may be made.
+    /// Number of new instances that may be created.
     pub start: u32,
-    /// So many old ones may end: those first that do not run, then those that do not work.
+    /// Number of old instances that may be stopped: first those that are not running, then the
+    /// unhealthy ones.
     pub stop: u32,
 }
 
-/// The fewest that work and the most that exist meanwhile, of so many that are wanted.
+/// Returns the minimum number of instances that must be up, and the maximum number that may exist,
+/// during a rollout to `target` instances.
 ///
-/// Were they equal, nothing could ever move: then there may be one more. Where each can only be replaced in
-/// its place there are never more, and it has to be one less.
+/// If the two were equal, the rollout could make no progress, so the maximum is raised by one.
+/// Instances that can only be replaced `in_place` never exceed `target`; for them the minimum is
+/// lowered by one instead.
 pub(super) fn capacity_limits(
     target: u32,
     upgrade: &UpgradeStrategy,
@@ -44,7 +50,7 @@ pub(super) fn capacity_limits(
     } else {
         upgrade.maximum_over_capacity
     };
-    // Floats saturate when they become integers.
+    // Float-to-integer casts saturate.
     let min_up = (f64::from(target) * upgrade.minimum_health_capacity).ceil() as u32;
     let max_total = (f64::from(target) * (1.0 + max_over_capacity)).floor() as u32;
     match min_up < max_total {
@@ -55,18 +61,21 @@ pub(super) fn capacity_limits(
 }
 
 impl InstanceCounts {
-    /// All that are of another configuration.
+    /// Returns the number of instances with an outdated configuration.
     pub fn old(&self) -> u32 {
         self.old_up + self.old_unhealthy + self.old_not_running + self.old_unreachable_resident
     }
 
-    /// What may be done without leaving the bounds, and such that it comes to an end: whatever is there,
-    /// either something may be done, or somebody starts, ends, is not healthy yet or has to come back.
+    /// Returns the starts and stops that stay within the capacity limits.
+    ///
+    /// The rollout always terminates: in any unfinished state, either an action is allowed, or it
+    /// waits for an instance to start, terminate, become healthy or become reachable again.
     pub fn next_step(&self, target: u32, (min_up, max_total): (u32, u32)) -> RolloutStep {
         let old = self.old();
         let missing = target.saturating_sub(self.new);
         let start = missing.min(max_total.saturating_sub(old + self.new + self.terminating));
-        // Who runs without working may be better than nothing: it goes when there are enough without it.
+        // An unhealthy instance may be better than none, so it is stopped only when enough others
+        // are running.
         let running = self.old_up + self.old_unhealthy + self.new_up;
         let unhealthy_to_stop = self.old_unhealthy.min(running.saturating_sub(min_up));
         let healthy_to_stop = match unhealthy_to_stop == self.old_unhealthy {
@@ -79,7 +88,7 @@ impl InstanceCounts {
         RolloutStep { start, stop }
     }
 
-    /// Whether all that are wanted are new and work, and nothing else is left.
+    /// Returns whether exactly `target` instances remain, all of them new and up.
     pub fn is_done(&self, target: u32) -> bool {
         self.old() + self.terminating == 0 && self.new == target && self.new_up == target
     }
@@ -99,7 +108,8 @@ mod tests {
         }
     }
 
-    /// Replaces all, with everybody working at once: what was done in each round, as `+started -ended`.
+    /// Simulates a rollout in which new instances are up immediately. Returns each round as
+    /// `+started-stopped`.
     fn simulate_rollout(initial: u32, target: u32, strategy: (f64, f64), in_place: bool) -> String {
         let limits = capacity_limits(target, &upgrade(strategy.0, strategy.1), in_place);
         let mut instance_counts = InstanceCounts {
@@ -197,7 +207,7 @@ mod tests {
             ..InstanceCounts::default()
         };
         let stop_count = |min_up, max_total| instance_counts.next_step(4, (min_up, max_total)).stop;
-        // The idle one always goes; four run, two of them work.
+        // The instance that is not running can always be stopped. Four are running, two of them up.
         assert_eq!(
             (stop_count(4, 5), stop_count(3, 5), stop_count(2, 5)),
             (1, 2, 3)

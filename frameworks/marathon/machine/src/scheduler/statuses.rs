@@ -1,4 +1,4 @@
-//! What became of a task, and what follows for its instance.
+//! Handles task status updates and applies them to instances.
 
 use super::MarathonScheduler;
 use crate::{
@@ -17,12 +17,13 @@ use tepui_model::{
     wire::{TaskState, TaskStatus, task_status::Reason},
 };
 
-/// From so many of a hundred bytes of the quota on only [`FEW`] bytes of a failure's message are kept.
+/// Storage quota usage, in percent, above which failure messages are truncated to
+/// [`TRUNCATED_MESSAGE_BYTES`].
 const TRUNCATE_AT_QUOTA_PERCENT: u64 = 70;
 const TRUNCATED_MESSAGE_BYTES: usize = 500;
 
 impl MarathonScheduler {
-    /// A status, of a change or as an answer to a question.
+    /// Handles a status update, which reports a state change or responds to reconciliation.
     pub(super) fn handle_status_update(&mut self, status: &TaskStatus) {
         let parsed_id = InstanceId::from_task_id(&status.task_id.value);
         let condition = Condition::from(TaskOutcome::from_status(status));
@@ -41,7 +42,9 @@ impl MarathonScheduler {
         }
     }
 
-    /// A task that nobody wants: it was given up, or its end was heard of before.
+    /// Handles an update for a task that is not the current task of any instance, because it was
+    /// expunged or has already been reported as terminal. If the task is still active, it is
+    /// killed.
     fn handle_unknown_task_status(
         &mut self,
         status: &TaskStatus,
@@ -115,7 +118,7 @@ impl MarathonScheduler {
         self.emit_health_events(&after, health_changes);
         match condition {
             _ if is_terminal => self.handle_task_terminated(before, &after, status),
-            // It is back, and was to end.
+            // The instance is reachable again and was meant to be stopped.
             _ if before.condition.is_unreachable() && after.goal != Goal::Running => {
                 self.kill_task(&after)
             }
@@ -124,7 +127,8 @@ impl MarathonScheduler {
         }
     }
 
-    /// The task of an instance has ended.
+    /// Handles the termination of an instance's task: records the failure, applies backoff, and
+    /// removes the instance if it is not to be relaunched.
     fn handle_task_terminated(
         &mut self,
         before: &Instance,
@@ -137,7 +141,8 @@ impl MarathonScheduler {
                 launch::executor_shutdown_call(&before.app, &before.task_id(), &placement.agent_id);
             self.out.calls.extend(cleanup_calls);
             if after.condition == Condition::Unknown {
-                // The masters do not know its agent, which is somebody else by now if it is there at all.
+                // The master does not know the agent. If the host still exists, it has a new agent
+                // ID.
                 self.forget_vacated_agent(&placement.agent_id);
             }
         }
@@ -154,7 +159,7 @@ impl MarathonScheduler {
             let state = state_name(status, condition);
             self.record_task_failure(after, state, status.message());
         }
-        // A machine that is taken down, and an offer that was void, are nobody's fault.
+        // Agent draining and invalid offers are not the app's fault.
         let is_external_cause = matches!(
             status.reason(),
             Reason::AgentDraining | Reason::InvalidOffers
@@ -175,15 +180,15 @@ impl MarathonScheduler {
         } else if is_reservation_unconfirmed(before, after) {
             self.set_goal(id, Goal::Decommissioned);
         } else if after.goal == Goal::Running && after.app.daemon {
-            // The next one is made where there is none.
+            // The replacement is created when an agent without an instance sends an offer.
             self.retire_instance(id);
         }
     }
 
-    /// `lastTaskFailure`
+    /// Records the app's `lastTaskFailure`.
     pub(super) fn record_task_failure(&mut self, instance: &Instance, state: &str, message: &str) {
         let placement = instance.location.as_ref();
-        // There is one for each app, and tasks may say anything.
+        // One failure is stored per app, and a task's message can be arbitrarily long.
         let max_len = match self
             .storage_quota
             .exceeds_percent(TRUNCATE_AT_QUOTA_PERCENT)
@@ -205,8 +210,8 @@ impl MarathonScheduler {
     }
 }
 
-/// Whether what was to be reserved for an instance may never have been: that nobody knows its first task
-/// means that nobody heard of it, or that it has left nothing behind.
+/// Returns whether the instance's reservation may never have been made. If its first task is
+/// unknown and never ran, either the launch was never received or the task left no data behind.
 fn is_reservation_unconfirmed(before: &Instance, after: &Instance) -> bool {
     use Condition::*;
     let never_ran = after.incarnation == 1 && before.started_at.is_none();
@@ -215,7 +220,8 @@ fn is_reservation_unconfirmed(before: &Instance, after: &Instance) -> bool {
 }
 
 impl Condition {
-    /// Whether its agent is not reached, so that nobody knows.
+    /// Returns whether the instance's agent is unreachable, so that the state of its task is
+    /// unknown.
     pub fn is_unreachable(self) -> bool {
         matches!(
             self,
@@ -223,7 +229,7 @@ impl Condition {
         )
     }
 
-    /// Whether something went wrong.
+    /// Returns whether the condition counts as a task failure.
     pub fn is_failure(self) -> bool {
         use Condition::*;
         matches!(self, Failed | Error | Gone | Dropped | Unknown)
@@ -249,7 +255,8 @@ impl From<TaskOutcome> for Condition {
     }
 }
 
-/// `TASK_RUNNING`: as it was said, or what `TASK_LOST` means.
+/// Returns the name of the reported task state, such as `TASK_RUNNING`. `TASK_LOST` is replaced by
+/// the more specific state of `condition`.
 pub(super) fn state_name(status: &TaskStatus, condition: Condition) -> &'static str {
     match status.state() {
         TaskState::TaskLost => condition.task_state(),
@@ -258,7 +265,7 @@ pub(super) fn state_name(status: &TaskStatus, condition: Condition) -> &'static 
 }
 
 impl Condition {
-    /// The state of its task, in Mesos' words.
+    /// Returns the name of the corresponding Mesos task state.
     pub fn task_state(self) -> &'static str {
         let state = match self {
             Condition::Scheduled | Condition::Provisioned | Condition::Staging => {
@@ -280,8 +287,8 @@ impl Condition {
     }
 }
 
-/// Seconds since the epoch, as statuses say times.
+/// Converts seconds since the Unix epoch, as used in status updates, to a [`Timestamp`].
 pub(super) fn timestamp_from_seconds(seconds: f64) -> Timestamp {
-    // Floats saturate when they become integers.
+    // Float-to-integer casts saturate.
     Timestamp((seconds * 1000.0) as i64)
 }

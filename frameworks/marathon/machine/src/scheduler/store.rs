@@ -1,5 +1,5 @@
-//! The only way to change what is stored: the row, the counts of the app and what readers see change
-//! together.
+//! Mutators for the stored state. All changes go through here, so that the stored record, the app's
+//! instance counts and the read view stay consistent.
 
 use super::{
     MarathonScheduler,
@@ -17,21 +17,21 @@ use std::{
 };
 use tepui_driver_machine::{RecordWrite, StoredRecord};
 
-/// What a step has changed, as it was before.
+/// The objects changed in the current step, with their previous values.
 #[derive(Debug, Default)]
 pub(super) struct PendingChanges {
     instances: BTreeMap<InstanceId, Option<Arc<Instance>>>,
     deployments: BTreeMap<DeploymentId, Option<Arc<Deployment>>>,
     failures: BTreeSet<PathId>,
-    /// See [`Touched::bytes`].
+    /// See [`PendingChanges::bytes`].
     bytes: usize,
 }
 
-/// What the row of a task takes at least.
+/// Minimum size of the record of an instance with a task.
 const MIN_INSTANCE_RECORD_BYTES: usize = 512;
 
 impl PendingChanges {
-    /// About so many bytes are still to be stored of tasks.
+    /// Returns the estimated size of the instance records that are not written yet.
     pub fn bytes(&self) -> u64 {
         self.bytes as u64
     }
@@ -44,26 +44,26 @@ impl PendingChanges {
         let attributes: usize = attributes
             .map(|(name, value)| name.len() + value.len())
             .sum();
-        // Both are written as words, with a comma behind them.
+        // Each port and health result is stored as a short token followed by a comma.
         let item_count = location.ports.len() + instance.health.len();
         self.bytes += MIN_INSTANCE_RECORD_BYTES + attributes + 6 * item_count;
     }
 }
 
 impl MarathonScheduler {
-    /// An instance as it is now.
+    /// Returns the current state of an instance.
     pub(super) fn instance(&self, id: &InstanceId) -> Option<&Arc<Instance>> {
         self.state.instances.get(&id.app)?.get(&id.uuid)
     }
 
-    /// An instance is made, or is not as before.
+    /// Inserts or updates an instance.
     pub(super) fn put_instance(&mut self, instance: Instance) -> Arc<Instance> {
         let id = instance.id.clone();
         let instance = Arc::new(instance);
         let instances = self.state.instances.entry(id.app.clone()).or_default();
         let before = instances.insert(id.uuid, instance.clone());
         let app_state = self.app_states.entry(id.app.clone()).or_insert_with(|| {
-            // Whose app is not wanted any more.
+            // The instance's app has been deleted.
             AppState::new(None, AppTarget::Stop, &self.settings)
         });
         if let Some(before) = &before {
@@ -77,7 +77,7 @@ impl MarathonScheduler {
         instance
     }
 
-    /// An instance is gone for good.
+    /// Deletes an instance and schedules the release of its reservation.
     pub(super) fn expunge_instance(&mut self, id: &InstanceId) {
         let Some(instances) = self.state.instances.get_mut(&id.app) else {
             return;
@@ -104,7 +104,8 @@ impl MarathonScheduler {
         entry.or_insert(Some(before));
     }
 
-    /// Something else is wanted of an instance from now on. Without a task it is there at once.
+    /// Sets the goal of an instance, and kills its task if it should not run. An instance without a
+    /// task reaches the goal immediately.
     pub(super) fn set_goal(&mut self, id: &InstanceId, goal: Goal) {
         let Some(before) = self.instance(id).cloned() else {
             return;
@@ -126,7 +127,8 @@ impl MarathonScheduler {
                     self.expunge_instance(id);
                 }
             }
-            // Nobody is there to kill it. Should it come back, it is killed as unknown.
+            // An unreachable task cannot be killed. If it comes back, it is killed as an unknown
+            // task.
             condition if condition.is_unreachable() && goal == Goal::Decommissioned => {
                 self.expunge_instance(id)
             }
@@ -135,7 +137,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// What is left of an instance that is not to run any more: its reservation stays.
+    /// Stops an instance if it has a reservation, which is kept, and decommissions it otherwise.
     pub(super) fn retire_instance(&mut self, id: &InstanceId) {
         let is_reserved = self.instance(id).is_some_and(|it| it.reservation.is_some());
         let goal = match is_reserved {
@@ -145,7 +147,7 @@ impl MarathonScheduler {
         self.set_goal(id, goal);
     }
 
-    /// Its task ends, and it gets another one.
+    /// Kills the instance's task so that a new one is launched.
     pub(super) fn restart_instance(&mut self, id: &InstanceId) {
         let Some(before) = self.instance(id).cloned() else {
             return;
@@ -167,7 +169,7 @@ impl MarathonScheduler {
         self.kills.kill(&instance.task_id(), agent.as_deref(), None);
     }
 
-    /// Says what an instance is.
+    /// Emits `instance_changed_event` with the instance's current condition.
     pub(super) fn emit_instance_changed(&mut self, instance: &Arc<Instance>) {
         self.emit_instance_changed_as(instance, instance.condition);
     }
@@ -180,7 +182,7 @@ impl MarathonScheduler {
         self.emit_event(MarathonEvent::InstanceChanged(instance.clone(), condition));
     }
 
-    /// A deployment is made, or has moved on.
+    /// Inserts or updates a deployment.
     pub(super) fn put_deployment(&mut self, deployment: Deployment) -> Arc<Deployment> {
         let deployment = Arc::new(deployment);
         let id = deployment.id;
@@ -189,7 +191,7 @@ impl MarathonScheduler {
         deployment
     }
 
-    /// A deployment has ended.
+    /// Removes a deployment that has ended.
     pub(super) fn remove_deployment(&mut self, id: DeploymentId) -> Option<Arc<Deployment>> {
         let before = self.state.deployments.remove(&id)?;
         self.prunable_versions.insert(before.version);
@@ -198,7 +200,7 @@ impl MarathonScheduler {
         Some(before)
     }
 
-    /// How the last task of an app has ended that did not end well; `None`: the app is gone.
+    /// Sets the app's `lastTaskFailure`. `None` clears it when the app is deleted.
     pub(super) fn set_last_task_failure(&mut self, id: &PathId, failure: Option<TaskFailure>) {
         let has_changed = match failure {
             Some(failure) => {
@@ -212,7 +214,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// One row for each thing that is not as it was before the step.
+    /// Emits the record writes for every object that changed in this step.
     pub(super) fn persist_changes(&mut self) {
         let changes = std::mem::take(&mut self.pending_changes);
         for (id, before) in changes.instances {

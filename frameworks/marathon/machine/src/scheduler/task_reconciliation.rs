@@ -1,4 +1,4 @@
-//! The masters: who we are for them, and what they know of our tasks.
+//! The session with the master: framework info, subscription state and task reconciliation.
 
 use super::{MarathonScheduler, timers::SchedulerTimer};
 use crate::{Instance, Settings, instance::Condition, state::ReceivedOffer};
@@ -11,36 +11,36 @@ use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
 };
 
-/// So many tasks are asked about in one call.
+/// Maximum number of tasks in one RECONCILE call.
 const MAX_TASKS_PER_RECONCILE: usize = 1000;
 
-/// New masters say nothing of a task on an agent that has not come back to them yet, and a launch may have
-/// died with the old ones. So who is not heard of is asked about again, first after this time and then after
-/// twice as long each time.
+/// Initial delay before unconfirmed tasks are reconciled again; it doubles on each retry. A new
+/// master does not report tasks on agents that have not reregistered yet, and a launch may have
+/// been lost with the old master.
 const INITIAL_RECONCILE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Time for every agent to come back to new masters, and to offer something.
+/// Time allowed for every agent to reregister with a new master and send an offer.
 pub(super) const AGENT_REREGISTER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// What is known of the masters.
+/// The state of the scheduler's subscription to the master.
 #[derive(Debug, Default)]
 pub(super) struct MasterSubscription {
-    /// As they named us.
+    /// The framework ID assigned by the master.
     pub framework_id: Option<String>,
-    /// Where they are.
+    /// The master's region.
     pub region: Option<String>,
-    /// Whether they are reached.
+    /// Whether the scheduler is currently subscribed.
     pub is_connected: bool,
-    /// The last offer to each role of each agent, while something waits.
+    /// The last offer by role and agent ID. Kept only while apps are queued.
     pub last_offers: OrdMap<(String, String), Arc<ReceivedOffer>>,
-    /// Since when.
+    /// When the subscription began.
     pub subscribed_at: Instant,
-    /// Agents that have offered something since then.
+    /// Agents that have sent an offer since the subscription began.
     pub offering_agents: BTreeSet<String>,
 }
 
 impl MasterSubscription {
-    /// An offer came.
+    /// Stores an offer as the last one for its role and agent.
     pub fn record_offer(&mut self, offer: &wire::Offer, received_at: Timestamp) {
         let allocation = offer.allocation_info.as_ref();
         let role = allocation.and_then(|it| it.role.clone());
@@ -55,7 +55,8 @@ impl MasterSubscription {
 }
 
 impl MarathonScheduler {
-    /// The masters know us: they hear again what they may not have heard.
+    /// Starts a new session, and resends the kills and offer requests that the master may have
+    /// missed.
     pub(super) fn handle_subscribed(
         &mut self,
         framework_id: wire::FrameworkId,
@@ -88,7 +89,8 @@ impl MarathonScheduler {
         self.session.last_offers = OrdMap::new();
     }
 
-    /// Asks about every task that there should be, and then about all others.
+    /// Runs explicit reconciliation for all known tasks, followed by implicit reconciliation for
+    /// any others.
     pub(super) fn reconcile_tasks(&mut self) {
         let interval = self.settings.reconcile_interval;
         self.timers
@@ -104,7 +106,8 @@ impl MarathonScheduler {
         self.out.calls.push(call::reconcile(Vec::new()));
     }
 
-    /// Asks about tasks of which nothing was heard since their launch, until there are none.
+    /// Reconciles tasks that are still provisioned or staging, and retries with exponential backoff
+    /// until there are none.
     pub(super) fn reconcile_unconfirmed_tasks(&mut self, delay: Duration) {
         let instances = self.state.instances.values().flat_map(|it| it.values());
         let unconfirmed = instances
@@ -119,7 +122,7 @@ impl MarathonScheduler {
             .set_after(self.now, delay, SchedulerTimer::ReconcileUnconfirmed(delay));
     }
 
-    /// What is due to be said to the masters.
+    /// Emits the kill and offer demand calls that are due.
     pub(super) fn emit_due_calls(&mut self) {
         if !self.session.is_connected {
             return;
@@ -135,7 +138,7 @@ impl MarathonScheduler {
     }
 }
 
-/// What has become of the task of an instance?
+/// Returns the RECONCILE entry for an instance's task.
 fn to_reconcile_task(instance: &Instance) -> reconcile::Task {
     reconcile::Task {
         task_id: wire::TaskId {
@@ -152,7 +155,7 @@ fn reconcile_calls(tasks: &[reconcile::Task]) -> impl Iterator<Item = wire::sche
     calls.map(|it| call::reconcile(it.to_vec()))
 }
 
-/// Who we are, without id and roles.
+/// Returns the scheduler's `FrameworkInfo`, without ID and roles.
 pub(super) fn framework_info(settings: &Settings) -> FrameworkInfo {
     use wire::framework_info::capability::Type;
     let is_enabled = |name: &str| settings.features.contains(name);

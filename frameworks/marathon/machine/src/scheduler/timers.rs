@@ -1,30 +1,31 @@
-//! What is to be looked at again, and when. Who is woken looks whether there is still a reason.
+//! Timers of the scheduler. Timers are never canceled: each handler checks whether its timer still
+//! applies.
 
 use crate::{DeploymentId, PathId, instance::InstanceId};
 use std::{collections::BTreeSet, time::Duration};
 use tepui_driver_machine::{Now, Timestamp};
 use tepui_model::time::Instant;
 
-/// Whom to wake.
+/// The action that is due when a timer fires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SchedulerTimer {
-    /// The pause of an app after failures may be over.
+    /// The app's launch backoff may have expired.
     Backoff(PathId),
-    /// This incarnation should run by now.
+    /// The task of this incarnation should be running by now.
     LaunchTimeout(InstanceId, u32),
-    /// Its agent is not reached.
+    /// The next deadline of the instance's unreachable strategy may have passed.
     Unreachable(InstanceId),
-    /// A deployment may have lasted too long.
+    /// The deployment may have exceeded its deadline.
     DeploymentDeadline(DeploymentId),
-    /// The masters are asked about all tasks.
+    /// Reconcile all tasks with the master.
     Reconcile,
-    /// Agents that have offered nothing since the masters were reached again may be gone.
+    /// Agents that have sent no offer since the framework subscribed may be gone.
     SilentAgents,
-    /// They are asked again about new tasks of which nothing is heard, after such a pause.
+    /// Reconcile launched tasks that have not reported yet. Holds the current retry delay.
     ReconcileUnconfirmed(Duration),
 }
 
-/// All of them in order.
+/// Pending timers, ordered by deadline.
 #[derive(Debug, Default)]
 pub(super) struct TimerQueue(BTreeSet<(Instant, SchedulerTimer)>);
 
@@ -33,12 +34,12 @@ impl TimerQueue {
         self.0.insert((at, timer));
     }
 
-    /// At a time of the calendar.
+    /// Sets a timer for a wall-clock time.
     pub fn set_at_wall_time(&mut self, now: Now, at: Timestamp, timer: SchedulerTimer) {
         self.set(now.monotonic + at.since(now.wall), timer);
     }
 
-    /// After some time.
+    /// Sets a timer that fires after `delay`.
     pub fn set_after(&mut self, now: Now, delay: Duration, timer: SchedulerTimer) {
         self.set(now.monotonic + delay, timer);
     }
@@ -47,7 +48,7 @@ impl TimerQueue {
         self.0.first().map(|(at, _)| *at)
     }
 
-    /// One whose time has come.
+    /// Removes and returns the earliest timer if it has expired.
     pub fn pop_expired(&mut self, now: Instant) -> Option<SchedulerTimer> {
         let (at, _) = self.0.first()?;
         if *at > now {

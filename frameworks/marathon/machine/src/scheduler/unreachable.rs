@@ -1,4 +1,4 @@
-//! Instances whose agents are not reached, tasks that do not start, and what the timers are for.
+//! Unreachable instances, launch timeouts and timer dispatch.
 
 use super::{MarathonScheduler, statuses::state_name, timers::SchedulerTimer};
 use crate::{
@@ -12,12 +12,12 @@ use tepui_driver_machine::Timestamp;
 use tepui_model::wire::TaskStatus;
 
 impl MarathonScheduler {
-    /// The masters do not reach the agent of an instance.
+    /// Handles a status update that reports the instance's agent as unreachable.
     pub(super) fn handle_unreachable(&mut self, before: &Arc<Instance>, status: &TaskStatus) {
         let now = self.now.wall;
         let reported = status.unreachable_time.as_ref();
         let since = reported.map_or(now, |it| Timestamp(it.nanoseconds / 1_000_000));
-        // The masters' clocks may be ahead: nobody waits until then.
+        // The master's clock may be ahead; a future timestamp must not extend the timeouts.
         let since = since.min(now);
         let (condition, since) = match before.condition.is_unreachable() {
             true => (before.condition, before.since),
@@ -34,7 +34,8 @@ impl MarathonScheduler {
         if condition == before.condition {
             return;
         }
-        // What was reserved waits for its agent; the rest is not waited for.
+        // Do not wait for a decommissioned instance. Its reservation, if any, is released when the
+        // agent returns.
         if before.goal == Goal::Decommissioned {
             return self.expunge_instance(&before.id);
         }
@@ -53,7 +54,8 @@ impl MarathonScheduler {
         self.set_unreachable_timer(&after);
     }
 
-    /// Wakes up when the next thing is to happen to an instance that is not reached.
+    /// Sets the timer for the next transition of an unreachable instance: becoming inactive, or
+    /// being expunged.
     pub(super) fn set_unreachable_timer(&mut self, instance: &Instance) {
         let UnreachableStrategy::Replace {
             inactive_after,
@@ -64,7 +66,8 @@ impl MarathonScheduler {
         };
         let next = match instance.condition {
             Condition::Unreachable => instance.since.after(inactive_after),
-            // Also where nothing is said it may be back after a moment.
+            // Wait at least `expunge_interval`, even with the default `expungeAfterSeconds` of 0:
+            // the agent may be back shortly.
             _ => {
                 let earliest = self.now.wall.after(self.settings.expunge_interval);
                 earliest.max(instance.since.after(expunge_after))
@@ -74,7 +77,7 @@ impl MarathonScheduler {
         self.timers.set_at_wall_time(self.now, next, timer);
     }
 
-    /// Does what timers were set for.
+    /// Handles all timers that are due.
     pub(super) fn fire_timers(&mut self) {
         while let Some(timer) = self.timers.pop_expired(self.now.monotonic) {
             match timer {
@@ -93,7 +96,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// A task that was launched long ago should run.
+    /// Restarts a task that has not reached TASK_RUNNING within its launch timeout.
     fn check_launch_timeout(&mut self, id: &InstanceId, incarnation: u32) {
         let (confirm_timeout, launch_timeout) = self.settings.launch_timeouts;
         let Some(instance) = self.instance(id).filter(|it| it.incarnation == incarnation) else {
@@ -111,7 +114,7 @@ impl MarathonScheduler {
         }
     }
 
-    /// Wakes up when a task should run that was launched then.
+    /// Sets the timer for the next launch timeout of a task launched at `launched_at`.
     pub(super) fn set_launch_timer(
         &mut self,
         id: &InstanceId,
@@ -127,7 +130,8 @@ impl MarathonScheduler {
         self.timers.set_at_wall_time(self.now, next, timer);
     }
 
-    /// An instance may have been lost for long enough to be replaced, or forgotten.
+    /// Marks an unreachable instance inactive, or expunges it, if the respective timeout has
+    /// passed.
     fn check_unreachable_timeout(&mut self, id: &InstanceId) {
         let Some(before) = self
             .instance(id)
@@ -158,7 +162,7 @@ impl MarathonScheduler {
         if before.since.after(expunge_after) > now {
             return self.set_unreachable_timer(&before);
         }
-        // Should its task come back, it is killed as unknown.
+        // If the task comes back, it is killed as an unknown task.
         self.emit_instance_changed_as(&before, Condition::Killed);
         self.expunge_instance(id);
     }

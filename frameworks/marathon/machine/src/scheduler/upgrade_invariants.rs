@@ -1,4 +1,5 @@
-//! What an upgrade strategy promises, judged from outside: tests and the simulator look after each step.
+//! Independent check of the upgrade strategy's guarantees (`minimumHealthCapacity`,
+//! `maximumOverCapacity`). Tests and the simulator run it after every step.
 
 use crate::{
     Instance,
@@ -9,13 +10,15 @@ use crate::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// While the instances of an app are replaced, a step ends none that works below the fewest that are to work,
-/// and makes none beyond the most that are to exist. What happens to them otherwise is nobody's fault.
+/// Checks one scheduler step during a rolling upgrade. The step must not stop a healthy instance if
+/// that leaves fewer than the minimum, and must not create an instance beyond the maximum.
+/// Instances lost for other reasons are not violations.
 ///
-/// Steps in which somebody ends instances by name, or goes back to fewer, are not to be asked about.
+/// Do not call this for steps in which a client kills instances by ID or rolls back to fewer
+/// instances.
 ///
 /// # Errors
-/// The app, and how many it has.
+/// Names the app and its instance count.
 pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String> {
     let deployments = after.state.deployments.values();
     for deployment in deployments.filter(|it| it.waits_for.is_empty()) {
@@ -24,7 +27,7 @@ pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String
         for action in actions.filter(|it| it.kind == ActionKind::Restart) {
             let change = deployment.changes.apps.get(&action.app);
             let new_app = change.and_then(|it| it.to.as_ref());
-            // There are as many of a daemon as there are agents.
+            // A daemon's instance count depends on the number of agents.
             let Some(app) = new_app.filter(|it| !it.daemon) else {
                 continue;
             };
@@ -78,8 +81,9 @@ fn check_step(
     }
 }
 
-/// The fewest that work and the most that exist, in Marathon's words: where both are the same there may be
-/// one more, or, where each is replaced in its place, one less works.
+/// Returns the minimum healthy and maximum total instance counts, as Marathon computes them. If
+/// they are equal, the maximum is raised by one, or, for a resident app, which is replaced in
+/// place, the minimum is lowered by one.
 fn capacity_limits(target: u32, upgrade: &UpgradeStrategy, is_resident: bool) -> (u32, u32) {
     let target = f64::from(target);
     let min_healthy = (target * upgrade.minimum_health_capacity).ceil() as u32;

@@ -1,4 +1,4 @@
-//! Changes of single apps.
+//! Create, update, delete, restart and scale-down operations on apps.
 
 use super::{group_roles, transaction::TreeTransaction};
 use crate::{
@@ -17,7 +17,8 @@ use std::{
     sync::Arc,
 };
 
-/// So often an app may be in one list of changes: each time all of it is made anew, however little is said.
+/// Maximum number of times that one app may appear in a bulk update. Each entry rebuilds the whole
+/// app, however few fields it sets.
 const MAX_UPDATES_PER_APP: usize = 10;
 
 pub(super) fn create(
@@ -43,19 +44,21 @@ pub(super) fn create(
     Ok(())
 }
 
-/// What is said of an app that may be there.
+/// A parsed update of an app that may already exist.
 enum AppUpdate {
-    /// All of it.
+    /// A complete definition.
     Replace(AppDraft),
-    /// What is to be different.
+    /// Only the fields to change.
     Partial(AppDraft),
-    /// It is to be again as it was.
+    /// A rollback to an earlier version.
     Rollback(Version),
 }
 
 impl AppUpdate {
+    /// Parses a partial update or a rollback.
+    ///
     /// # Errors
-    /// A version together with something else: that is no way back, and changes nothing either.
+    /// Fails if the body cannot be parsed, or combines `version` with any field other than `id`.
     fn parse_partial(
         body: &OrderedJson,
         settings: &Settings,
@@ -79,8 +82,8 @@ impl AppUpdate {
     }
 }
 
-/// Changes the app that a request names. What is not said of it stays as it is if the change is `partial`;
-/// it is made if it is not there and `create` allows that.
+/// Updates one app. With `partial`, omitted fields keep their values. With `create`, a missing app
+/// is created.
 pub(super) fn update(
     txn: &mut TreeTransaction,
     id: &PathId,
@@ -110,7 +113,7 @@ pub(super) fn update(
     Ok(())
 }
 
-/// Changes several apps at once, in the same way.
+/// Updates several apps atomically, with the same options as [`update`].
 pub(super) fn update_all(
     txn: &mut TreeTransaction,
     apps: &[OrderedJson],
@@ -165,7 +168,7 @@ pub(super) fn update_all(
     Ok(())
 }
 
-/// What comes of what was said, and of what is there.
+/// Builds the app that results from applying an update to the current definition, if there is one.
 fn build_updated_app(
     txn: &TreeTransaction,
     id: &PathId,
@@ -179,7 +182,7 @@ fn build_updated_app(
             pipeline::apply_update(app, partial_draft, settings, roles)
         }
         (AppUpdate::Partial(partial_draft), None) => {
-            // An app that is made by a list of changes has no port but those that it names.
+            // An app created by a partial bulk update gets no default port.
             let defaults = AppDraft {
                 id: Some(id.to_string()),
                 port_definitions: Some(Vec::new()),
@@ -196,7 +199,7 @@ fn build_updated_app(
     }
 }
 
-/// An app as it was.
+/// Returns an app's definition at an earlier version.
 fn app_at_version(
     txn: &TreeTransaction,
     id: &PathId,
@@ -209,7 +212,7 @@ fn app_at_version(
     app.map(|it| App::clone(it)).ok_or_else(not_found)
 }
 
-/// Problems of a list's element have its place in front.
+/// Prefixes each error path with the index of the list element.
 fn prefix_with_index(
     index: usize,
     field_errors: Vec<FieldError>,
@@ -242,7 +245,8 @@ pub(super) fn restart(txn: &mut TreeTransaction, id: &PathId) -> Result<(), Comm
     Ok(())
 }
 
-/// So many fewer as are named. Those that end already, or were replaced, do not count.
+/// Reduces each app's instance count by the number of its listed instances. Instances that are
+/// already being killed or have been replaced do not count.
 pub(super) fn scale_down(
     txn: &mut TreeTransaction,
     instances: &[InstanceId],
@@ -264,7 +268,8 @@ pub(super) fn scale_down(
     for (id, count) in decrements {
         let mut app = App::clone(txn.tree.apps.get(id).ok_or_else(|| app_not_found(id))?);
         if app.daemon {
-            // Each agent has one: none would be one fewer on all of them.
+            // A daemon app runs one instance per agent, so decrementing its count could stop it on
+            // all of them.
             continue;
         }
         app.instances = app.instances.saturating_sub(count);

@@ -1,4 +1,4 @@
-//! What counts as a change of an app.
+//! Classifies the difference between two definitions of an app.
 
 use crate::{
     App,
@@ -8,20 +8,21 @@ use crate::{
     },
 };
 
-/// How an app differs from what it was.
+/// The kind of change between two definitions of an app.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AppChangeKind {
-    /// Not at all.
+    /// The definitions are equal.
     None,
-    /// In the number of its instances only.
+    /// Only the instance count differs.
     Scale,
-    /// In what running instances need not notice: in words only, or it is wanted that they do not.
+    /// Running instances are kept: the definitions are equivalent, or the upgrade strategy allows
+    /// this change in place.
     InPlace,
-    /// In anything else: its instances are replaced.
+    /// Any other change. The instances are replaced.
     Replace,
 }
 
-/// How an app would differ.
+/// Classifies the change from one definition to another.
 pub(super) fn classify_change(from: &App, to: &App) -> AppChangeKind {
     let (mut from, mut to) = (without_version(from), without_version(to));
     if from == to {
@@ -31,10 +32,11 @@ pub(super) fn classify_change(from: &App, to: &App) -> AppChangeKind {
     if from == to {
         return AppChangeKind::Scale;
     }
-    // The first port goes without saying. Marathon adds it when a health check is sent again.
+    // A health check defaults to the first port, and Marathon makes that explicit when the check is
+    // resubmitted.
     from.default_health_check_ports();
     to.default_health_check_ports();
-    // As with Marathon, instances that come later have them.
+    // As in Marathon, changed executor resources apply only to instances launched later.
     (from.executor_resources, to.executor_resources) = (None, None);
     match from == to
         || to.upgrade.in_place && without_in_place_fields(&from) == without_in_place_fields(&to)
@@ -52,7 +54,7 @@ fn without_version(app: &App) -> App {
     }
 }
 
-/// An app without what its running instances do not depend on.
+/// Returns the app with all fields reset that do not affect running instances.
 fn without_in_place_fields(app: &App) -> App {
     App {
         instances: 0,

@@ -1,10 +1,10 @@
-//! What depends on what.
+//! Cycle detection in the dependency graph of apps and groups.
 
 use crate::{PathId, state::RootGroup};
 use indexmap::IndexMap;
 use std::collections::HashSet;
 
-/// An app that waits for itself, if some of these do.
+/// Returns an app on a dependency cycle, if a cycle is reachable from any of `apps`.
 pub(super) fn find_cycle<'a>(
     tree: &RootGroup,
     mut apps: impl Iterator<Item = &'a PathId>,
@@ -13,14 +13,14 @@ pub(super) fn find_cycle<'a>(
     apps.find_map(|it| find_cycle_from(tree, DependencyNode::App(it.clone()), &mut acyclic))
 }
 
-/// Where the search for circles comes by. Groups are places of their own: so what they name, and what is in
-/// them, is looked at once, and not for each app that waits for it.
+/// A node of the dependency graph. Groups have their own nodes, so that their members and
+/// dependencies are visited once and not once per dependent app.
 #[derive(Clone, PartialEq, Eq, Hash)]
 enum DependencyNode {
     App(PathId),
-    /// All apps in a group and below it.
+    /// All apps in a group and its subgroups.
     GroupMembers(PathId),
-    /// What the apps in a group wait for since it does, or one above it.
+    /// The dependencies that a group's apps inherit from it and from its ancestors.
     InheritedDependencies(PathId),
 }
 
@@ -32,7 +32,7 @@ impl DependencyNode {
         }
     }
 
-    /// What must run before it.
+    /// Returns the nodes that must be running before this one.
     fn dependencies(&self, tree: &RootGroup) -> Vec<DependencyNode> {
         let inherited = |id: &PathId| id.parent().map(DependencyNode::InheritedDependencies);
         match self {
@@ -64,7 +64,7 @@ impl DependencyNode {
     }
 }
 
-/// Follows the dependencies of an app, the deepest first. `done`: what leads into no circle.
+/// Searches depth-first for a cycle. `acyclic` holds the nodes known not to lead to one.
 fn find_cycle_from(
     tree: &RootGroup,
     root: DependencyNode,
@@ -73,7 +73,7 @@ fn find_cycle_from(
     if acyclic.contains(&root) {
         return None;
     }
-    // The way to where we are, with what is still to be looked at from each place on it.
+    // The current path, with the unvisited dependencies of each node on it.
     let pending = root.dependencies(tree);
     let mut path = IndexMap::from([(root, pending)]);
     while let Some((_, pending)) = path.last_mut() {
@@ -82,7 +82,7 @@ fn find_cycle_from(
             continue;
         };
         if let Some(start) = path.get_index_of(&next) {
-            // There is an app on every circle.
+            // Every cycle contains an app.
             return path
                 .keys()
                 .skip(start)
@@ -103,7 +103,7 @@ mod tests {
     use crate::{App, definition::from_record, state::Group};
     use std::sync::Arc;
 
-    /// One by one, these would be ten thousand million dependencies.
+    /// Expanded to app-to-app edges, this graph would have ten billion of them.
     #[test]
     fn detects_cycle_between_large_groups() {
         let app = from_record(br#"{"id": "/app", "cmd": "sleep 1"}"#)

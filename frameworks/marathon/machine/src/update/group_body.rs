@@ -1,4 +1,4 @@
-//! What is said of a group, and of what is in it.
+//! Parses the request body for a group and its contents.
 
 use crate::{
     OrderedJson, PathId, Version,
@@ -11,10 +11,10 @@ use crate::{
     },
 };
 
-/// What a group depends on: far more than anybody needs.
+/// Maximum number of dependencies of a group, far above any real use.
 const MAX_DEPENDENCIES: usize = 1_000;
 
-/// A group as somebody sent it.
+/// A group as submitted by a client.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupBody {
     pub id: Option<String>,
@@ -27,19 +27,21 @@ pub(super) struct GroupBody {
 }
 
 impl GroupBody {
+    /// Parses a group body.
+    ///
     /// # Errors
-    /// Every field that cannot be read.
+    /// Returns every field that cannot be parsed.
     pub fn parse(value: &OrderedJson) -> Result<GroupBody, CommandRejection> {
         parse_group(value).map_err(parse_rejection)
     }
 
-    /// Where it is, sent to this path.
+    /// Returns the group's absolute ID when the body is sent to the path `base`.
     pub fn resolve_id(&self, base: &PathId) -> PathId {
         let id = self.id.as_deref();
         id.map_or_else(|| base.clone(), |it| PathId::resolve(it, base))
     }
 
-    /// Whether apps are made, changed or removed by it.
+    /// Returns whether the body creates, changes or removes apps.
     pub fn changes_apps(&self) -> bool {
         self.version.is_some()
             || self.scale_by.is_some()
@@ -47,7 +49,7 @@ impl GroupBody {
             || self.groups.iter().flatten().any(GroupBody::changes_apps)
     }
 
-    /// How many things are said.
+    /// Returns the number of fields that are set.
     pub fn field_count(&self) -> usize {
         let fields = [
             self.id.is_some(),
@@ -62,10 +64,10 @@ impl GroupBody {
     }
 }
 
-/// The one field that a `PATCH` has.
+/// Parses `enforceRole`, the only field of a `PATCH`.
 ///
 /// # Errors
-/// It cannot be read.
+/// Fails if it is not a boolean.
 pub(super) fn parse_enforce_role(body: &OrderedJson) -> Result<Option<bool>, CommandRejection> {
     let mut fields = ObjectParser::new(body);
     let enforce_role = fields.optional("enforceRole", boolean);

@@ -1,4 +1,4 @@
-//! What a group is to have in it, with every app looked at.
+//! Builds the new content of a group and validates each app in it.
 
 use super::{group_body::GroupBody, group_roles, transaction::TreeTransaction};
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 use indexmap::IndexSet;
 use std::{collections::BTreeSet, sync::Arc};
 
-/// New content of a group. What is `None` stays as it is.
+/// The new content of a group. Fields that are `None` are left unchanged.
 pub(super) struct GroupContent {
     id: PathId,
     dependencies: Option<Vec<PathId>>,
@@ -23,10 +23,10 @@ pub(super) struct GroupContent {
 }
 
 impl GroupContent {
-    /// Makes the apps that are sent with a group.
+    /// Builds the apps and subgroups submitted with a group.
     ///
     /// # Errors
-    /// What is wrong with the first one that cannot be made.
+    /// Returns the errors of the first invalid app or subgroup.
     pub fn new(
         txn: &TreeTransaction,
         body: &GroupBody,
@@ -49,7 +49,7 @@ impl GroupContent {
         GroupContent::with_default_role(txn, body, id, &role)
     }
 
-    /// `role`: of apps that name none.
+    /// Builds the content with `role` as the default for apps that specify none.
     fn with_default_role(
         txn: &TreeTransaction,
         body: &GroupBody,
@@ -71,7 +71,7 @@ impl GroupContent {
             groups.collect::<Result<Vec<_>, _>>()
         });
         let groups = groups.transpose()?;
-        // A group that is called as the framework's own role makes no difference.
+        // A group named after the framework's own role needs no enforcement.
         let is_enforced = is_top_level && role != txn.settings.role;
         let apps = body.apps.as_ref().map(|apps| {
             let apps = apps
@@ -93,10 +93,11 @@ impl GroupContent {
         })
     }
 
-    /// Puts it into the tree. Apps and groups that are listed are all that a group has.
+    /// Writes the content to the tree. A list of apps or subgroups replaces the group's existing
+    /// ones.
     ///
     /// # Errors
-    /// Apps with defaults that do not go together.
+    /// Fails if an app is invalid once its defaults are applied.
     pub fn apply(self, txn: &mut TreeTransaction) -> Result<(), CommandRejection> {
         let current = txn.tree.groups.get(&self.id);
         let current_dependencies = || current.map(|it| it.dependencies.clone());
@@ -148,7 +149,8 @@ fn build_app(
     pipeline::build_app(draft.clone(), group, txn.settings, &roles)
 }
 
-/// What Marathon finds when the whole is made it tells of the app, and not of its fields.
+/// Reports field errors under the app's path, as Marathon does for errors found while it builds the
+/// whole group.
 fn attribute_to_app(app: &PathId, rejection: CommandRejection) -> CommandRejection {
     let CommandRejection::InvalidFields(field_errors) = rejection else {
         return rejection;

@@ -1,4 +1,5 @@
-//! Where apps are: which roles they may have there, and in which order Marathon has them.
+//! Properties that follow from an app's position in the group tree: its allowed roles and its order
+//! among its siblings in Marathon.
 
 use super::transaction::TreeTransaction;
 use crate::{
@@ -7,7 +8,8 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// Roles of an app that is sent by itself: that of the framework, that of its group, the one that it has.
+/// Returns the allowed roles of an app submitted on its own: the framework's role (unless the group
+/// enforces its own), the top-level group's role and the app's current role.
 pub(super) fn roles_for_app(txn: &TreeTransaction, id: &PathId) -> RoleSettings {
     let framework_role = &txn.settings.role;
     let current = txn.state.apps.get(id).map(|it| it.role.clone());
@@ -23,8 +25,8 @@ pub(super) fn roles_for_app(txn: &TreeTransaction, id: &PathId) -> RoleSettings 
     }
 }
 
-/// Roles of an app that is sent with its group: `role` is for those who name none, and for all if it is
-/// enforced.
+/// Returns the allowed roles of an app submitted as part of a group. `role` is the default; if it
+/// is `enforced`, the framework's role is not allowed.
 pub(super) fn roles_in_group(
     txn: &TreeTransaction,
     id: &PathId,
@@ -61,12 +63,13 @@ fn build_roles(
     }
 }
 
-/// The group of the top level that something is in, or is.
+/// Returns the top-level group that contains `id`, or `id` itself if it is at the top level.
 pub(super) fn top_level_group(id: &PathId) -> Option<PathId> {
     id.segments().next().map(|it| PathId::root().join(it))
 }
 
-/// Things in the order in which Marathon has them in a group, and gives them their service ports.
+/// Sorts items into the order in which Marathon holds them in a group and assigns their service
+/// ports.
 pub(super) fn in_marathon_order<T>(items: Vec<T>, id: impl Fn(&T) -> &PathId) -> Vec<T> {
     match items.len() {
         0..=4 => items,
@@ -78,7 +81,8 @@ pub(super) fn in_marathon_order<T>(items: Vec<T>, id: impl Fn(&T) -> &PathId) ->
     }
 }
 
-/// An app as problems of the whole root group name it: `/groups(0)/apps(2)`, by places among its siblings.
+/// Returns an app's field path for root group errors, built from sibling indexes:
+/// `/groups(0)/apps(2)`.
 pub(super) fn app_field_path(txn: &TreeTransaction, id: &PathId) -> String {
     let mut path = String::new();
     let mut group = PathId::root();
@@ -92,7 +96,7 @@ pub(super) fn app_field_path(txn: &TreeTransaction, id: &PathId) -> String {
     }
     let mut siblings: Vec<&PathId> = txn.tree.apps_within(&group).map(|it| &it.id).collect();
     siblings.retain(|it| it.parent().as_ref() == Some(&group));
-    // Up to four are in the order in which they were made.
+    // Marathon keeps up to four siblings in creation order.
     let history = &txn.state.history.apps;
     let created_at = |it: &PathId| history.get(it).and_then(|it| Some(*it.keys().next()?));
     siblings.sort_by_key(|it| created_at(it).unwrap_or(txn.version));

@@ -1,4 +1,4 @@
-//! Whether what is said of a group goes together.
+//! Validation of group request bodies.
 
 use super::{group_body::GroupBody, transaction::TreeTransaction};
 use crate::{
@@ -8,10 +8,10 @@ use crate::{
     path::RESERVED_SEGMENTS,
 };
 
-/// Looks at the id of the group that a body is about, before anything else.
+/// Validates the `id` of a group body. This runs before all other validation.
 ///
 /// # Errors
-/// It means something to the API.
+/// Fails if the last segment is reserved by the API.
 pub(super) fn validate_id(id: Option<&str>) -> Result<(), CommandRejection> {
     match id.is_some_and(is_reserved) {
         true => reject_field(
@@ -27,21 +27,22 @@ fn is_reserved(id: &str) -> bool {
     last.is_some_and(|it| it == ".." || RESERVED_SEGMENTS.contains(&it))
 }
 
-/// Where a group is.
+/// The position of a group in the tree and in the request body.
 struct GroupLocation<'a> {
-    /// Where it will be.
+    /// The ID that the group will have.
     id: &'a PathId,
-    /// Where Marathon looks for it, which is the same but for one case: the id in the body of a `PUT` is
-    /// taken to be relative to the group that it names already. So it must be absolute.
+    /// The ID that Marathon validates against. It differs from `id` in one case: Marathon resolves
+    /// the `id` in a `PUT` body a second time, against the group that it already names. That `id`
+    /// must therefore be absolute.
     marathon_id: &'a PathId,
-    /// In the body.
+    /// The field path within the body.
     field_path: &'a str,
 }
 
-/// Looks at a group's body and everything below it.
+/// Validates a group body recursively.
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Returns all validation errors.
 pub(super) fn validate(
     txn: &TreeTransaction,
     body: &GroupBody,
@@ -66,7 +67,8 @@ pub(super) fn validate(
 struct GroupValidator<'a, 'b> {
     txn: &'a TreeTransaction<'b>,
     changes_apps: bool,
-    /// New content is sent, and Marathon fills in what is not said of roles.
+    /// The body has new content (no `version` or `scaleBy`), so Marathon applies the default for an
+    /// omitted `enforceRole`.
     has_content: bool,
 }
 
@@ -114,8 +116,9 @@ impl GroupValidator<'_, '_> {
         }
     }
 
-    /// A group that is there keeps what it says of roles while its apps change. Marathon takes silence
-    /// for `false`, which no group but those of the top level can have: others are sent without their id.
+    /// Rejects a change to an existing group's `enforceRole` together with changes to its apps.
+    /// Marathon treats an omitted value as `false`, which only top-level groups can have, so other
+    /// groups must be sent without their `id`.
     fn validate_enforce_role(
         &self,
         body: &GroupBody,

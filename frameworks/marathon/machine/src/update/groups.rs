@@ -1,4 +1,4 @@
-//! Changes of groups.
+//! Create, update, patch and delete operations on groups.
 
 use super::{
     RootGroupUpdate, ServicePorts,
@@ -54,13 +54,13 @@ pub(super) fn update(
     operation.apply(txn, path, &id)
 }
 
-/// What is asked of a group.
+/// The operation that a group body requests.
 enum GroupOperation {
-    /// Back to what it was then.
+    /// Roll back to this version.
     Rollback(Version),
-    /// So many times as many instances of each app.
+    /// Multiply the instance count of every app by this factor.
     Scale(f64),
-    /// This content.
+    /// Replace the group's content.
     Replace(GroupContent),
 }
 
@@ -105,7 +105,7 @@ impl GroupOperation {
 
 fn scale_app(txn: &mut TreeTransaction, app: &App, factor: f64) {
     let instances = (f64::from(app.instances) * factor).ceil();
-    // Beyond the largest number it stays there.
+    // Saturate at `i32::MAX`.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let instances = instances.min(i32::MAX.into()) as u32;
     txn.put_app(App {
@@ -114,7 +114,7 @@ fn scale_app(txn: &mut TreeTransaction, app: &App, factor: f64) {
     });
 }
 
-/// Puts a group back as it was.
+/// Restores a group and its contents from an earlier tree.
 fn restore_group(txn: &mut TreeTransaction, id: &PathId, tree: &RootGroup) {
     txn.remove_group(id);
     let groups = tree.groups.iter().filter(|(it, _)| it.is_within(id));
@@ -123,7 +123,8 @@ fn restore_group(txn: &mut TreeTransaction, id: &PathId, tree: &RootGroup) {
     apps.for_each(|it| txn.put_app(App::clone(it)));
 }
 
-/// `PATCH`: only what a group says of roles. Nothing is deployed, and no version changes.
+/// Applies a `PATCH`, which only sets `enforceRole`. It starts no deployment and changes no
+/// version.
 pub(super) fn patch(
     txn: TreeTransaction,
     id: &PathId,

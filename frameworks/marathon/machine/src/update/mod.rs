@@ -1,10 +1,11 @@
-//! What is wanted next.
+//! Computes the next desired state of the group tree.
 //!
-//! A client's change and what is there make the next root group, whole and valid: [`next`]. It is
-//! decided nowhere else, and knows nothing of instances and deployments.
+//! [`compute_update`] applies a client's change to the current state and returns the next root
+//! group, complete and validated. This is the only place where the desired state is decided, and it
+//! does not deal with instances or deployments.
 //!
-//! `apps` and `groups` do what is asked to a copy of the tree (`edit`), which then gets service ports and
-//! versions, and is looked at as a whole (`whole`).
+//! `apps` and `groups` apply the change to a copy of the tree (`transaction`). The copy is then
+//! assigned service ports and versions, and validated as a whole (`validate_root`).
 
 mod apps;
 mod diff;
@@ -28,41 +29,46 @@ use crate::{
 use std::sync::Arc;
 use transaction::TreeTransaction;
 
-/// What is wanted after a change.
+/// The desired state after a change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RootGroupUpdate {
     /// All groups and apps, with service ports and versions.
     pub tree: RootGroup,
     /// The service ports of all apps.
     pub ports: ServicePorts,
-    /// Of all groups, and of every app that has changed.
+    /// The new version of all groups and of every changed app.
     pub version: Version,
-    /// What differs from before. Whether instances of an app are to be replaced, or only started or
-    /// ended, is in its [`VersionInfo`](crate::definition::VersionInfo).
+    /// The difference from the previous state. An app's
+    /// [`VersionInfo`](crate::definition::VersionInfo) shows whether its instances must be replaced
+    /// or only scaled.
     pub changes: RootGroupChanges,
-    /// The group that the change was about, for the events.
+    /// The group that the change targeted, for events.
     pub group: PathId,
-    /// The new app of a `POST`, as that is answered: without the service ports that it got.
+    /// The app created by a `POST`, as it appears in the response: without its assigned service
+    /// ports.
     pub created_app: Option<Arc<App>>,
-    /// Whether something was made by a `PUT`, which usually changes what is there.
+    /// Whether an app or group was newly created. This matters for `PUT`, which usually updates an
+    /// existing one.
     pub created: bool,
 }
 
-/// Why a change is not made.
+/// A rejected change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedUpdate {
-    /// What is wrong.
+    /// The reason for the rejection.
     pub rejection: CommandRejection,
-    /// The group that it would have changed, if what was sent makes sense by itself: those who follow events
-    /// are told then, as Marathon does.
+    /// The targeted group, if the request was valid in isolation. In that case the failure is also
+    /// published as an event, as in Marathon.
     pub group: Option<PathId>,
 }
 
-/// What is wanted when a client's change is done. `version` is the time, and later than any before.
+/// Computes the desired state after a client's change. `version` is the current time and must be
+/// later than all earlier versions.
 ///
 /// # Errors
-/// Why it cannot be done. Changes that are not about definitions are refused, too: killing without
-/// scaling, cancelling ([`back`] finds what is wanted then), ending delays, secrets.
+/// Returns the reason if the change cannot be applied. Commands that do not change definitions are
+/// rejected too: kills without scaling, cancellations (see [`compute_rollback`]), backoff resets
+/// and secrets.
 pub fn compute_update(
     state: &State,
     settings: &Settings,
@@ -118,11 +124,11 @@ fn apply_change(
     }
 }
 
-/// What is wanted when a change is taken back: what it made goes, what it changed becomes what it was.
-/// Whatever has changed since, beside that, stays.
+/// Computes the desired state after rolling back `changes`: what they created is removed and what
+/// they modified is restored. Later changes to other apps and groups are kept.
 ///
 /// # Errors
-/// What was cannot be any more.
+/// Fails if the restored state is not valid.
 pub fn compute_rollback(
     state: &State,
     settings: &Settings,

@@ -1,4 +1,4 @@
-//! Ports that load balancers know apps by: which are taken, and which is free.
+//! Allocation of service ports, by which load balancers identify apps.
 
 use crate::App;
 use imbl::OrdMap;
@@ -7,28 +7,28 @@ use std::{ops::RangeInclusive, sync::Arc};
 /// The service ports of all apps.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServicePorts {
-    /// How many apps have each.
+    /// The number of apps that use each port.
     ref_counts: OrdMap<u32, u32>,
-    /// Below it no port is free that may be given.
+    /// No assignable port below this one is free.
     search_start: u32,
 }
 
 impl ServicePorts {
-    /// Those of some apps.
+    /// Collects the service ports of the given apps.
     pub fn from_apps<'a>(apps: impl IntoIterator<Item = &'a Arc<App>>) -> ServicePorts {
         let mut ports = ServicePorts::default();
         apps.into_iter().for_each(|it| ports.reserve(it));
         ports
     }
 
-    /// An app has its ports from now on, as far as it names them.
+    /// Marks an app's non-zero service ports as used.
     pub(super) fn reserve(&mut self, app: &App) {
         for port in app.service_ports().filter(|it| *it != 0) {
             *self.ref_counts.entry(port).or_default() += 1;
         }
     }
 
-    /// An app has its ports no more.
+    /// Releases an app's service ports.
     pub(super) fn release(&mut self, app: &App) {
         for port in app.service_ports() {
             match self.ref_counts.get_mut(&port) {
@@ -39,12 +39,12 @@ impl ServicePorts {
         }
     }
 
-    /// The lowest free port of a range.
+    /// Returns the lowest free port in a range.
     fn lowest_free(&mut self, range: &RangeInclusive<u16>) -> Option<u32> {
         let first = u32::from(*range.start()).max(self.search_start);
         let taken = self.ref_counts.range(first..).map(|(port, _)| *port);
         let gap = taken.zip(first..).find(|(taken, port)| taken != port);
-        // Without a gap the free one is behind them all.
+        // Without a gap, the first free port follows the last used one.
         let after_last =
             || first + u32::try_from(self.ref_counts.range(first..).count()).unwrap_or(0);
         let free = gap.map_or_else(after_last, |(_, port)| port);
@@ -52,8 +52,8 @@ impl ServicePorts {
         (free <= u32::from(*range.end())).then_some(free)
     }
 
-    /// Gives an app ports where it names none: those that it had before and has no more, then free
-    /// ones. `false` when there are none.
+    /// Replaces each service port 0 of an app, first with a port that its previous definition used
+    /// and the new one does not, then with a free port. Returns `false` if the range is exhausted.
     pub(super) fn assign(
         &mut self,
         app: &mut App,
@@ -78,8 +78,8 @@ impl ServicePorts {
 }
 
 impl App {
-    /// The ports that load balancers know it by, in the order of its definitions or mappings; 0 where
-    /// one is to be assigned.
+    /// Returns the app's service ports in the order of its port mappings or definitions. 0 marks a
+    /// port that has yet to be assigned.
     pub fn service_ports(&self) -> impl Iterator<Item = u32> {
         let mappings = self.container.iter().flat_map(|it| &it.port_mappings);
         let mappings = mappings.flatten().map(|it| u32::from(it.service_port));

@@ -1,4 +1,4 @@
-//! A copy of all groups and apps, in which things are changed.
+//! A working copy of the group tree, to which a change is applied before it is validated.
 
 use super::{RootGroupUpdate, ServicePorts, diff, validate_root};
 use crate::{
@@ -12,22 +12,23 @@ use std::{
     sync::Arc,
 };
 
-/// What becomes of the tree.
+/// An uncommitted change to the tree of groups and apps.
 pub(super) struct TreeTransaction<'a> {
     pub state: &'a State,
     pub settings: &'a Settings,
     pub version: Version,
-    /// The client insists.
+    /// Whether the request has `force=true`.
     pub force: bool,
     pub tree: RootGroup,
-    /// Apps that may have changed, in the order in which they get their ports. Of one that is named more
-    /// than once the last place counts.
+    /// Apps that may have changed, in the order of service port assignment. For duplicates, the
+    /// last position counts.
     touched_apps: Vec<PathId>,
     /// Groups that may have changed.
     touched_groups: BTreeSet<PathId>,
-    /// Apps that are to be started anew although nothing has changed.
+    /// Apps to restart even if their definitions are unchanged.
     pub restarted: BTreeSet<PathId>,
-    /// The group that the change is about, once it is looked at beside what is there.
+    /// The group that the change targets. Set once the request has passed the checks that do not
+    /// depend on the current state.
     pub event_group: Option<PathId>,
     pub created_app: Option<Arc<App>>,
     pub created: bool,
@@ -53,13 +54,13 @@ impl<'a> TreeTransaction<'a> {
         }
     }
 
-    /// What was sent makes sense by itself. From here on a failure is told to those who follow events, as
-    /// one of this group.
+    /// Marks the request as valid in isolation. Any later failure is published as an event for this
+    /// group.
     pub fn set_event_group(&mut self, group: Option<PathId>) {
         self.event_group = Some(group.unwrap_or_else(PathId::root));
     }
 
-    /// Makes a group and those above it, if they are not there.
+    /// Creates a group and its ancestors if they do not exist.
     pub fn ensure_groups(&mut self, path: &PathId) {
         let mut path = Some(path.clone());
         while let Some(group) = path.filter(|it| !self.tree.groups.contains_key(it)) {
@@ -87,7 +88,7 @@ impl<'a> TreeTransaction<'a> {
         self.insert_group(path.clone(), group);
     }
 
-    /// Removes a group with everything in it. Of the root only what is in it.
+    /// Removes a group recursively. The root group is only emptied.
     pub fn remove_group(&mut self, path: &PathId) {
         for app in self
             .tree
@@ -105,10 +106,10 @@ impl<'a> TreeTransaction<'a> {
         }
     }
 
-    /// A group and all below it.
+    /// Returns a group and all its descendants.
     pub fn groups_within(&self, path: &PathId) -> Vec<PathId> {
         let groups = self.tree.groups.range(path.clone()..).map(|(id, _)| id);
-        // `/shop-x` may stand between `/shop` and `/shop/web`.
+        // `/shop-x` sorts between `/shop` and `/shop/web`.
         let candidates = groups.take_while(|it| it.as_str().starts_with(path.as_str()));
         candidates
             .filter(|it| it.is_within(path))
@@ -116,14 +117,14 @@ impl<'a> TreeTransaction<'a> {
             .collect()
     }
 
-    /// Whether there is no app in a group, or below it.
+    /// Returns whether a group and its descendants contain no apps.
     pub fn has_no_apps(&self, path: &PathId) -> bool {
         self.tree.apps_within(path).next().is_none()
     }
 
     pub fn put_app(&mut self, app: App) {
         if self.tree.groups.contains_key(&app.id) && self.has_no_apps(&app.id) {
-            // Groups that nobody uses make room.
+            // An app replaces an empty group with the same path.
             self.remove_group(&app.id);
         }
         if let Some(parent) = app.id.parent() {
@@ -142,7 +143,7 @@ impl<'a> TreeTransaction<'a> {
         self.touched_apps.push(id.clone());
     }
 
-    /// Gives ports and versions, and looks at the whole.
+    /// Assigns service ports and versions, then validates the whole tree.
     pub fn finish(mut self) -> Result<RootGroupUpdate, CommandRejection> {
         let touched = dedup_keep_last(std::mem::take(&mut self.touched_apps));
         let ports = self.assign_ports(&touched)?;
@@ -169,8 +170,8 @@ impl<'a> TreeTransaction<'a> {
         })
     }
 
-    /// Gives apps the service ports that they leave to us. Nobody gets one that was taken before the
-    /// change, or is named in it.
+    /// Assigns a service port wherever an app requests port 0. Ports that other apps held before
+    /// the change, or that the change names explicitly, are not assigned.
     fn assign_ports(&mut self, touched: &[PathId]) -> Result<ServicePorts, CommandRejection> {
         let mut ports = self.state.ports.clone();
         let touched_apps = touched.iter().filter_map(|it| self.tree.apps.get(it));
@@ -196,7 +197,7 @@ impl<'a> TreeTransaction<'a> {
         Ok(ports)
     }
 
-    /// Gives an app its version, if it has changed.
+    /// Sets an app's version if it has changed.
     fn assign_version(&mut self, id: &PathId) {
         let before = self.state.apps.get(id);
         let is_restart = self.restarted.contains(id);
@@ -215,7 +216,7 @@ impl<'a> TreeTransaction<'a> {
     }
 }
 
-/// Each of them once, where it comes last.
+/// Removes duplicates, keeping the last occurrence of each ID.
 fn dedup_keep_last(mut apps: Vec<PathId>) -> Vec<PathId> {
     let mut seen = HashSet::new();
     apps.reverse();
@@ -263,7 +264,7 @@ fn next_version_info(
     }
 }
 
-/// What has become of one thing; `None` if nothing has.
+/// Returns the old and new value of an entry, or `None` if it is unchanged.
 fn diff_entry<T: PartialEq>(
     before: &imbl::OrdMap<PathId, Arc<T>>,
     after: &imbl::OrdMap<PathId, Arc<T>>,

@@ -1,4 +1,5 @@
-//! What is valid only in the whole.
+//! Validation that needs the whole root group: limits, dependency cycles, and path and volume
+//! conflicts.
 
 use super::{graph, group_roles, transaction::TreeTransaction};
 use crate::{
@@ -16,10 +17,10 @@ use std::{
     sync::Arc,
 };
 
-/// Looks at everything that a change may have spoilt.
+/// Validates every cross-app rule that a change may have violated.
 ///
 /// # Errors
-/// All of it.
+/// Returns the violations. Volume rules are checked only if all others pass.
 pub(super) fn validate(
     txn: &TreeTransaction,
     changes: &RootGroupChanges,
@@ -50,7 +51,7 @@ pub(super) fn validate(
         .apps
         .iter()
         .filter_map(|(id, it)| it.to.as_ref().map(|_| id));
-    // What changes for a group changes for all apps in it.
+    // A group's dependencies apply to all apps in it.
     let groups = changes.groups.iter().filter(|(_, it)| {
         let dependencies = it.to.as_ref().map(|it| &it.dependencies);
         dependencies.is_some_and(|it| !it.is_empty())
@@ -97,7 +98,8 @@ fn check_path_conflicts(
     }
 }
 
-/// Where each group is among all: first those of the top level, then what is in the first of them, and so on.
+/// Returns each group's index in Marathon's flattened list: first the top-level groups, then the
+/// descendants of the first of them, and so on.
 fn group_indexes(tree: &RootGroup) -> BTreeMap<PathId, usize> {
     let mut children: BTreeMap<PathId, Vec<&PathId>> = BTreeMap::new();
     for group in tree.groups.keys() {
@@ -106,7 +108,7 @@ fn group_indexes(tree: &RootGroup) -> BTreeMap<PathId, usize> {
         }
     }
     let mut indexes = BTreeMap::new();
-    // Groups whose children are to be counted, the next one last.
+    // A stack of groups whose children have yet to be numbered.
     let mut stack = vec![PathId::root()];
     while let Some(group) = stack.pop() {
         let subgroups = children.remove(&group).unwrap_or_default();
@@ -118,7 +120,7 @@ fn group_indexes(tree: &RootGroup) -> BTreeMap<PathId, usize> {
     indexes
 }
 
-/// What apps with volumes may not change.
+/// Rejects changes to the persistent volumes, resources or ports of a resident app.
 fn check_resident_updates(changes: &RootGroupChanges, to: &mut ValidationErrors) {
     let changed = changes
         .apps
@@ -144,7 +146,8 @@ fn check_resident_updates(changes: &RootGroupChanges, to: &mut ValidationErrors)
     }
 }
 
-/// An external volume belongs to one app, unless it can be shared. All that want one of another are named.
+/// Checks that an external volume belongs to a single app unless it can be shared. Reports every
+/// app that uses a volume which another app holds exclusively.
 fn check_external_volume_conflicts(
     txn: &TreeTransaction,
     changes: &RootGroupChanges,
@@ -172,7 +175,7 @@ fn check_external_volume_conflicts(
         let conflicting = users.iter().filter(move |(_, it)| other_owners(**it) > 0);
         conflicting.map(move |(id, _)| (id, name))
     });
-    // All groups are looked at to say where one is.
+    // Limit the count, because computing each field path scans all groups.
     for (id, name) in contested.take(MAX_REPORTED_ERRORS) {
         let path = format!("{}/container", group_roles::app_field_path(txn, id));
         errors.add(
@@ -192,7 +195,7 @@ fn persistent_volumes(app: &App) -> Vec<(&str, &VolumeKind)> {
     volumes
 }
 
-/// What is reserved for each instance.
+/// Returns the resources reserved for each instance.
 fn reserved_resources(app: &App) -> ([f64; 3], u32, bool, Vec<Option<u16>>) {
     let mappings = app
         .container
@@ -210,8 +213,8 @@ fn reserved_resources(app: &App) -> ([f64; 3], u32, bool, Vec<Option<u16>>) {
     )
 }
 
-/// External volumes, by provider and name, and whether one instance alone can have them. Who only reads what
-/// one other writes is in nobody's way.
+/// Returns an app's external volumes by provider and name, each with whether it is exclusive to one
+/// instance. Read-only mounts of a single-writer volume conflict with nothing and are omitted.
 fn external_volumes(app: &Arc<App>) -> impl Iterator<Item = ((&str, &str), bool)> {
     let volumes = app.container.iter().flat_map(|it| &it.volumes);
     volumes.filter_map(|it| match &it.kind {

@@ -1,10 +1,11 @@
-//! Where two answers differ in what clients read.
+//! Compares two JSON responses, ignoring differences that do not matter to clients.
 
 use serde_json::Value;
 use tepui_marathon_machine::Version;
 
-/// Says where an answer is not what was wanted. `**.port` in `ignore` leaves out a key anywhere. Times
-/// are compared as such, and lists of things with an id in any order.
+/// Appends the differences between `want` and `got` to `diffs`. `**.port` in `ignore` skips that
+/// key at any depth. All timestamps compare equal, as do all UUIDs. Lists of objects with an ID or
+/// name may be in any order.
 pub fn collect_differences(want: &Value, got: &Value, ignore: &[String], diffs: &mut Vec<String>) {
     let ignored: Vec<&str> = ignore
         .iter()
@@ -18,7 +19,7 @@ pub fn collect_differences(want: &Value, got: &Value, ignore: &[String], diffs: 
     );
 }
 
-/// A value without what changes from run to run.
+/// Returns the value without the parts that vary between runs.
 fn normalize(value: &Value, ignored: &[&str]) -> Value {
     match value {
         Value::Object(fields) => {
@@ -43,7 +44,7 @@ fn normalize(value: &Value, ignored: &[&str]) -> Value {
     }
 }
 
-/// Also those that are a part of another id.
+/// Replaces every UUID with `<uuid>`, including those inside longer IDs.
 fn mask_uuids(text: &str) -> String {
     let (mut rest, mut masked) = (text, String::new());
     while let Some(first) = rest.chars().next() {

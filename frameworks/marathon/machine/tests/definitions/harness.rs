@@ -1,4 +1,5 @@
-//! A state that requests change, without instances and deployments.
+//! Test harness that applies requests to app and group definitions, without instances or
+//! deployments.
 
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
@@ -8,23 +9,23 @@ use tepui_marathon_machine::{
     update,
 };
 
-/// Any will do.
+/// Placeholder deployment ID. The value is arbitrary.
 const DEPLOYMENT_ID: &str = "00000000-0000-0000-0000-000000000000";
 
 pub struct DefinitionHarness {
     pub state: State,
     pub settings: Settings,
-    /// What later requests may name.
+    /// Values from earlier responses that later requests can reference as `{name}`.
     saved: BTreeMap<String, String>,
     clock: i64,
 }
 
-/// What came of a request.
+/// The response to a request.
 #[derive(Debug, Default)]
 pub struct TestResponse {
     pub status: u16,
     pub json: Value,
-    /// Of the fields that were refused.
+    /// Paths of the rejected fields.
     pub paths: Vec<String>,
     pub location: Option<String>,
 }
@@ -57,7 +58,7 @@ impl DefinitionHarness {
         world
     }
 
-    /// Removes everything. Versions of what was stay.
+    /// Removes all apps and groups but keeps the version history.
     pub fn clear(&mut self) {
         self.state = State {
             history: std::mem::take(&mut self.state.history),

@@ -1,10 +1,11 @@
-//! Requests that ask for more than anybody needs: each is refused at once, and in few words.
+//! Tests request limits: an oversized request is rejected immediately, with a short error response.
 
 use crate::harness::{DefinitionHarness, TestResponse};
 use serde_json::{Value, json};
 use tepui_marathon_machine::definition::{from_record, to_record};
 
-/// Without bounds each of these would take minutes.
+/// Sends a request and asserts that it gets a 422 with a small body. Without limits, each of these
+/// requests would take minutes.
 fn assert_rejected(request: &str, body: &Value) -> TestResponse {
     let mut harness = DefinitionHarness::new(&[]);
     let response = harness.send(request, Some(body), None);
@@ -31,7 +32,7 @@ fn total_instance_count_is_limited() {
     );
     let scaled = harness.send("PUT /v2/groups/", Some(&json!({ "scaleBy": 2.0 })), None);
     assert_eq!(scaled.status, 422);
-    // Who has too many may have fewer.
+    // An app that exceeds the limit can still be scaled down.
     harness.settings.max_instances = 10;
     let fewer = json!({ "instances": 50_000 });
     assert_eq!(
@@ -47,7 +48,8 @@ fn path_length_is_limited_everywhere() {
     assert_eq!(response.paths, ["/id"]);
     let group = json!({ "id": "/g", "groups": [{ "id": long }] });
     assert_rejected("POST /v2/groups", &group);
-    // Nobody reads that of the request itself, and what is made of it is small.
+    // A path in the URL is truncated rather than validated, so it creates only a bounded number of
+    // groups.
     let mut harness = DefinitionHarness::new(&[]);
     harness.send(
         &format!("PUT /v2/apps{long}"),

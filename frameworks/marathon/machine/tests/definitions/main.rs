@@ -1,4 +1,5 @@
-//! Definitions from a client's request to the next root group, without instances and deployments.
+//! Tests app and group definitions, from the client's request to the next root group, without
+//! instances or deployments.
 
 mod compare;
 mod harness;

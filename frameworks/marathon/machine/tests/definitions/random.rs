@@ -1,4 +1,4 @@
-//! What holds for any definition that is accepted.
+//! Property tests for every app definition that is accepted.
 
 use crate::harness::DefinitionHarness;
 use proptest::prelude::*;
@@ -8,7 +8,7 @@ use tepui_marathon_machine::{
     definition::{from_record, to_record},
 };
 
-/// Fields, and values that they may have: most of them go together.
+/// Returns app fields with candidate values. Most combinations are valid.
 fn field_choices() -> Vec<(&'static str, Vec<Value>)> {
     let mapping =
         json!({"containerPort": 80, "name": "default", "labels": {"a": "b"}, "servicePort": 10005});
@@ -144,14 +144,15 @@ fn field_choices() -> Vec<(&'static str, Vec<Value>)> {
     ]
 }
 
-/// Each field is left out, or has one of its values; 0 leaves it out.
+/// Builds an app definition. Each byte of `choices` omits its field (below 200) or selects one of
+/// its values.
 fn body(choices: &[u8]) -> Value {
     let mut body = Map::new();
     body.insert("id".into(), "/some/app".into());
     body.insert("cmd".into(), "sleep 1".into());
     body.insert("secrets".into(), json!({"pw": {"source": "/pw"}}));
     for ((name, values), choice) in field_choices().into_iter().zip(choices) {
-        // Few fields at a time, so that many bodies are accepted.
+        // Set only a few fields at a time, so that many definitions are valid.
         let choice = usize::from(*choice).checked_sub(200);
         if let Some(choice) = choice {
             body.insert(name.into(), values[choice % values.len()].clone());
@@ -183,7 +184,8 @@ proptest! {
         prop_assert_eq!(again.as_ref(), Ok(&app), "{}", body);
 
         let sent = json!(app);
-        // Marathon shows these, and does not take them back: only its old fields allow such names.
+        // Marathon returns these values but rejects them as input: only its deprecated fields allow
+        // them.
         let uri = sent["fetch"][0]["uri"].as_str();
         if sent["networks"][0]["name"] == "someUser.Network"
             || uri.is_some_and(|it| !(1..=1024).contains(&it.len()))

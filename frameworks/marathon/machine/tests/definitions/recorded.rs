@@ -1,8 +1,9 @@
-//! What Marathon 1.11 answered to definitions, beside what ours come to.
+//! Replays requests recorded against Marathon 1.11 and compares the responses.
 //!
-//! `golden/*.jsonl` are recordings: a line names a scenario, and the lines below it are its requests in
-//! order, each with the status and what was answered, or with the paths of the fields that were refused.
-//! Only what definitions decide is compared: tasks and deployments are left out.
+//! The recordings are in `golden/*.jsonl`. One line names a scenario, and the following lines are
+//! its requests in order. Each has the status and either the response body or the paths of the
+//! rejected fields. Only data determined by definitions is compared; tasks and deployments are
+//! omitted.
 
 use crate::{
     compare,
@@ -39,7 +40,7 @@ struct RecordedRequest {
     paths: Option<Vec<String>>,
 }
 
-/// Requests that are answered otherwise on purpose, by scenario and request.
+/// Requests whose response differs from Marathon's on purpose: scenario, request and reason.
 const KNOWN_DEVIATIONS: &[(&str, &str, &str)] = &[
     (
         "24-enum-lower-case",
@@ -105,7 +106,7 @@ fn compare_with_recording(
     response: &TestResponse,
     ignore: &[String],
 ) -> Vec<String> {
-    // Where the original stumbled, a refusal is right.
+    // Where Marathon failed with an internal error, any 4xx response is correct.
     if status == 500 && (400..500).contains(&response.status) {
         return Vec::new();
     }
@@ -122,7 +123,7 @@ fn compare_with_recording(
         };
     }
     let mut differences = Vec::new();
-    // Plans are made of what is wanted, elsewhere.
+    // Dry runs return a deployment plan, which the scheduler builds and this harness does not.
     let json = step.json.as_ref().filter(|_| !step.r#do.contains("dryRun"));
     if let Some(json) = json {
         compare::collect_differences(json, &response.json, ignore, &mut differences);

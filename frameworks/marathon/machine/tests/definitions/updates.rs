@@ -1,4 +1,4 @@
-//! Rules of changes that no recording shows.
+//! Tests update rules that the Marathon recordings do not cover.
 
 use crate::{compare::collect_differences, harness::DefinitionHarness};
 use serde_json::{Value, json};
@@ -18,8 +18,8 @@ fn app_ids(harness: &DefinitionHarness) -> Vec<&str> {
     harness.state.apps.keys().map(PathId::as_str).collect()
 }
 
-/// Whether the last change of an app replaced its instances, and whether it counts as one of its
-/// configuration.
+/// Returns whether the app's last update restarts its instances, and whether it counts as a
+/// configuration change.
 fn last_update_effects(harness: &DefinitionHarness, id: &str) -> (bool, bool) {
     let app = app(harness, id);
     let VersionInfo {
@@ -301,7 +301,8 @@ fn examples_of_the_docs_are_accepted_and_read_back() {
             let mut diffs = Vec::new();
             let nothing = Value::Null;
             let (want, got) = (sent.get(field), serialized.get(field));
-            // A default is told, what is ours only when it is set.
+            // `upgradeStrategy` is serialized with its default; Tepui-specific fields appear only
+            // when set.
             if field != "upgradeStrategy" || want.is_some() {
                 let got = got.unwrap_or(&nothing);
                 collect_differences(want.unwrap_or(&nothing), got, &[], &mut diffs);
@@ -311,7 +312,7 @@ fn examples_of_the_docs_are_accepted_and_read_back() {
     }
 }
 
-/// Who changes a list may make apps by `PUT` alone.
+/// A bulk update creates apps only with `PUT`.
 #[test]
 fn patch_does_not_create_apps() {
     let mut harness = DefinitionHarness::new(&[]);

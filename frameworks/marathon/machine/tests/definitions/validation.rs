@@ -1,11 +1,12 @@
-//! What goes together and what does not, where no recording shows it: Marathon's sources and tests say so.
+//! Tests validation rules that the recordings do not cover. The expected results come from
+//! Marathon's sources and tests.
 
 use crate::harness::DefinitionHarness;
 use serde_json::{Value, json};
 
 const FEATURES: [&str; 3] = ["gpu_resources", "external_volumes", "secrets"];
 
-/// Sends a new app with these fields beside an id and a command.
+/// Creates an app with an ID, a command and these fields.
 fn create_app(fields: &Value) -> (u16, Vec<String>, DefinitionHarness) {
     let mut harness = DefinitionHarness::new(&FEATURES);
     let mut body = json!({"id": "/a", "cmd": "sleep 1"});
@@ -116,7 +117,7 @@ fn duplicate_health_checks_are_merged() {
         let protocols = checks.iter().map(|it| it["protocol"].as_str().unwrap());
         protocols.map(str::to_owned).collect::<Vec<_>>()
     };
-    // Without a word of ports the first one is named when the app is put.
+    // A check that names no port gets port index 0 only when the app is updated with `PUT`.
     let (status, _, mut harness) = create_app(&json!({"healthChecks": checks["healthChecks"]}));
     assert_eq!((status, protocols_of(&mut harness).len()), (201, 3));
     harness.send("PUT /v2/apps/a", Some(&checks), None);
@@ -172,7 +173,7 @@ fn empty_network_list_is_treated_as_unset() {
     assert_invalid_paths(json!({"networks": [], "ipAddress": address}), &[]);
 }
 
-/// `PUT` makes an app twice: from the body, and from the app that came of it.
+/// `PUT` builds the app twice: from the request body, and again from the resulting app.
 #[test]
 fn put_normalizes_the_app_twice() {
     let fields = json!({"healthChecks": [{}], "executorResources": {"cpus": 0.5}});
@@ -189,7 +190,7 @@ fn put_normalizes_the_app_twice() {
     let response = harness.send("PUT /v2/apps/b", Some(&body), None);
     assert_eq!(response.status, 201);
     assert_eq!(probe(&mut harness, "b"), (json!(0), Value::Null));
-    // So it is with any change, unless it names what executors take.
+    // The same applies to every update that does not set `executorResources`.
     let body = json!({"executorResources": {"cpus": 0.7}});
     harness.send("PUT /v2/apps/a", Some(&body), None);
     assert_eq!(probe(&mut harness, "a"), (json!(0), json!(0.7)));
@@ -197,7 +198,7 @@ fn put_normalizes_the_app_twice() {
     assert_eq!(probe(&mut harness, "a"), (json!(0), Value::Null));
 }
 
-/// Who names other networks and no container gets a plain one.
+/// An update that changes the networks and gives no container gets a plain Mesos container.
 #[test]
 fn changing_networks_resets_the_container() {
     let image = json!({"container": {"docker": {"image": "a"}}, "ports": [0, 0]});

@@ -1,4 +1,4 @@
-//! Masters and agents as a framework sees them, without anything that it cannot see.
+//! Fake Mesos cluster that models only the behavior visible to a framework.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,42 +15,42 @@ use tepui_model::{
     },
 };
 
-/// A machine.
+/// A simulated agent.
 pub struct FakeAgent {
     pub attributes: Vec<wire::Attribute>,
-    /// All that is not in use, with what was reserved and made of it.
+    /// Unused resources, including their reservations and volumes.
     pub free: Resources,
     pub is_reachable: bool,
 }
 
-/// A task that an agent has.
+/// A task on an agent.
 pub struct FakeTask {
     pub info: Arc<TaskInfo>,
     pub resources: Resources,
     pub state: TaskState,
     pub probes: Vec<ProbeStatus>,
-    /// It was told to end.
+    /// Whether the framework has sent KILL for it.
     pub is_killed: bool,
 }
 
-/// Masters with agents.
+/// A simulated master with its agents.
 #[derive(Default)]
 pub struct FakeCluster {
     pub agents: BTreeMap<String, FakeAgent>,
     pub tasks: BTreeMap<String, FakeTask>,
-    /// Offers that the framework has, with what is in them.
+    /// Outstanding offers by ID: agent, role and resources.
     offers: BTreeMap<String, (String, String, Resources)>,
-    /// Roles that want offers.
+    /// Roles that are not suppressed.
     pub roles: BTreeSet<String>,
-    /// By role and agent what was declined.
+    /// Decline filters: the declined resources by role and agent.
     declined: BTreeMap<(String, String), Resources>,
     offer_count: u64,
-    /// What the framework is to hear.
+    /// Status updates that have not been delivered to the framework yet.
     pub pending_updates: Vec<TaskStatus>,
 }
 
 impl FakeCluster {
-    /// An agent with these resources and attributes, as flags write them.
+    /// Adds an agent. `resources` and `attributes` use the syntax of the agent's flags.
     pub fn add_agent(&mut self, name: &str, resources: &str, attributes: &str) {
         let resources = Resources::parse(resources, "*").expect("resources");
         let attributes = tepui_model::attribute::Attributes::parse(attributes);
@@ -62,7 +62,7 @@ impl FakeCluster {
         self.agents.insert(name.to_owned(), agent);
     }
 
-    /// Everything that is free and wanted, one offer for each agent and role.
+    /// Offers all free, unfiltered resources: one offer per agent and unsuppressed role.
     pub fn make_offers(&mut self) -> Vec<wire::Offer> {
         let mut offers = Vec::new();
         for role in &self.roles {
@@ -99,7 +99,8 @@ impl FakeCluster {
         offers
     }
 
-    /// The framework is gone, or was: its offers are void, and it has to ask anew.
+    /// Resets the framework's session: rescinds its offers, and clears its filters and pending
+    /// updates.
     pub fn reset_framework(&mut self) {
         for (agent, _, offered) in std::mem::take(&mut self.offers).into_values() {
             self.return_resources(&agent, &offered);
@@ -114,7 +115,7 @@ impl FakeCluster {
         }
     }
 
-    /// Does what the framework says. What it may not say is a fault of the test.
+    /// Executes a scheduler call. An invalid call fails the test.
     pub fn handle_call(&mut self, call: &Call) {
         match call.r#type() {
             call::Type::Accept => {
@@ -141,7 +142,7 @@ impl FakeCluster {
                     .update_framework
                     .as_ref()
                     .expect("UPDATE_FRAMEWORK has a body");
-                // Masters take no other.
+                // A real master rejects an update with any other framework ID.
                 assert_eq!(update.framework_info.id, Some(framework_id()));
                 let roles = update.framework_info.roles.iter();
                 let unsuppressed = roles.filter(|it| !update.suppressed_roles.contains(it));
@@ -179,7 +180,7 @@ impl FakeCluster {
     }
 
     fn decline_offer(&mut self, offer: &str, filters: Option<&wire::Filters>) {
-        // It may have been void already.
+        // The offer may have been rescinded already.
         let Some((agent, role, offered)) = self.offers.remove(offer) else {
             return;
         };
@@ -253,7 +254,7 @@ impl FakeCluster {
         self.return_resources(&agent, &pool);
     }
 
-    /// A task becomes something else, and the framework hears of it.
+    /// Sets the state of a task and queues a status update.
     pub fn set_task_state(&mut self, id: &str, state: TaskState, message: &str) {
         let task = self
             .tasks
@@ -273,17 +274,18 @@ impl FakeCluster {
         }
     }
 
-    /// Without a word.
+    /// Removes a task and frees its resources, without a status update.
     pub fn remove_task(&mut self, id: &str) {
         if let Some(task) = self.tasks.remove(id) {
             let agent = task.info.agent_id.value.clone();
             self.return_resources(&agent, &task.resources);
-            // What is freed is more than what was refused.
+            // The agent now has more free resources than were declined, so its filters no longer
+            // match.
             self.declined.retain(|(_, it), _| *it != agent);
         }
     }
 
-    /// Says what a task is; of one that is not there that it is lost.
+    /// Queues a status update with the task's current state, or TASK_GONE if the task is unknown.
     pub fn report_task(&mut self, id: &str, reason: Option<Reason>) {
         let Some(task) = self.tasks.get(id) else {
             return self.queue_status_update(id, None, TaskState::TaskGone, reason);
@@ -299,7 +301,7 @@ impl FakeCluster {
         if let Some(status) = self.pending_updates.last_mut() {
             status.probe_statuses = probes;
             status.healthy = healthy;
-            // As agents do from TASK_STARTING on.
+            // Real agents report addresses from TASK_STARTING on.
             let address = wire::network_info::IpAddress {
                 ip_address: Some("10.0.0.1".to_owned()),
                 ..wire::network_info::IpAddress::default()
@@ -332,7 +334,7 @@ impl FakeCluster {
         });
     }
 
-    /// Tasks of an agent.
+    /// Returns the IDs of the tasks on an agent.
     pub fn tasks_on_agent(&self, agent: &str) -> Vec<String> {
         let tasks = self.tasks.iter();
         let tasks = tasks.filter(|(_, it)| it.info.agent_id.value == agent);

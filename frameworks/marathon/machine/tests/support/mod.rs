@@ -1,7 +1,7 @@
-//! A world around the machine of services: masters that do what they are told, a state service that
-//! keeps rows, and a clock that only tests move.
+//! Test harness for the scheduler's state machine: a fake cluster that executes its calls, an
+//! in-memory record store, and a manual clock.
 
-#![allow(dead_code)] // each test binary uses a part
+#![allow(dead_code)] // each test binary uses only part of this module
 
 pub mod cluster;
 pub mod trace;
@@ -23,7 +23,7 @@ use tepui_marathon_machine::{
 };
 use tepui_model::{probes::ProbeStatus, time::Instant, wire::TaskState};
 
-/// Compares what readers saw before a step and after it.
+/// Checks an invariant by comparing the views before and after a step.
 pub type StepCheck = fn(&SchedulerView, &SchedulerView) -> Result<(), String>;
 
 pub struct SchedulerHarness {
@@ -33,19 +33,20 @@ pub struct SchedulerHarness {
     pub cluster: FakeCluster,
     pub now: Now,
     pub seed: u64,
-    /// What readers and clients heard since somebody looked.
+    /// Output accumulated since the test last cleared it.
     pub output: SchedulerOutput<CommandReply, TimestampedEvent>,
-    /// How far the next step comes, before another leader takes over.
+    /// If set, the leader crashes at this point of the next step and a new leader takes over.
     pub crash: Option<CrashPoint>,
-    /// Looks at what readers saw before and after each step that nobody asked to end something.
+    /// Runs after each step, except those in which a client kills instances or cancels a
+    /// deployment.
     pub step_check: Option<StepCheck>,
-    /// The last steps, shown when a test fails.
+    /// The most recent steps, printed when a test fails.
     pub step_log: StepLog,
     last_request_id: u64,
 }
 
 pub struct StepLog {
-    /// Whether steps are remembered at all.
+    /// Whether steps are recorded.
     pub is_enabled: bool,
     names: trace::IdShortener,
     steps: VecDeque<String>,
@@ -72,7 +73,7 @@ impl Drop for StepLog {
     }
 }
 
-/// When a leader dies.
+/// The point in a step at which the leader crashes.
 #[derive(Clone, Copy, Debug)]
 pub enum CrashPoint {
     BeforeStoring,
@@ -108,7 +109,7 @@ impl SchedulerHarness {
         }
     }
 
-    /// One step, stored at once; the masters hear what it says.
+    /// Runs one step, stores its writes immediately and sends its calls to the cluster.
     pub fn step(&mut self, input: SchedulerInput<MarathonCommand>) {
         let text = self.step_log.is_enabled.then(|| format!("> {input:?}"));
         let step_check = self.step_check.filter(|_| !is_kill_or_cancel(&input));
@@ -151,7 +152,7 @@ impl SchedulerHarness {
         }
     }
 
-    /// The masters know the framework.
+    /// Subscribes the framework with the master.
     pub fn subscribe(&mut self) {
         self.cluster.reset_framework();
         self.cluster.roles = self.scheduler.framework_info().roles.into_iter().collect();
@@ -161,7 +162,7 @@ impl SchedulerHarness {
         });
     }
 
-    /// Another leader, from what is stored.
+    /// Replaces the scheduler with a new leader that recovers from the stored records.
     pub fn fail_over(&mut self) {
         self.step_log.steps.push_back("> successor".to_owned());
         self.seed += 1;
@@ -198,7 +199,7 @@ impl SchedulerHarness {
         self.send_command(change, options)
     }
 
-    /// Time passes; the machine is woken whenever it wants to be.
+    /// Advances the clock, with a tick at each of the scheduler's deadlines.
     pub fn advance(&mut self, duration: Duration) {
         let end = self.now.monotonic + duration;
         while let Some(next) = self.scheduler.next_deadline().filter(|it| *it <= end) {
@@ -216,7 +217,7 @@ impl SchedulerHarness {
         };
     }
 
-    /// The machine hears what its tasks did.
+    /// Delivers all pending status updates to the scheduler.
     pub fn deliver_status_updates(&mut self) {
         while !self.cluster.pending_updates.is_empty() {
             for status in std::mem::take(&mut self.cluster.pending_updates) {
@@ -225,7 +226,7 @@ impl SchedulerHarness {
         }
     }
 
-    /// The masters offer what they have. Answers whether that was anything.
+    /// Sends offers for the free resources. Returns whether there were any.
     pub fn send_offers(&mut self) -> bool {
         let offers = self.cluster.make_offers();
         let has_offers = !offers.is_empty();
@@ -235,7 +236,7 @@ impl SchedulerHarness {
         has_offers
     }
 
-    /// Until nothing more happens: offers are made, tasks run, those that are to end do.
+    /// Sends offers, starts launched tasks and terminates killed ones until nothing changes.
     pub fn run_until_idle(&mut self) {
         for _ in 0..1000 {
             self.advance(Duration::from_millis(100));
@@ -264,7 +265,7 @@ impl SchedulerHarness {
         panic!("the cluster did not become idle within 1000 rounds");
     }
 
-    /// All checks of running tasks succeed. Answers whether that is news.
+    /// Makes all checks of running tasks pass. Returns whether any result changed.
     pub fn pass_checks(&mut self) -> bool {
         let tasks = self.cluster.tasks.iter_mut();
         let running = tasks.filter(|(_, it)| it.state == TaskState::TaskRunning && !it.is_killed);
@@ -294,7 +295,8 @@ impl SchedulerHarness {
     }
 }
 
-/// Whether a client ends instances by name, or goes back to fewer.
+/// Returns whether the input is a client command that kills instances or cancels a deployment. Both
+/// may go below the minimum capacity.
 fn is_kill_or_cancel(input: &SchedulerInput<MarathonCommand>) -> bool {
     match input {
         SchedulerInput::Command(_, command) => matches!(
@@ -305,7 +307,7 @@ fn is_kill_or_cancel(input: &SchedulerInput<MarathonCommand>) -> bool {
     }
 }
 
-/// As the flags of a plain start.
+/// Returns the settings for tests, which are close to the flag defaults.
 pub fn settings() -> Settings {
     Settings {
         framework_name: "marathon".into(),

@@ -1,4 +1,5 @@
-//! What came of a step as text: ids and times are short, and the same in every run.
+//! Formats the output of a step as a text trace. IDs and timestamps are shortened and are the same
+//! in every run.
 
 use super::START;
 use regex::{Captures, Regex};
@@ -16,7 +17,7 @@ use tepui_model::{
     },
 };
 
-/// Names for ids, in the order in which they appear.
+/// Replaces UUIDs with numbers, assigned in order of first appearance.
 pub struct IdShortener {
     uuid: Regex,
     time: Regex,
@@ -39,7 +40,8 @@ impl IdShortener {
         }
     }
 
-    /// `web.instance-<uuid>._app.2` becomes `web.#1.2`, a time `@12.5`.
+    /// Shortens IDs and timestamps: `web.instance-<uuid>._app.2` becomes `web.#1.2`, and a
+    /// timestamp becomes seconds since the start, such as `@12.5`.
     pub fn shorten(&mut self, text: &str) -> String {
         let numbers = &mut self.numbers;
         let text = self.uuid.replace_all(text, |captures: &Captures<'_>| {

@@ -1,4 +1,4 @@
-//! What agents say.
+//! Scenario commands for messages from agents.
 
 use prost::Message as _;
 use tepui_master_machine::input::MasterInput;
@@ -10,7 +10,8 @@ use tepui_model::wire;
 
 use super::{CommandArgs, MasterHarness, operations::revocable, uuid};
 
-/// `words` begin with a verb and the link, and may say `auth=`.
+/// Wraps an agent message in an input. `args` starts with the verb and the link's name, and may
+/// include `auth=`.
 fn agent_message(
     harness: &mut MasterHarness,
     args: &CommandArgs<'_>,
@@ -32,8 +33,8 @@ pub fn register(harness: &mut MasterHarness, args: &CommandArgs<'_>) -> MasterIn
     )
 }
 
-/// The small frame of an agent that would register like this. Containers are those that the
-/// log names.
+/// Builds the digest message of an agent that would register with these arguments. Container IDs
+/// are taken from the log.
 pub(super) fn fast_reregister(harness: &mut MasterHarness, args: &CommandArgs<'_>) -> MasterInput {
     let register = build_registration(args, harness.replica.cluster().term);
     let cluster = harness.replica.cluster();
@@ -164,7 +165,7 @@ fn build_registration(args: &CommandArgs<'_>, term: u64) -> link::Register {
         tasks,
         executors: executors.collect(),
         framework_info_payloads: frameworks.collect(),
-        // The answer to an invitation, unless said otherwise.
+        // Defaults to the current term, as in a response to the leader's announcement.
         term: args.number("term").unwrap_or(term),
         ..link::Register::default()
     }
@@ -178,7 +179,7 @@ pub(super) fn parse_agent_message(
     let kind = match args.arg(0) {
         "pong" => Kind::Pong(link::Pong { connected: true }),
         "unregister" => Kind::Unregister(link::Unregister {}),
-        // All of it is made revocable, but for what is said with `plain=`.
+        // The resources are made revocable, except those given with `plain=`.
         "oversubscribe" => {
             let mut resources = revocable(args.optional_arg(2).unwrap_or_default());
             if let Some(plain) = args.get("plain") {
@@ -247,7 +248,7 @@ pub(super) fn parse_agent_message(
                 latest_state: args.get("latest").map_or(status.state, state),
                 status_payload: status.encode_to_vec().into(),
             };
-            // Before its turn.
+            // With `after=`, the update is sent before the previous one is acknowledged.
             match args.get("after") {
                 Some(after) => Kind::NextUpdate(link::NextUpdate {
                     update: Some(update),

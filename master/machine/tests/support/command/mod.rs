@@ -1,4 +1,5 @@
-//! The language of the scenario files: one command a line, words and `key=value`s.
+//! Parser for scenario commands. Each line is one command, made of positional words and `key=value`
+//! options.
 //!
 //! ```text
 //! birth offer_timeout=5
@@ -24,7 +25,7 @@ use tepui_master_machine::input::MasterInput;
 
 use super::MasterHarness;
 
-/// Words and options of one command.
+/// The positional arguments and options of one command.
 pub struct CommandArgs<'a> {
     positional: Vec<&'a str>,
     options: BTreeMap<&'a str, Vec<&'a str>>,
@@ -108,7 +109,7 @@ pub fn uuid(number: &str) -> bytes::Bytes {
 }
 
 pub fn configure(harness: &mut MasterHarness, args: &CommandArgs<'_>) {
-    // The newest cluster version that the leader's release knows.
+    // The highest cluster version that the leader's release supports.
     if let Some(version) = args.number("supports") {
         harness.replica = harness.replica.clone().with_supported_version(version);
     }
@@ -142,7 +143,7 @@ pub fn configure(harness: &mut MasterHarness, args: &CommandArgs<'_>) {
     }
 }
 
-/// The input of a command; `None` when it is not one of these.
+/// Parses a command into a state machine input. Returns `None` for commands that are not inputs.
 pub fn parse_input(harness: &mut MasterHarness, text: &str) -> Option<MasterInput> {
     if let Some(text) = text.strip_prefix("rules") {
         harness.config.authorizer = parse_acls(text);
@@ -178,7 +179,7 @@ pub fn parse_input(harness: &mut MasterHarness, text: &str) -> Option<MasterInpu
     })
 }
 
-/// `rules operators=a,b {"run_tasks": [...]}`; both parts may be missing.
+/// Parses `rules operators=a,b {"run_tasks": [...]}`. Both parts are optional.
 fn parse_acls(text: &str) -> Arc<Authorizer> {
     let (head, acls) = text.split_at(text.find('{').unwrap_or(text.len()));
     let acls = (!acls.is_empty()).then(|| Acls::parse(acls).expect("rules").0);

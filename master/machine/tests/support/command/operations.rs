@@ -1,4 +1,4 @@
-//! Operations on offers, with their tasks and resources.
+//! Scenario commands for offer operations, and their tasks and resources.
 
 use tepui_model::id::Principal;
 use tepui_model::resources::{DiskInfo, Persistence, Reservation, Resource, Resources, Scalar};
@@ -6,8 +6,8 @@ use tepui_model::wire::{self, offer::operation};
 
 use super::CommandArgs;
 
-/// `launch ID RES [agent=] [executor=] [cpus=-1] [nocommand]`, `group ID RES ...`, and
-/// the conversions.
+/// Parses `launch ID RES [agent=] [executor=] [cpus=-1] [nocommand]`, `group ID RES ...`, or a
+/// reservation or volume operation.
 pub fn offer_operation(text: &str) -> wire::offer::Operation {
     let args = CommandArgs::parse(text);
     let mut operation = wire::offer::Operation {
@@ -116,7 +116,7 @@ pub(super) fn revocable(text: &str) -> Resources {
     resources
 }
 
-#[allow(deprecated)] // `source` takes part in the comparison of executors
+#[allow(deprecated)] // `source` is part of the comparison of executors
 pub(super) fn task_info(id: &str, resources: &str, args: &CommandArgs<'_>) -> wire::TaskInfo {
     let mut all = match resources {
         "none" => Vec::new(),

@@ -1,4 +1,4 @@
-//! What operators ask for.
+//! Scenario commands for operator requests.
 
 use tepui_master_machine::input::{MasterInput, OperatorInput, OperatorRequest};
 use tepui_model::id::Principal;

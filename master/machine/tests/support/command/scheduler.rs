@@ -1,4 +1,4 @@
-//! What schedulers say.
+//! Scenario commands for scheduler calls.
 
 use tepui_master_machine::input::{
     AcceptBatch, MasterInput, SchedulerCall, SchedulerTransport, StreamRef, SubscribeInput,
@@ -10,7 +10,7 @@ use tepui_model::wire::{self, scheduler, scheduler::call};
 
 use super::{CommandArgs, MasterHarness, operations::offer_operation, uuid};
 
-#[allow(deprecated)] // `role` is how frameworks without MULTI_ROLE say it
+#[allow(deprecated)] // frameworks without MULTI_ROLE set `role`
 fn framework_info(args: &CommandArgs<'_>) -> wire::FrameworkInfo {
     let mut capabilities = args.list("caps");
     if args.get("roles").is_some() && args.get("single").is_none() {
@@ -77,9 +77,9 @@ pub(super) fn scheduler_call(
     operations: &[&str],
 ) -> Option<MasterInput> {
     let mut call = scheduler::Call::default();
-    // The framework of the first connection, unless said otherwise.
+    // Defaults to the first framework that subscribed.
     let id = args.get("fw").or(args.get("id")).unwrap_or("m1-0000");
-    // `@m1-S0`: the newest offer of that agent.
+    // `@m1-S0` stands for the latest offer of that agent.
     let offers = &*harness;
     let ids = |text: &str| -> Vec<wire::OfferId> {
         text.split(',')

@@ -1,10 +1,11 @@
-//! What Chronos takes a JSON value for when it expects another kind: the coercions of Jackson.
+//! Jackson's type coercions, which Chronos applies when a JSON value has an unexpected type.
 //!
-//! Each function says beside the meaning whether it is what the value says.
+//! Each function returns the coerced value and whether it is faithful to the input. An unfaithful
+//! coercion causes a warning.
 
 use serde_json::Value;
 
-/// `5` is "5", `null` "null"; lists and objects are empty.
+/// Coerces to a string: `5` becomes "5", `null` becomes "null", and lists and objects become empty.
 pub(super) fn to_string(value: &Value) -> (String, bool) {
     match value {
         Value::String(text) => (text.clone(), true),
@@ -17,7 +18,7 @@ pub(super) fn to_string(value: &Value) -> (String, bool) {
     }
 }
 
-/// As Java writes it: `0.001` and `9999999.0`, but `1.0E-4` and `1.0E7`.
+/// Formats a number as Java does: `0.001` and `9999999.0`, but `1.0E-4` and `1.0E7`.
 fn format_java_double(number: f64) -> String {
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         return format!("{number:?}");
@@ -29,7 +30,8 @@ fn format_java_double(number: f64) -> String {
     }
 }
 
-/// `"true"` is `true`, and so are numbers but zero; anything else is `false`.
+/// Coerces to a boolean: `"true"` and nonzero numbers are `true`, and any other non-boolean is
+/// `false`.
 pub(super) fn to_bool(value: &Value) -> (bool, bool) {
     match value {
         Value::Bool(flag) => (*flag, true),
@@ -43,14 +45,14 @@ pub(super) fn to_bool(value: &Value) -> (bool, bool) {
     }
 }
 
-/// Where the text alone counts `"True"` is `true`, and 1 is not.
+/// Coerces to a boolean by the value's string form: `"True"` is `true`, but 1 is not.
 pub(super) fn string_to_bool(value: &Value) -> (bool, bool) {
     let text = to_string(value).0.to_ascii_lowercase();
     let is_faithful = matches!(text.as_str(), "true" | "false" | "null");
     (text == "true", is_faithful)
 }
 
-/// `"1e3"` is 1000, `true` is 1; what is no number is 0.
+/// Coerces to a number: `"1e3"` becomes 1000, `true` becomes 1, and a non-numeric value becomes 0.
 pub(super) fn to_f64(value: &Value) -> (f64, bool) {
     match value {
         Value::Number(number) => (number.as_f64().unwrap_or_default(), true),
@@ -64,8 +66,8 @@ pub(super) fn to_f64(value: &Value) -> (f64, bool) {
     }
 }
 
-/// Fractions are cut off; what is no number is 0.
-// A float beyond the bounds is the nearest number within, as in Java.
+/// Coerces to a 64-bit integer. Fractions are truncated, and a non-numeric value becomes 0.
+// An out-of-range float saturates, as in Java.
 #[allow(clippy::cast_possible_truncation)]
 pub(super) fn to_i64(value: &Value) -> (i64, bool) {
     match value {
@@ -80,8 +82,9 @@ pub(super) fn to_i64(value: &Value) -> (i64, bool) {
     }
 }
 
-/// The same in 32 bits. Of larger whole numbers the low ones remain, of texts with them nothing.
-// That is what these casts do in Java, too.
+/// Coerces to a 32-bit integer. An out-of-range integer keeps its low bits; an out-of-range string
+/// becomes 0.
+// The casts behave as they do in Java.
 #[allow(clippy::cast_possible_truncation)]
 pub(super) fn to_i32(value: &Value) -> (i32, bool) {
     let (long, is_faithful) = to_i64(value);

@@ -1,11 +1,11 @@
-//! Reads constraints: `[["rack", "LIKE", "a.*"]]`.
+//! Parses placement constraints such as `[["rack", "LIKE", "a.*"]]`.
 
 use super::{MAX_CONSTRAINTS, coerce, fields::FieldReader};
 use crate::job::{JobConstraint, JobConstraintOperator};
 use serde_json::Value;
 use tepui_driver_machine::constraint::ConstraintPattern;
 
-/// The constraints of a job. Operators that Chronos does not have are left out, as there.
+/// Parses the `constraints` field. As in Chronos, a constraint with an unknown operator is ignored.
 pub(super) fn parse_constraints(fields: &mut FieldReader<'_, '_>) -> Vec<JobConstraint> {
     let mut constraints = Vec::new();
     let items = fields.items("constraints");

@@ -1,4 +1,4 @@
-//! Reads the container of a job.
+//! Parses the container of a job.
 
 use super::fields::FieldReader;
 use crate::job::{
@@ -6,7 +6,7 @@ use crate::job::{
     JobPortMapping, JobVolume, JobVolumeMode, KeyValuePair,
 };
 
-/// The container, if there is one. One without an image is left out, as in Chronos.
+/// Parses the optional `container` field. As in Chronos, a container without an image is ignored.
 pub(super) fn parse_container(fields: &mut FieldReader<'_, '_>) -> Option<JobContainer> {
     if fields.lacks_subfield("container", "image") {
         fields.warn("container", "ignored because it has no image");

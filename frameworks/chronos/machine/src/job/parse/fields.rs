@@ -1,39 +1,40 @@
-//! The fields of an object, read one by one, and a report of what is wrong or left out.
+//! Reads the fields of a JSON object one by one, collecting errors and warnings.
 //!
-//! Fields of Chronos are read as leniently as Chronos does. Those that Chronos does not have begin with
-//! `own_`: what is wrong in them is refused.
+//! Chronos' fields are read as leniently as Chronos reads them. Tepui-specific fields are read with
+//! the `strict_` methods, which reject invalid values.
 
 use super::coerce;
 use crate::job::FieldIssue;
 use serde_json::{Map, Value};
 use std::{fmt, time::Duration};
 
-/// Problems that are told of a body, and notices: who has more has made one mistake many times.
+/// Maximum number of errors, and of warnings, reported for one body. More usually means one mistake
+/// repeated many times.
 const MAX_ISSUES: usize = 100;
 
-/// Items of any list.
+/// Maximum number of items in any list.
 const MAX_LIST_LEN: usize = 10_000;
 
-/// What is to be told about a body.
+/// The errors and warnings for one request body.
 #[derive(Debug, Default)]
 pub(super) struct ValidationReport {
-    /// Because of these it is refused.
+    /// Any error causes the body to be rejected.
     pub errors: Vec<FieldIssue>,
-    /// These are left out or taken for something else.
+    /// Values that were ignored or coerced.
     pub warnings: Vec<FieldIssue>,
 }
 
-/// An object that is being read.
+/// A reader for one JSON object that tracks which fields were accessed.
 pub(super) struct FieldReader<'a, 'r> {
     object: &'a Map<String, Value>,
-    /// `container.volumes[0].`
+    /// The prefix for field names in messages, such as `container.volumes[0].`
     path: String,
     known_fields: Vec<&'static str>,
     report: &'r mut ValidationReport,
 }
 
 impl<'a, 'r> FieldReader<'a, 'r> {
-    /// The fields of the whole body.
+    /// Creates a reader for the top-level object.
     pub fn new(
         object: &'a Map<String, Value>,
         report: &'r mut ValidationReport,
@@ -53,18 +54,18 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         self.object.get(name)
     }
 
-    /// Whether the field is there, be it `null`.
+    /// Returns whether the field is present, even if it is `null`.
     pub fn has(&mut self, name: &'static str) -> bool {
         self.get(name).is_some()
     }
 
-    /// Whether a field is there, but without this field of its own.
+    /// Returns whether the field is present and not `null`, but has no subfield `inner`.
     pub fn lacks_subfield(&mut self, name: &'static str, inner: &str) -> bool {
         let value = self.get(name).filter(|it| !it.is_null());
         value.is_some_and(|it| it.get(inner).is_none())
     }
 
-    /// What is wrong with a field, and what would be right.
+    /// Records an error for a field.
     pub fn reject(&mut self, name: &str, message: impl Into<String>) {
         let error = FieldIssue::new(format!("{}{name}", self.path), message);
         if self.report.errors.len() < MAX_ISSUES {
@@ -72,7 +73,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         }
     }
 
-    /// What is left out of a field, or taken for something else.
+    /// Records a warning that a field was ignored or coerced.
     pub fn warn(&mut self, name: &str, message: impl Into<String>) {
         let warning = FieldIssue::new(format!("{}{name}", self.path), message);
         if self.report.warnings.len() < MAX_ISSUES {
@@ -80,7 +81,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         }
     }
 
-    /// A result, or the problem is told.
+    /// Returns the `Ok` value, or records the error for the field.
     pub fn ok_or_reject<T, E: fmt::Display>(
         &mut self,
         name: &str,
@@ -91,7 +92,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
             .ok()
     }
 
-    /// The fields that nobody asked for are told.
+    /// Records a warning for each field that was never accessed.
     pub fn finish(self) {
         let known_fields = &self.known_fields;
         let unknown = self
@@ -120,13 +121,13 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         Some(parsed)
     }
 
-    /// A text.
+    /// Reads a string.
     pub fn string(&mut self, name: &'static str, default: &str) -> String {
         self.coerce(name, coerce::to_string)
             .unwrap_or_else(|| default.to_owned())
     }
 
-    /// A text that must be there.
+    /// Reads a string and records an error if it is missing.
     pub fn required_string(&mut self, name: &'static str) -> String {
         if !self.has(name) {
             self.reject(name, "is missing");
@@ -134,33 +135,33 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         self.string(name, "")
     }
 
-    /// `true` or `false`.
+    /// Reads a boolean.
     pub fn boolean(&mut self, name: &'static str, default: bool) -> bool {
         self.coerce(name, coerce::to_bool).unwrap_or(default)
     }
 
-    /// The same, by its text; `false` without.
+    /// Reads a boolean by its string form. Defaults to `false`.
     pub fn boolean_from_string(&mut self, name: &'static str) -> bool {
         self.coerce(name, coerce::string_to_bool)
             .unwrap_or_default()
     }
 
-    /// A whole number.
+    /// Reads a 32-bit integer.
     pub fn int(&mut self, name: &'static str, default: i32) -> i32 {
         self.coerce(name, coerce::to_i32).unwrap_or(default)
     }
 
-    /// A counter; 0 without.
+    /// Reads a 64-bit integer. Defaults to 0.
     pub fn long(&mut self, name: &'static str) -> i64 {
         self.coerce(name, coerce::to_i64).unwrap_or_default()
     }
 
-    /// A number; 0 without.
+    /// Reads a floating-point number. Defaults to 0.
     pub fn float(&mut self, name: &'static str) -> f64 {
         self.coerce(name, coerce::to_f64).unwrap_or_default()
     }
 
-    /// The field, unless it is a list that is too long.
+    /// Returns the field, or records an error if it has more than [`MAX_LIST_LEN`] items.
     fn bounded_list(&mut self, name: &'static str) -> Option<&'a Value> {
         let value = self.get(name)?;
         let length = match value {
@@ -178,7 +179,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         Some(value)
     }
 
-    /// The items of a list, or the values of an object. Anything else has none.
+    /// Returns the items of a list or the values of an object. Any other value yields no items.
     pub fn items(&mut self, name: &'static str) -> Vec<&'a Value> {
         match self.bounded_list(name) {
             Some(Value::Array(items)) => items.iter().collect(),
@@ -192,13 +193,13 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         }
     }
 
-    /// A list of texts.
+    /// Reads a list of strings.
     pub fn strings(&mut self, name: &'static str) -> Vec<String> {
         let items = self.items(name).into_iter();
         items.map(|it| coerce::to_string(it).0).collect()
     }
 
-    /// A list of objects.
+    /// Reads a list of objects, each with `read`.
     pub fn objects<T>(
         &mut self,
         name: &'static str,
@@ -220,7 +221,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         objects
     }
 
-    /// An object that may be left out.
+    /// Reads an optional object with `read`.
     pub fn object<T>(
         &mut self,
         name: &'static str,
@@ -257,7 +258,8 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         value
     }
 
-    /// One of some words. Left out it is none; `null` is none of them.
+    /// Reads one of `keywords`. Returns `None` if the field is absent; any other value, including
+    /// `null`, is an error.
     pub fn keyword<T: Copy>(
         &mut self,
         name: &'static str,
@@ -285,7 +287,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         self.get(name).filter(|it| !it.is_null())
     }
 
-    /// A text with at least one character.
+    /// Reads a non-empty string, without coercion.
     pub fn strict_string(&mut self, name: &'static str) -> Option<String> {
         match self.get_non_null(name)? {
             Value::String(text) if !text.is_empty() => Some(text.clone()),
@@ -299,7 +301,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         }
     }
 
-    /// A list of texts.
+    /// Reads a list of strings, without coercion.
     pub fn strict_strings(&mut self, name: &'static str) -> Vec<String> {
         let Some(value) = self.bounded_list(name).filter(|it| !it.is_null()) else {
             return Vec::new();
@@ -315,7 +317,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         })
     }
 
-    /// One of some words, in any letter case.
+    /// Reads one of `keywords`, ignoring case. `null` counts as absent.
     pub fn strict_keyword<T: Copy>(
         &mut self,
         name: &'static str,
@@ -325,7 +327,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         self.keyword(name, keywords, str::eq_ignore_ascii_case)
     }
 
-    /// A number that is not less than this.
+    /// Reads a number that is at least `min`.
     pub fn strict_number(&mut self, name: &'static str, min: f64) -> Option<f64> {
         let value = self.get_non_null(name)?;
         let number = value.as_f64().filter(|it| *it >= min);
@@ -339,7 +341,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
         number
     }
 
-    /// Seconds.
+    /// Reads a non-negative duration in seconds.
     pub fn strict_seconds(&mut self, name: &'static str) -> Option<Duration> {
         let seconds = self.strict_number(name, 0.0)?;
         let duration = Duration::try_from_secs_f64(seconds);
@@ -347,7 +349,7 @@ impl<'a, 'r> FieldReader<'a, 'r> {
     }
 }
 
-/// A value as it is shown to people: its beginning.
+/// Formats a value for a message, truncated to 60 characters.
 fn abbreviate(value: &Value) -> String {
     let text = value.to_string();
     match text.char_indices().nth(60) {

@@ -1,4 +1,4 @@
-//! From a client's JSON to a job.
+//! Parses and validates a job definition from a client's JSON.
 
 mod coerce;
 mod constraints;
@@ -18,49 +18,49 @@ use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};
 use tepui_driver_machine::Timestamp;
 
-/// What a body is read with.
+/// The context in which a job definition is parsed.
 #[derive(Clone, Copy, Debug)]
 pub struct JobParseContext<'a> {
-    /// Where it was sent.
+    /// The endpoint that received the body.
     pub endpoint: JobEndpoint,
-    /// Whose words it is in.
+    /// The API version of the request.
     pub api_version: ChronosApiVersion,
-    /// The job of this name that is there already. Less is checked then, as in Chronos.
+    /// The existing job of the same name. As in Chronos, updates are validated less strictly.
     pub existing: Option<&'a Job>,
-    /// What fields are when they are left out.
+    /// Defaults for omitted fields.
     pub defaults: &'a JobDefaults,
-    /// Days that jobs share.
+    /// The shared calendars of excluded days.
     pub calendars: &'a Calendars,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// Where jobs are sent.
+/// The endpoint to which a job definition is submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobEndpoint {
-    /// `/iso8601`: jobs with a schedule.
+    /// `/iso8601`, for scheduled jobs.
     Iso8601,
-    /// `/dependency`: jobs with parents.
+    /// `/dependency`, for dependent jobs.
     Dependency,
 }
 
-/// The version whose API is spoken: it goes by the prefix of the path.
+/// The version of the Chronos API, selected by the path prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChronosApiVersion {
-    /// Chronos 2, below `/scheduler`.
+    /// Chronos 2, under `/scheduler`.
     V2,
-    /// Chronos 3, below `/v1/scheduler`.
+    /// Chronos 3, under `/v1/scheduler`.
     V3,
 }
 
-/// What the scheduler's flags say of jobs that do not say themselves.
+/// Defaults for job fields, from the scheduler's flags.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobDefaults {
     /// `--mesos_task_cpu`
     pub cpus: f64,
-    /// `--mesos_task_mem`, megabytes
+    /// `--mesos_task_mem`, in MB
     pub mem: f64,
-    /// `--mesos_task_disk`, megabytes
+    /// `--mesos_task_disk`, in MB
     pub disk: f64,
     /// `--user`
     pub user: String,
@@ -77,34 +77,37 @@ impl Default for JobDefaults {
     }
 }
 
-/// A job, and what of the body is not in it.
+/// A valid job definition with the parser's warnings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ParsedJob {
-    /// The job.
+    /// The parsed job.
     pub job: Job,
-    /// What was left out or taken for something else, for people to see.
+    /// Warnings for the user about ignored or coerced values.
     pub warnings: Vec<FieldIssue>,
 }
 
-/// The longest name: task ids contain it, and a task's folder can be named by 255 bytes.
+/// Maximum length of a job name. Task IDs contain the name and are used as directory names, which
+/// are limited to 255 bytes.
 const MAX_NAME_LEN: usize = 200;
 
-/// Days off: all days of a year. One may be a range.
+/// Maximum number of `excludedDays` entries, enough for every day of a year. An entry may be a
+/// range.
 const MAX_EXCLUDED_DAYS: usize = 366;
 
-/// Constraints, each of which is tried on each offer.
+/// Maximum number of constraints. Each is evaluated against every offer.
 const MAX_CONSTRAINTS: usize = 100;
 
-/// Jobs before one: the success of each is counted.
+/// Maximum number of parents. Each has its own success counter.
 const MAX_PARENTS: usize = 1_000;
 
 /// 1970-01-01T00:00:01Z, the earliest start of a new job.
 const EARLIEST_START: Timestamp = Timestamp(1_000);
 
-/// The JSON of a body. A byte order mark before it and what stands behind it are ignored, as in Chronos.
+/// Parses a request body as JSON. As in Chronos, a leading byte order mark and anything after the
+/// first value are ignored.
 ///
 /// # Errors
-/// It is none.
+/// Fails if the body is not valid JSON.
 pub fn parse_json(body: &[u8]) -> Result<Value, JobValidationError> {
     let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
     let mut values = serde_json::Deserializer::from_slice(body).into_iter();
@@ -114,15 +117,16 @@ pub fn parse_json(body: &[u8]) -> Result<Value, JobValidationError> {
     })
 }
 
-/// The name of the job that a body defines, to look for the one that is there.
+/// Returns the name of the job that a body defines, for looking up the existing job.
 pub fn job_name(body: &Value) -> Option<String> {
     Some(coerce::to_string(body.get("name")?).0)
 }
 
-/// Reads a job. `replacing` has still to be called for one that is there already.
+/// Parses a job definition. If the job exists already, the caller must then call
+/// [`Job::replacing`].
 ///
 /// # Errors
-/// Everything that is wrong, by field.
+/// Returns all validation errors, by field.
 pub fn parse_job(
     body: &Value,
     context: &JobParseContext<'_>,
@@ -143,7 +147,7 @@ pub fn parse_job(
     }
 }
 
-/// Without a trigger there is no job, and the report says why.
+/// Returns `None` if there is no valid schedule or parent list. The reason is then in the report.
 fn parse_job_fields(
     fields: &mut FieldReader<'_, '_>,
     context: &JobParseContext<'_>,
@@ -161,7 +165,7 @@ fn parse_job_fields(
     let (uris, fetch) = parse_uris_and_fetch(fields, context);
     let v2_fields = parse_v2_fields(fields, context);
     let defaults = context.defaults;
-    // Zero is the same as nothing.
+    // Zero counts as unset.
     let or_default = |amount: f64, default| if amount == 0.0 { default } else { amount };
     let job = Job {
         name,
@@ -214,7 +218,8 @@ fn parse_job_fields(
     Some(job)
 }
 
-/// `async` and `epsilon`. Clients of version 3 send them out of habit, and cannot change them.
+/// Parses `async` and `epsilon`. Version 3 clients often still send these fields but cannot change
+/// them.
 fn parse_v2_fields(
     fields: &mut FieldReader<'_, '_>,
     context: &JobParseContext<'_>,
@@ -228,7 +233,7 @@ fn parse_v2_fields(
     }
 }
 
-/// Whether a text may name something. In version 2 names had blanks and `#`, too.
+/// Returns whether `name` is valid for a job or a calendar. Version 2 also allows spaces and `#`.
 pub fn is_valid_name(name: &str, api_version: ChronosApiVersion) -> bool {
     let is_v2 = api_version == ChronosApiVersion::V2;
     let is_valid_char =
@@ -325,7 +330,8 @@ fn parse_uris_and_fetch(
         extract: fields.boolean("extract", true),
         output_file: fields.string("output_file", ""),
     });
-    // Lists of jobs have both, and are sent back. Chronos takes that from jobs with parents alone.
+    // Job listings contain both fields, and clients send them back. Chronos accepts that for a new
+    // job only if it has parents.
     let is_exclusive = context.existing.is_none() && context.endpoint == JobEndpoint::Iso8601;
     if is_exclusive && !uris.is_empty() && !fetch.is_empty() {
         fields.reject(
@@ -351,7 +357,7 @@ fn parse_retry_policy(fields: &mut FieldReader<'_, '_>) -> RetryPolicy {
 
 fn parse_role(fields: &mut FieldReader<'_, '_>) -> Option<String> {
     let role = fields.strict_string("role")?;
-    // Masters would not know the whole framework with such a one.
+    // With an invalid role, the master would reject the whole framework.
     fields.ok_or_reject("role", tepui_model::role::validate(&role))?;
     Some(role)
 }

@@ -1,4 +1,4 @@
-//! JSON of checks to drafts.
+//! Parses health checks, readiness checks and report-only checks into drafts.
 
 use super::{parse_port, parse_port_name};
 use crate::OrderedJson;
@@ -25,7 +25,7 @@ const HEALTH_PROTOCOLS: &[(&str, HealthProtocolName)] = &[
 pub(crate) const SCHEMES: &[(&str, HttpScheme)] =
     &[("HTTP", HttpScheme::Http), ("HTTPS", HttpScheme::Https)];
 
-/// Whether it is version 6.
+/// Maps `ipProtocol` to whether it is IPv6.
 const IP_PROTOCOLS: &[(&str, bool)] = &[("IPv4", false), ("IPv6", true)];
 
 pub(super) fn parse_health_check(value: &OrderedJson) -> ParseResult<HealthCheckDraft> {
@@ -94,7 +94,7 @@ pub(super) fn parse_check(value: &OrderedJson) -> ParseResult<CheckDraft> {
             let mut fields = ObjectParser::new(value);
             let port = parse_port_ref(&mut fields);
             let path = fields.optional("path", non_empty_string);
-            // Mesos knows no other for checks that are only reported.
+            // Mesos supports only plain HTTP for report-only checks.
             fields.with_default("scheme", (), one_of(&[("HTTP", ())]));
             fields.finish((port, path))
         }),

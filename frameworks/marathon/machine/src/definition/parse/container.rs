@@ -1,4 +1,4 @@
-//! JSON of containers to drafts.
+//! Parses an app's `container` into a draft.
 
 use super::{PROTOCOLS, ParseLimits, parse_port, parse_port_name};
 use crate::OrderedJson;
@@ -23,10 +23,10 @@ const DOCKER_NETWORKS: &[(&str, LegacyDockerNetwork)] = &[
     ("USER", LegacyDockerNetwork::User),
 ];
 
-/// Whether it is read only.
+/// Maps a volume's `mode` to whether it is read-only.
 pub(crate) const VOLUME_MODES: &[(&str, bool)] = &[("RO", true), ("RW", false)];
 
-/// Whether it is private.
+/// Maps the IPC `mode` to whether the namespace is private.
 pub(crate) const IPC_MODES: &[(&str, bool)] = &[("PRIVATE", true), ("SHARE_PARENT", false)];
 
 pub(crate) const DISK_TYPES: &[(&str, PersistentDiskType)] = &[
@@ -137,7 +137,8 @@ fn parse_linux_info(value: &OrderedJson) -> ParseResult<LinuxInfo> {
     fields.finish(info)
 }
 
-/// A volume is what it has the fields for; without any of them it should have been one of the host.
+/// Parses a volume as the first kind whose fields it has. If none matches, it is parsed as a host
+/// volume, and those errors are reported.
 fn parse_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
     let parsers = [
         parse_persistent_volume,

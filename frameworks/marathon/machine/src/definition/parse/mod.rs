@@ -1,6 +1,7 @@
-//! JSON of an app to a draft: types, words and bounds of each field, as Marathon 1.11 has them.
+//! Parses app JSON into a draft, checking each field's type, allowed values and limits as Marathon
+//! 1.11 does.
 //!
-//! Everything that is wrong is told at once. Whether fields go together is looked at later (`check`).
+//! All errors are reported at once. Consistency between fields is checked later, in `validate`.
 
 mod checks;
 mod container;
@@ -29,51 +30,54 @@ pub(crate) const PROTOCOLS: &[(&str, Protocol)] = &[
     ("udp,tcp", Protocol::UdpAndTcp),
 ];
 
-/// Reads what is said of a whole app, which has an id.
+/// Parses a complete app, in which `id` is required.
 ///
 /// # Errors
-/// Every field that cannot be read.
+/// Lists every field that cannot be parsed.
 pub(crate) fn app(value: &OrderedJson) -> ParseResult<AppDraft> {
     let mut fields = ObjectParser::new(value);
     let id = fields.required("id", parse_path);
     parse_app_fields(fields, Some(id), &REQUEST_LIMITS)
 }
 
-/// Reads an app that we have written. It was taken once, and whatever bounds there are now, whoever leads has to read it.
+/// Parses a stored app. The request limits do not apply: the app was accepted once, and every later
+/// leader must be able to read it.
 ///
 /// # Errors
-/// Every field that cannot be read.
+/// Lists every field that cannot be parsed.
 pub(crate) fn stored_app(value: &OrderedJson) -> ParseResult<AppDraft> {
     let mut fields = ObjectParser::new(value);
     let id = fields.required("id", string);
     parse_app_fields(fields, Some(id), &STORED_LIMITS)
 }
 
-/// Reads what is said of an app that may be known.
+/// Parses a partial app, in which `id` is optional.
 ///
 /// # Errors
-/// Every field that cannot be read.
+/// Lists every field that cannot be parsed.
 pub(crate) fn partial_app(value: &OrderedJson) -> ParseResult<AppDraft> {
     let mut fields = ObjectParser::new(value);
     let id = fields.optional("id", parse_path);
     parse_app_fields(fields, id, &REQUEST_LIMITS)
 }
 
-/// How much there may be in an app.
+/// Limits on the size of an app definition.
 struct ParseLimits {
-    /// Each is looked for on each offer.
+    /// Limited because every port is matched against every offer.
     max_ports: usize,
     max_port_number: i64,
     max_constraints: usize,
-    /// For each one a place is looked for on each offer.
+    /// Limited because every volume is matched against every offer.
     max_volumes: usize,
-    /// What is known of each is in the row of each instance, and tasks have 64 probes at most, those for readiness among them.
+    /// Limited because every instance record stores each check's result, and a task has at most 64
+    /// probes, including readiness checks.
     max_health_checks: usize,
-    /// Files and networks may be called anything: old fields had no form for that.
+    /// Skips the validation of fetch URIs and network names, which the deprecated fields did not
+    /// restrict.
     allow_any_name: bool,
 }
 
-/// Of what clients send.
+/// Limits for client requests.
 const REQUEST_LIMITS: ParseLimits = ParseLimits {
     max_ports: 1_000,
     max_port_number: u16::MAX as i64,
@@ -83,7 +87,8 @@ const REQUEST_LIMITS: ParseLimits = ParseLimits {
     allow_any_name: false,
 };
 
-/// Of what was taken before. Ports may be larger than there are any: Marathon takes such numbers in the old field `ports`.
+/// Limits for stored apps. Port numbers may exceed 65535, because Marathon accepts such values in
+/// the deprecated `ports` field.
 const STORED_LIMITS: ParseLimits = ParseLimits {
     max_ports: usize::MAX,
     max_port_number: i32::MAX as i64,
@@ -164,7 +169,7 @@ fn parse_app_fields(
     fields.finish(draft)
 }
 
-/// A path of an app or a group, as it may be written: relative, with `..` and superfluous slashes.
+/// Parses the path of an app or group. It may be relative and contain `..` and redundant slashes.
 pub(crate) fn parse_path(value: &OrderedJson) -> ParseResult<String> {
     if let OrderedJson::String(text) = value
         && text.len() > path::MAX_PATH_BYTES
@@ -192,13 +197,14 @@ pub(crate) const NETWORK_MODES: &[(&str, NetworkMode)] = &[
     ("host", NetworkMode::Host),
 ];
 
-/// `//cmd`, or a path without empty segments.
+/// Returns whether `executor` is empty, `//cmd`, or a path without empty segments.
 fn is_valid_executor(executor: &str) -> bool {
     let path = executor.strip_prefix('/').unwrap_or(executor);
     executor.is_empty() || executor == "//cmd" || path.split('/').all(|it| !it.is_empty())
 }
 
-/// A label of a port or a network: lower case letters, digits and dashes inside.
+/// Returns whether `name` consists of lowercase letters, digits and inner dashes, as port and
+/// network names must.
 pub(super) fn is_dns_label(name: &str) -> bool {
     let is_alphanumeric = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit();
     let bytes = name.as_bytes();
@@ -207,7 +213,7 @@ pub(super) fn is_dns_label(name: &str) -> bool {
         && bytes.iter().all(|it| is_alphanumeric(*it) || *it == b'-')
 }
 
-/// A name as ports have it.
+/// Parses a port name.
 pub(super) fn parse_port_name(value: &OrderedJson) -> ParseResult<String> {
     string_matching(
         is_dns_label,
@@ -215,7 +221,7 @@ pub(super) fn parse_port_name(value: &OrderedJson) -> ParseResult<String> {
     )(value)
 }
 
-/// A name as networks have it: underscores may be inside, too.
+/// Parses a network name, which may also contain inner underscores.
 fn parse_network_name(value: &OrderedJson) -> ParseResult<String> {
     let is_valid = |it: &str| it.len() <= 63 && is_dns_label(&it.replace('_', "-"));
     let expected = "up to 63 lowercase letters, digits, dashes and underscores, starting and ending with a \
@@ -339,7 +345,7 @@ fn parse_ip_address(value: &OrderedJson) -> ParseResult<LegacyIpAddress> {
 
 fn parse_discovery_port(value: &OrderedJson) -> ParseResult<PortMapping> {
     let mut fields = ObjectParser::new(value);
-    // Marathon reads them, and forgets them on the way to a mapping.
+    // Marathon parses the labels but drops them when it converts the port to a mapping.
     let _ = fields.optional("labels", map_of(string));
     let mapping = PortMapping {
         container_port: fields.with_default("number", 0, parse_port),
@@ -367,7 +373,7 @@ fn parse_upgrade_strategy(value: &OrderedJson) -> ParseResult<UpgradeStrategy> {
 }
 
 fn parse_unreachable_strategy(value: &OrderedJson) -> ParseResult<UnreachableStrategy> {
-    // Marathon takes any text for `disabled`.
+    // Marathon treats any string as `disabled`.
     if value.as_str().is_some() {
         return Ok(UnreachableStrategy::Disabled);
     }

@@ -1,4 +1,4 @@
-//! Checks, as clients read them.
+//! Serializes health checks, readiness checks and report-only checks as Marathon JSON.
 
 use super::{enum_name, serialize_if_some};
 use crate::definition::{
@@ -19,7 +19,8 @@ impl Serialize for HealthCheck {
                 ipv6,
             } => {
                 serialize_if_some(&mut map, "path", path)?;
-                // Whatever was said: Marathon does not keep it, and clients skip such answers anyway.
+                // Always `false`, regardless of the request: Marathon does not store the value, and
+                // HTTP clients skip 1xx responses anyway.
                 serialize_if_some(&mut map, "ignoreHttp1xx", &(!mesos).then_some(false))?;
                 let protocol = match (mesos, scheme) {
                     (true, HttpScheme::Http) => "MESOS_HTTP",
@@ -100,7 +101,7 @@ impl Serialize for Check {
     }
 }
 
-/// What is asked of a port.
+/// The `http` or `tcp` object of a report-only check.
 struct PortCheckJson<'a> {
     port: PortRef,
     path: Option<&'a str>,

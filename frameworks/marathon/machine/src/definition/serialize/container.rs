@@ -1,4 +1,4 @@
-//! Containers, as clients read them.
+//! Serializes an app's `container` as Marathon JSON.
 
 use super::{enum_name, serialize_if_some, serialize_iter, serialize_map_if_non_empty};
 use crate::definition::{

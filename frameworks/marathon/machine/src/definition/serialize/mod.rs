@@ -1,6 +1,8 @@
-//! What clients read of an app, which is also how it is stored: Marathon's JSON, in the newest form.
+//! Serializes an app as Marathon JSON, without deprecated fields. The same format is used in
+//! responses and in storage.
 //!
-//! What is Marathon's own default stands there; what is ours, only when somebody asked for it.
+//! Marathon's fields are written even when they have their default value. Tepui-specific fields are
+//! written only when set.
 
 mod checks;
 mod container;
@@ -29,10 +31,10 @@ impl Serialize for App {
 }
 
 impl App {
-    /// Writes its fields into an object, which may have others beside them.
+    /// Serializes the app's fields into `map`, to which the caller may add others.
     ///
     /// # Errors
-    /// Those of the writer.
+    /// Propagates serializer errors.
     pub fn serialize_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         map.serialize_entry("id", &self.id)?;
         serialize_if_some(map, "acceptedResourceRoles", &self.accepted_resource_roles)?;
@@ -105,7 +107,7 @@ impl App {
     }
 }
 
-/// A field that is left out when there is nothing in it.
+/// Serializes an optional field, omitting it if it is `None`.
 fn serialize_if_some<M: SerializeMap, T: Serialize>(
     map: &mut M,
     name: &'static str,
@@ -117,7 +119,7 @@ fn serialize_if_some<M: SerializeMap, T: Serialize>(
     }
 }
 
-/// A list that is left out when it is empty.
+/// Serializes a list field, omitting it if it is empty.
 fn serialize_list_if_non_empty<M: SerializeMap, T: Serialize>(
     map: &mut M,
     name: &'static str,
@@ -129,7 +131,7 @@ fn serialize_list_if_non_empty<M: SerializeMap, T: Serialize>(
     }
 }
 
-/// A table that is left out when it is empty.
+/// Serializes a map field, omitting it if it is empty.
 fn serialize_map_if_non_empty<M: SerializeMap, T: Serialize>(
     map: &mut M,
     name: &'static str,
@@ -141,7 +143,7 @@ fn serialize_map_if_non_empty<M: SerializeMap, T: Serialize>(
     }
 }
 
-/// What one of these words is called.
+/// Returns the JSON name of `value` from a table of names and values.
 fn enum_name<T: Copy + PartialEq>(names: &[(&'static str, T)], value: T) -> &'static str {
     let mut names = names.iter();
     names
@@ -149,7 +151,7 @@ fn enum_name<T: Copy + PartialEq>(names: &[(&'static str, T)], value: T) -> &'st
         .map_or("", |(name, _)| name)
 }
 
-/// What Marathon says of every app that stays where its volumes are.
+/// The constant `residency` object that Marathon reports for every resident app.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ResidencyJson {
@@ -280,7 +282,7 @@ impl Serialize for UnreachableStrategy {
     }
 }
 
-/// Things that are written one by one as something else.
+/// Serializes the items of an iterator as a sequence.
 fn serialize_iter<S: Serializer, T: Serialize>(
     serializer: S,
     items: impl ExactSizeIterator<Item = T>,

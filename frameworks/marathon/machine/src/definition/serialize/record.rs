@@ -1,4 +1,4 @@
-//! Apps as they are stored: what clients read, and the one thing that is not for them.
+//! The storage format of an app: its API JSON plus one internal field.
 
 use crate::{
     App, OrderedJson, Version,
@@ -6,7 +6,7 @@ use crate::{
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
-/// A key that clients never see.
+/// Key of the internal field, which clients never see.
 const RENEWED_AT_KEY: &str = "renewedAt";
 
 struct StoredApp<'a>(&'a App);
@@ -20,17 +20,17 @@ impl Serialize for StoredApp<'_> {
     }
 }
 
-/// The row of an app.
+/// Encodes an app as a record value.
 pub fn to_record(app: &App) -> Vec<u8> {
-    // Every key is a text and every number is one, so nothing can go wrong.
+    // Cannot fail: all keys are strings and all numbers are finite.
     serde_json::to_vec(&StoredApp(app)).unwrap_or_default()
 }
 
-/// The app of a row. It was looked at before it was stored, by rules that may have changed since: they
-/// are not asked again.
+/// Decodes an app from a record value. The app is not validated again, because the rules may have
+/// changed since it was accepted.
 ///
 /// # Errors
-/// What cannot be read.
+/// Returns a message that describes what cannot be parsed.
 pub fn from_record(record: &[u8]) -> Result<App, String> {
     let value: OrderedJson = serde_json::from_slice(record).map_err(|it| it.to_string())?;
     let draft = parse::stored_app(&value).map_err(|parse_errors| {

@@ -1,4 +1,4 @@
-//! Whether a container's fields go together: image, ports, volumes.
+//! Validation of a container's image, ports and volumes.
 
 use super::{external, missing_feature_error};
 use crate::{
@@ -82,7 +82,7 @@ fn check_image(
     );
 }
 
-/// What Linux is told. Docker has parameters for that.
+/// Validates `linuxInfo`. It is ignored for Docker, which uses `parameters` instead.
 fn check_linux_info(container: &ContainerDraft, errors: &mut ValidationErrors) {
     let linux = container.linux_info.as_ref();
     let Some(linux) = linux.filter(|_| container.engine == ContainerEngine::Mesos) else {
@@ -148,7 +148,7 @@ fn check_port_mappings(
     }
 }
 
-/// Problems of one field and what is in it.
+/// Collects validation errors under a common field path.
 pub(super) struct ScopedErrors<'a> {
     pub path: String,
     pub errors: &'a mut ValidationErrors,

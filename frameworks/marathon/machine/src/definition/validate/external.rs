@@ -1,4 +1,4 @@
-//! Volumes that somebody else provides: drivers of Docker (`dvdi`) and plugins of CSI.
+//! Validation of external volumes: Docker volume drivers (`dvdi`) and CSI plugins.
 
 use super::{container::ScopedErrors, missing_feature_error};
 use crate::{
@@ -12,13 +12,13 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The option that names Docker's driver.
+/// The option that selects the Docker volume driver.
 const DRIVER_OPTION: &str = "dvdi/driver";
 
-/// An option, whether a value fits, and what it should be.
+/// An option name, its validator, and a description of the valid values.
 type OptionRule = (&'static str, fn(&str) -> bool, &'static str);
 
-/// A driver whose options Marathon knows.
+/// The driver whose options Marathon validates.
 const REXRAY: &str = "rexray";
 const REXRAY_OPTIONS: [OptionRule; 4] = [
     ("dvdi/volumetype", is_dns_label, "a lowercase name"),
@@ -58,7 +58,8 @@ pub(super) fn validate(
         }
         check_volume(volume, container.engine, &mut ScopedErrors { path, errors });
         if external_index != index {
-            // Marathon looks once more, and counts external volumes only.
+            // Marathon validates the mount a second time, with an index that counts only external
+            // volumes.
             let path = format!("/container/volumes({external_index})");
             check_mount(volume, container.engine, &mut ScopedErrors { path, errors });
         }
@@ -97,7 +98,7 @@ fn is_external(volume: &VolumeDraft) -> bool {
     )
 }
 
-/// Whether one instance alone can have it.
+/// Returns whether only one instance can use the volume.
 fn is_exclusive(volume: &VolumeDraft) -> bool {
     match &volume.kind {
         VolumeKindDraft::Driver {
@@ -107,7 +108,8 @@ fn is_exclusive(volume: &VolumeDraft) -> bool {
     }
 }
 
-/// Of others nothing is known, so nothing is asked of them but to be another one.
+/// Returns whether the provider is `dvdi`. Provider-specific rules are skipped for unknown
+/// providers, which get a single error.
 fn is_dvdi(provider: &Option<String>) -> bool {
     provider.as_deref() == Some("dvdi")
 }
@@ -153,7 +155,7 @@ fn check_options(options: &BTreeMap<String, String>, errors: &mut ScopedErrors) 
     }
 }
 
-/// Whether the engine can mount it as it is wanted.
+/// Checks that the containerizer supports the requested mount.
 fn check_mount(volume: &VolumeDraft, engine: ContainerEngine, errors: &mut ScopedErrors) {
     let VolumeKindDraft::Driver {
         size,
@@ -173,7 +175,7 @@ fn check_mount(volume: &VolumeDraft, engine: ContainerEngine, errors: &mut Scope
         ContainerEngine::Mesos => {
             errors.expect(!volume.read_only, "/mode", "must be RW with type MESOS")
         }
-        // Docker gets a volume that is there already, by its name.
+        // Docker mounts an existing volume by name.
         ContainerEngine::Docker => {
             let only_driver = options.keys().all(|it| it == DRIVER_OPTION);
             let error = "may only contain dvdi/driver for containers of type DOCKER";

@@ -1,4 +1,4 @@
-//! Whether checks fit the app that they are of.
+//! Validation of health and readiness checks against their app.
 
 use crate::definition::{
     ContainerEngine, PortDefinition, PortMapping,
@@ -39,7 +39,7 @@ pub(super) fn validate(draft: &AppDraft, errors: &mut ValidationErrors) {
     check_readiness(draft, errors);
 }
 
-/// How many ports can be named by their place.
+/// Returns the number of ports that `portIndex` can refer to.
 fn port_count(draft: &AppDraft) -> usize {
     let mappings = draft
         .container

@@ -1,8 +1,8 @@
-//! Whether the fields of a definition go together.
+//! Validation of app definitions.
 //!
-//! Marathon looks in two rounds, and tells all that is wrong in the first that finds something:
-//! [`draft`] at what was sent, [`app`] at the app that came of it. What rests on other apps is looked at
-//! where the next root group is made.
+//! Marathon validates in two passes and reports all errors of the first pass that finds any:
+//! [`validate_draft`] checks the submitted fields, and [`validate_app`] checks the app built from
+//! them. Rules that involve other apps are checked when the next root group is computed.
 
 mod container;
 mod external;
@@ -26,10 +26,10 @@ use crate::{
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_driver_machine::constraint::Constraint;
 
-/// Looks at a whole app in its newest form.
+/// First validation pass: checks a complete draft in the current format.
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Returns all validation errors.
 pub(crate) fn validate_draft(
     draft: &AppDraft,
     settings: &Settings,
@@ -89,7 +89,7 @@ fn check_id(draft: &AppDraft, errors: &mut ValidationErrors) {
 
 fn check_command(draft: &AppDraft, errors: &mut ValidationErrors) {
     let has_arguments = draft.args.as_ref().is_some_and(|it| !it.is_empty());
-    // An image knows what to run, and the agent's own containers are let through without one.
+    // An image has a default command, and MESOS containers pass this check even without an image.
     let has_default_command =
         |it: &ContainerDraft| it.engine == ContainerEngine::Mesos || it.docker.is_some();
     let container = draft.container.as_ref();
@@ -197,7 +197,7 @@ fn check_limits(draft: &AppDraft, errors: &mut ValidationErrors) {
     }
 }
 
-/// The flag of a feature that some fields need.
+/// Returns an error message if `feature` is not in `--enable_features`.
 pub(super) fn missing_feature_error(settings: &Settings, feature: &str) -> Option<String> {
     let enabled = settings.features.contains(feature);
     (!enabled).then(|| format!("requires --enable_features {feature}"))
@@ -299,7 +299,8 @@ fn check_strategies(draft: &AppDraft, errors: &mut ValidationErrors) {
     );
 }
 
-/// DC/OS' packages that are moved by it say so with three labels.
+/// DC/OS packages that support the migration API declare it with three labels, which must be set
+/// together.
 fn check_dcos_migration_labels(draft: &AppDraft, errors: &mut ValidationErrors) {
     let label = |name: &str| {
         let value = draft.labels.as_ref().and_then(|it| it.get(name));

@@ -1,4 +1,4 @@
-//! The second round: an app with all its defaults.
+//! The second validation pass, on an app with its defaults applied.
 
 use crate::{
     command::CommandRejection,
@@ -8,10 +8,10 @@ use crate::{
     },
 };
 
-/// Looks at an app that is to be part of the root group.
+/// Validates an app before it is added to the root group.
 ///
 /// # Errors
-/// Everything that does not go together.
+/// Returns all validation errors.
 pub(crate) fn validate_app(app: &App, roles: &RoleSettings) -> Result<(), CommandRejection> {
     let mut collector = ValidationErrors::default();
     let errors = &mut collector;
@@ -82,7 +82,7 @@ fn check_role(app: &App, roles: &RoleSettings, errors: &mut ValidationErrors) {
     );
 }
 
-/// Whether checks are about ports that the app has.
+/// Verifies that health checks and the `check` refer to ports that the app has.
 fn check_port_references(app: &App, errors: &mut ValidationErrors) {
     let port_count = app.service_ports().count();
     let port_exists = |port: &PortRef| match port.index {
@@ -104,12 +104,12 @@ fn check_port_references(app: &App, errors: &mut ValidationErrors) {
     if let Some(CheckKind::Http { port, .. } | CheckKind::Tcp { port }) =
         app.check.as_ref().map(|it| &it.kind)
     {
-        // Marathon's name for what it finds in an optional field.
+        // Marathon's path for an error inside an optional field.
         errors.ensure(port_exists(port), "/check/get", &error);
     }
 }
 
-/// Volumes of CSI plugins say how many instances may have them.
+/// Checks the instance count and mount mode against the access mode of each CSI volume.
 fn check_csi_access_modes(app: &App, errors: &mut ValidationErrors) {
     let volumes = app.container.iter().flat_map(|it| &it.volumes);
     for (index, volume) in volumes.enumerate() {

@@ -1,4 +1,4 @@
-//! Rows of apps and groups, and of what changed them.
+//! Records of apps, groups and root group changes.
 
 use super::{APPS, CHANGES, DEFINITIONS, GROUPS, to_json};
 use crate::{
@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_driver_machine::{RecordWrite, StoredRecord};
 
-/// Which version of an app is wanted.
+/// The current version of an app.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CurrentVersionRecord {
     pub version: Version,
 }
 
-/// A group.
+/// Stored form of a [`Group`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupRecord {
@@ -25,7 +25,8 @@ pub struct GroupRecord {
     pub enforce_role: Option<bool>,
 }
 
-/// What a version of the root group changed: before and after. Apps are named by their versions.
+/// The changes made by one version of the root group, as (before, after) pairs. Apps are referenced
+/// by version.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ChangesRecord {
@@ -61,7 +62,7 @@ pub fn changes_record_name(version: Version) -> String {
     format!("{CHANGES}{version}")
 }
 
-/// All rows of a change.
+/// Returns the writes that store a new version of the root group.
 pub fn writes_for_changes(version: Version, changes: &RootGroupChanges) -> Vec<RecordWrite> {
     let mut writes = Vec::with_capacity(changes.apps.len() * 2 + changes.groups.len() + 1);
     let mut put = |name, value| writes.push(RecordWrite::Put(StoredRecord { name, value }));

@@ -1,4 +1,4 @@
-//! Rows of deployments.
+//! Records of deployments.
 
 use super::{DEPLOYMENTS, PROGRESS, to_json};
 use crate::{
@@ -13,7 +13,8 @@ use std::{
 };
 use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp};
 
-/// A deployment, without what it changes: that is in the history, by its version.
+/// Stored form of a [`Deployment`]. Its changes are not included; they are looked up in the history
+/// by `version`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DeploymentRecord {
@@ -23,7 +24,7 @@ pub struct DeploymentRecord {
     progress: ProgressRecord,
 }
 
-/// How far a deployment is.
+/// The progress of a deployment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ProgressRecord {
@@ -70,7 +71,8 @@ impl From<&Deployment> for DeploymentRecord {
 }
 
 impl DeploymentRecord {
-    /// The deployment of this name, with what it changes, and how far it got since.
+    /// Rebuilds the deployment from this record, its changes and its later progress record, if
+    /// there is one.
     pub fn into_deployment(
         self,
         id: DeploymentId,
@@ -102,7 +104,7 @@ impl DeploymentRecord {
     }
 }
 
-/// What is to be written when a deployment is made, has moved on, or has ended.
+/// Returns the writes for a deployment that was created, has advanced or has ended.
 pub fn writes_for_deployment(
     id: DeploymentId,
     before: Option<&Deployment>,

@@ -1,4 +1,4 @@
-//! Rows of instances, and of what outlives them.
+//! Records of instances, and of the task failures and reservations that outlive them.
 
 use super::{FAILURES, INSTANCES, RELEASED, to_json};
 use crate::{
@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp, constraint::AgentFields};
 
-/// An instance, without what its next status says again. Times are numbers, which are read quickly:
-/// a new leader reads as many rows as there are instances.
+/// Stored form of an [`Instance`], without the data that its next status update repeats. Timestamps
+/// are integers, which parse quickly: a new leader reads one record per instance.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceRecord {
@@ -32,7 +32,7 @@ pub struct InstanceRecord {
     started_at: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
-    /// For each check whether it said yes.
+    /// Whether each health check passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     health: Vec<Option<bool>>,
     #[serde(default, skip_serializing_if = "is_false")]
@@ -60,7 +60,7 @@ struct PlacementRecord {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct ReservationRecord {
     role: String,
-    /// By where they are, inside.
+    /// Container path and UUID of each volume.
     volumes: Vec<(String, String)>,
 }
 
@@ -74,8 +74,8 @@ fn is_false(value: &bool) -> bool {
 
 impl From<&Instance> for InstanceRecord {
     fn from(it: &Instance) -> InstanceRecord {
-        // On its way a task has several conditions, and comes by its addresses. Its next status tells them, so none
-        // is stored.
+        // A starting task passes through several conditions and acquires its addresses. Its next
+        // status update reports both, so neither is stored.
         let (condition, since, addresses) = match it.condition {
             Condition::Provisioned | Condition::Staging | Condition::Starting => {
                 let since = it.staged_at.unwrap_or(it.since);
@@ -118,12 +118,12 @@ impl From<&Instance> for InstanceRecord {
 }
 
 impl InstanceRecord {
-    /// Of the definition that it runs.
+    /// Returns the version of the app definition that the instance runs.
     pub fn version(&self) -> Version {
         Timestamp(self.version)
     }
 
-    /// The instance of this name, which runs this app.
+    /// Rebuilds the instance from this record and the app definition that it runs.
     pub fn into_instance(self, id: InstanceId, app: Arc<App>) -> Instance {
         let placement = self.place.map(|it| {
             Arc::new(TaskLocation {
@@ -177,13 +177,14 @@ impl InstanceRecord {
     }
 }
 
-/// The row of an instance; `None` for one that never had a task: a new leader makes another one.
+/// Returns the record of an instance, or `None` if it never had a task or a reservation. A new
+/// leader recreates such instances.
 fn instance_record(instance: Option<&Instance>) -> Option<InstanceRecord> {
     let instance = instance.filter(|it| it.incarnation > 0 || it.reservation.is_some())?;
     Some(InstanceRecord::from(instance))
 }
 
-/// What is to be written when an instance is not any more what it was.
+/// Returns the write for a changed instance, or `None` if its record is unchanged.
 pub fn write_for_instance(
     id: &InstanceId,
     before: Option<&Instance>,
@@ -203,7 +204,7 @@ pub fn write_for_instance(
     })
 }
 
-/// How the last failed task of an app has ended.
+/// Stored form of an app's last task [`TaskFailure`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FailureRecord {
@@ -246,14 +247,14 @@ impl From<FailureRecord> for TaskFailure {
     }
 }
 
-/// What was reserved for an instance that is gone.
+/// The reservation of a removed instance, which has yet to be released.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OrphanedReservationRecord {
-    /// Where it is.
+    /// ID of the agent that holds the reservation.
     pub agent: String,
-    /// The role that has it.
+    /// Role of the reservation.
     pub role: String,
-    /// Since when nobody needs it.
+    /// When the reservation became orphaned.
     pub since: Timestamp,
 }
 

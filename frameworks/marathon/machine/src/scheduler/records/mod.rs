@@ -1,16 +1,17 @@
-//! What is stored, row by row. A change of one thing writes a few small rows, whatever else there is.
+//! The stored records of the scheduler. A single change writes a few small records, regardless of
+//! the size of the state.
 //!
 //! | name | value |
 //! |---|---|
-//! | `definitions/shop/web@VERSION` | a version of an app; never changes |
-//! | `apps/shop/web` | which version is wanted |
+//! | `definitions/shop/web@VERSION` | one version of an app; immutable |
+//! | `apps/shop/web` | the app's current version |
 //! | `groups/shop` | a group |
-//! | `changes/VERSION` | what a version of the root group changed |
+//! | `changes/VERSION` | the changes made by one version of the root group |
 //! | `instances/shop_web.instance-UUID` | an instance that has, or had, a task |
-//! | `deployments/UUID`, `progress/UUID` | a deployment, and how far it is |
-//! | `failures/shop/web` | how the last failed task has ended |
-//! | `released/shop_web.instance-UUID` | what is still to be given back |
-//! | `secrets/NAME` | a secret, as it is |
+//! | `deployments/UUID`, `progress/UUID` | a deployment and its progress |
+//! | `failures/shop/web` | the app's last task failure |
+//! | `released/shop_web.instance-UUID` | a reservation that has yet to be released |
+//! | `secrets/NAME` | the raw value of a secret |
 
 mod definitions;
 mod deployments;
@@ -30,7 +31,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use tepui_driver_machine::{InvalidRecord, StoredRecord};
 
-/// Kinds of rows, by how their names begin.
+/// Record name prefixes, one per kind of record.
 pub(super) const DEFINITIONS: &str = "definitions";
 pub(super) const APPS: &str = "apps";
 pub(super) const GROUPS: &str = "groups";
@@ -46,18 +47,18 @@ pub(super) fn secret_record_name(name: &str) -> String {
     format!("{SECRETS}{name}")
 }
 
-/// JSON of something that is always JSON.
+/// Serializes a value whose serialization cannot fail.
 fn to_json(value: &impl Serialize) -> Bytes {
-    // Plain data with texts as keys cannot fail.
+    // Plain data with string keys always serializes.
     serde_json::to_vec(value).unwrap_or_default().into()
 }
 
-/// Reads the value of a row.
+/// Parses the JSON value of a record.
 pub(super) fn parse_record<T: DeserializeOwned>(record: &StoredRecord) -> Result<T, InvalidRecord> {
     serde_json::from_slice(&record.value).map_err(|error| invalid_record(record, error))
 }
 
-/// A row that makes no sense.
+/// Returns the error for a record that is corrupt or inconsistent.
 pub(super) fn invalid_record(record: &StoredRecord, reason: impl ToString) -> InvalidRecord {
     InvalidRecord {
         name: record.name.clone(),

@@ -1,4 +1,4 @@
-//! The stored format of apps, groups, instances and deployments, including row names.
+//! Tests the stored format of apps, groups, instances and deployments, including record names.
 
 use super::{deployments::ProgressRecord, *};
 use crate::{
@@ -17,7 +17,7 @@ use tepui_format_test::{Coverage, Sample, assert_fields_vary, assert_variants, s
 
 const SAMPLES: &str = include_str!("../../../tests/golden/stored_format.jsonl");
 
-/// Returns the row of a sample. Secrets are stored as raw bytes, everything else as JSON.
+/// Returns the record of a sample. Secrets are stored as raw bytes, everything else as JSON.
 fn stored_record(sample: &Sample) -> StoredRecord {
     let raw = sample.value.as_str().map(Vec::from);
     StoredRecord {
@@ -44,7 +44,7 @@ fn stored_records_are_loaded_and_written_back_unchanged() {
         wall: Timestamp(1_797_000_000_000),
     };
     let scheduler = recovery::recover(Settings::default(), sample_records(""), now, 1).unwrap();
-    // No `..`: a new kind of row must be added to this test.
+    // No `..`: a new kind of record must be added to this test.
     let State {
         history,
         instances,
@@ -127,7 +127,7 @@ fn samples_cover_every_field_and_variant_of_derived_records() {
             Some("failures") => _ = coverage.read::<FailureRecord>(value),
             Some("released") => _ = coverage.read::<OrphanedReservationRecord>(value),
             Some("deployments") => {
-                // `#[serde(flatten)]` hides the fields of this row from `Coverage`.
+                // `#[serde(flatten)]` hides the fields of this record from `Coverage`.
                 deployments.push(parse_record(&stored_record(sample)).unwrap());
                 coverage.read::<Vec<Vec<(ActionKind, PathId)>>>(&value["steps"]);
             }
