@@ -102,7 +102,7 @@ pub(super) fn serve_event_stream(
 
 /// Returns the frames that match the subscriber's filter. The stream ends with the leader term, or
 /// when the subscriber falls too far behind.
-fn frame_stream(subscriber: EventSubscriber) -> impl Stream<Item = Bytes> + Send {
+fn frame_stream(subscriber: EventStreamClient) -> impl Stream<Item = Bytes> + Send {
     stream::unfold(subscriber, |mut subscriber| async move {
         let frame = match timeout(HEARTBEAT_INTERVAL, subscriber.next()).await {
             Ok(StreamItem::Frame(frame)) => frame,
