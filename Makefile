@@ -1,102 +1,102 @@
-# Tepui. `make run` to see it work, `make test` to check it; both need nothing but a
-# Rust toolchain and install what else is missing. CONTRIBUTING.md says the rest.
+# Tepui. `make run` starts a demo cluster and `make test` runs the tests. Both need only a
+# Rust toolchain and install any other missing dependencies. See CONTRIBUTING.md.
 
 CARGO ?= cargo
 
-# Where rustup puts cargo, for the shell that was open when it did.
+# Add rustup's bin directory to PATH, for shells opened before rustup was installed.
 RUSTUP := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 ifeq (,$(findstring $(RUSTUP),$(PATH)))
 export PATH := $(RUSTUP):$(PATH)
 endif
 
-# What an operator runs.
+# The binaries that ship.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
 .PHONY: run test test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
 
-run: ## Build, start a cluster on 127.0.0.1, run a small workload, stay up until Ctrl-C
+run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
 	@echo "==> building (the first time takes a few minutes)"
 	@scripts/build.sh --profile quick --bin tepui --bin tepui-shim
 	@scripts/run.sh
 
-test: ## Every test, from nothing
+test: ## Install missing dependencies and run all tests
 	@scripts/setup.sh test
 	@scripts/docker.sh
 	@scripts/test.sh
 
-# FROM=COMMIT picks another release from tests/releases/releases.txt than the newest.
-test-upgrade: ## A rolling upgrade under load, from the previous release to the working tree
+# FROM=COMMIT selects a release from tests/releases/releases.txt (default: the newest).
+test-upgrade: ## Test a rolling upgrade under load, from the previous release to the working tree
 	@scripts/setup.sh test
 	@scripts/test-upgrade.sh $(FROM)
 
-# The build that ships; PROFILE=quick takes that of `make run`, which is there sooner.
+# The Cargo profile to ship. PROFILE=quick uses the profile of `make run`, which builds faster.
 PROFILE ?= release
 
-install: setup ## Binaries, completions and systemd units into PREFIX (/usr/local), below DESTDIR
+install: setup ## Install binaries, completions and systemd units into PREFIX (/usr/local) under DESTDIR
 	@scripts/install.sh --check
 	@scripts/build.sh --profile $(PROFILE) $(PRODUCT)
 	@PROFILE=$(PROFILE) scripts/install.sh
 
-dist: ## One archive that runs on any Debian or Ubuntu as new as this one: target/dist
+dist: ## Build an archive in target/dist that runs on any Debian or Ubuntu at least as new as this host
 	@scripts/setup.sh dist
 	@scripts/build.sh --profile $(PROFILE) $(PRODUCT)
 	@PROFILE=$(PROFILE) scripts/install.sh --pack
 
-fresh: ## Both commands' set-up, and a build, on a Debian that has nothing but make
+fresh: ## Test the setup of `make run` and `make test`, and a build, on a minimal Debian with only make
 	@scripts/fresh.sh
 
-# STEPS in random histories, 200 each; a seed that fails prints the shortest history as a scenario
+# Total steps, split into random histories of 200. A failing seed prints its minimized history as a scenario.
 STEPS ?= 1000000
 
-exact: setup ## The allocator against its oracle, bit for bit, over a million random steps
-	HISTORIES=$$(( ($(STEPS) + 199) / 200 )) $(CARGO) test -p tepui-allocator --test histories -- --nocapture
+exact: setup ## Compare the allocator with its test oracle, bit for bit, over a million random steps
+	HISTORIES=$$(( ($(STEPS) + 199) / 200 )) $(CARGO) test -p tepui-allocator --test differential -- --nocapture
 
-torture: setup ## Masters and agents killed, paused, cut off and filled up under load, for minutes
+torture: setup ## Inject faults into masters and agents under load (kills, pauses, partitions, full disks); takes minutes
 	$(CARGO) build --release $(PRODUCT) --bin torture
 	target/release/torture
 
-fuzz: ## Every reader of what comes from outside, on hostile bytes, SECONDS_EACH (60) each
+fuzz: ## Fuzz every parser of untrusted input for SECONDS_EACH (60) seconds each
 	@scripts/setup.sh fuzz
 	@scripts/fuzz.sh
 
-lint: setup ## Formatting, clippy, and the linters for Python and shell, as in CI
+lint: setup ## Check formatting and run clippy and the Python and shell linters, as in CI
 	scripts/lint-scripts.sh
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 
-bench: setup ## Five minutes of measuring, and a page of it: target/bench/index.html
+bench: setup ## Run five minutes of benchmarks and write a report to target/bench/index.html
 	$(CARGO) build --release $(PRODUCT) --bin tepui-bench
 	target/release/tepui-bench tour --out target/bench
 
-# MINUTES, or SEEDS=first..last; arguments of its own: target/release/tepui-sim help
+# Set MINUTES or SEEDS=first..last. For more options, run: target/release/tepui-sim help
 MINUTES ?= 3
 SEEDS ?=
 
-sim: setup ## Whole clusters under faults from random seeds, shrunk where they fail; a year of a thousand jobs
+sim: setup ## Simulate clusters under random faults and shrink failures; simulate a year of 1,000 jobs
 	$(CARGO) build --release -p tepui-sim
 	target/release/tepui-sim scenarios
 	target/release/tepui-sim run $(SEEDS) $(if $(SEEDS),,--minutes $(MINUTES))
 	$(CARGO) test --release -p tepui-chronos-machine --test year -- --ignored
 
-coverage: ## What of the machines, drivers and allocator no seed and no scenario reaches
+coverage: ## Report the state machine, driver and allocator code that no seed or scenario covers
 	@scripts/setup.sh coverage
 	@scripts/coverage.sh $(SEEDS) $(if $(SEEDS),,--minutes $(MINUTES))
 
-web: ## The pages that masters serve, from their sources; wants Node, which nothing else does
+web: ## Build the web UI that masters serve; requires Node, unlike the Rust build
 	@scripts/web.sh
 
-test-web: ## What people ask of a cluster, in Chromium; wants Node as well
+test-web: ## Run the web UI's end-to-end tests in Chromium; requires Node
 	@scripts/setup.sh web
 	@scripts/web.sh --test
 
-jvm: ## The jars with which old frameworks run without libmesos: target/jvm; wants a JDK, which nothing else does
+jvm: ## Build the jars that replace libmesos for JVM frameworks into target/jvm; requires a JDK, unlike the Rust build
 	@scripts/jvm.sh
 
-test-jvm: setup ## Such frameworks on real clusters, Spark among them
+test-jvm: setup ## Test JVM frameworks, including Spark, on real clusters
 	@scripts/jvm.sh --test
 
-images: setup ## Container images from what is built here, no outside registry
+images: setup ## Build container images from local binaries, without an external registry
 	@scripts/images.sh
 
 setup:

@@ -1,17 +1,17 @@
-# Three masters and three agents on the host's network, so that addresses mean the same
-# inside and outside. Build the images first: `make images`. Then:
+# Three masters and three agents on the host network, so that addresses are the same inside
+# and outside the containers. Build the images first: `make images`. Then:
 #
 #   docker compose -f docker/compose.yaml -p tepui up -d
 #   docker compose -f docker/compose.yaml -p tepui run --rm cli agents
 #
-# Any of the masters may die; `docker compose ... kill master-1` is a way to see it.
+# The cluster tolerates the failure of any one master. Try `docker compose ... kill master-1`.
 version: "3.8"
 
 x-master: &master
   image: tepui/master:latest
   network_mode: host
   restart: unless-stopped
-  # The threads that answer other masters go first on a busy machine.
+  # Lets the threads that respond to other masters run at a higher priority on a busy host.
   cap_add: [SYS_NICE]
 
 x-agent: &agent
@@ -48,7 +48,8 @@ services:
       - "--peers=127.0.0.1:${TEPUI_RAFT_1:-5052},127.0.0.1:${TEPUI_RAFT_2:-5062},127.0.0.1:${TEPUI_RAFT_3:-5072}"
     volumes: ["master-3:/var/lib/tepui"]
 
-  # An agent's folder has the same path inside and outside: the engine mounts sandboxes by it.
+  # An agent's work directory has the same path on the host and in the container, because the
+  # Docker engine mounts sandboxes by host path.
   agent-1:
     <<: *agent
     command:

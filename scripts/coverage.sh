@@ -21,8 +21,8 @@ echo 'fn main() {}' | ${RUSTC:-rustc} --crate-name try -C instrument-coverage -o
 "$target/try"
 if ! { "$profdata" merge -o "$target/profile" "$target"/profiles/* &&
     "$cov" report "$target/try" -instr-profile="$target/profile"; } >"$target/log" 2>&1; then
-    echo "coverage: $profdata and $cov cannot read what this rustc writes ($(head -n 1 "$target/log"))" >&2
-    echo "coverage: name newer ones in LLVM_PROFDATA and LLVM_COV" >&2
+    echo "coverage: $profdata and $cov cannot read this rustc's coverage data ($(head -n 1 "$target/log"))" >&2
+    echo "coverage: set LLVM_PROFDATA and LLVM_COV to newer versions" >&2
     exit 1
 fi
 

@@ -18,24 +18,24 @@ answers() {
 }
 
 if answers; then
-    say "an engine answers on $socket"
+    say "the engine is running on $socket"
     exit 0
 fi
 if [ -S "$socket" ] && ! [ -w "$socket" ]; then
-    echo "docker: you may not use $socket; sudo usermod -aG docker $(id -un) changes that from the next login on" >&2
+    echo "docker: permission denied on $socket; run sudo usermod -aG docker $(id -un) and log in again" >&2
     exit 1
 fi
 if [ "$(id -u)" != 0 ]; then
-    echo "docker: no engine answers on $socket, and only root can start one: sudo $0" >&2
+    echo "docker: cannot connect to $socket, and only root can start the engine; run: sudo $0" >&2
     exit 1
 fi
 if ! grep -Eq '^([^ ]+ ){4}/ ' /proc/self/mountinfo; then
-    echo "docker: / is no mount point here, as below a chroot, so an engine could start no container" >&2
+    echo "docker: / is not a mount point (as in a chroot), so the engine could not start containers" >&2
     exit 1
 fi
 if ! command -v dockerd >/dev/null 2>&1; then
     command -v apt-get >/dev/null 2>&1 || {
-        echo "docker: no dockerd and no apt-get to install it with" >&2
+        echo "docker: dockerd is not installed, and apt-get is not available to install it" >&2
         exit 1
     }
     say "installing docker.io"
@@ -55,11 +55,11 @@ if ! answers; then
     until answers; do
         tries=$((tries + 1))
         if [ "$tries" -ge 60 ]; then
-            echo "docker: dockerd does not answer; its last words:" >&2
+            echo "docker: dockerd is not responding; the end of its log:" >&2
             tail -n 3 "$log" >&2
             exit 1
         fi
         sleep 0.5
     done
 fi
-say "an engine answers on $socket"
+say "the engine is running on $socket"

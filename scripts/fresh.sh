@@ -32,19 +32,19 @@ if [ "${1:-}" = --inside ]; then
 fi
 
 [ "$(id -u)" = 0 ] || stop 'only root can mount and chroot; run: sudo env PATH="$PATH" HOME="$HOME" make fresh'
-command -v apt-get >/dev/null 2>&1 || stop "apt-get is missing; this works on Debian and its kin"
+command -v apt-get >/dev/null 2>&1 || stop "apt-get is missing; this script requires Debian or a derivative"
 command -v debootstrap >/dev/null 2>&1 || {
-    apt-get update -qq && apt-get install -y -qq debootstrap >/dev/null || stop "debootstrap cannot be installed"
+    apt-get update -qq && apt-get install -y -qq debootstrap >/dev/null || stop "cannot install debootstrap"
 }
 toolchain=$(rustc --print sysroot)
-[ -x "$toolchain/bin/cargo" ] && [ "$toolchain" != /usr ] || stop "needs a toolchain in a folder of its own, as rustup installs it"
+[ -x "$toolchain/bin/cargo" ] && [ "$toolchain" != /usr ] || stop "the Rust toolchain must be in its own directory, as installed by rustup"
 cargo fetch --quiet --locked
 
 suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/tepui
 base=$cache/debian-$suite
 if [ ! -d "$base" ]; then
-    echo "==> making a bare Debian ($suite) in $base"
+    echo "==> creating a minimal Debian system ($suite) in $base"
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' "Codename: $suite" | head -n 1)
     mkdir -p "$cache"
     half=$(mktemp -d "$cache/half.XXXXXX")
@@ -72,8 +72,8 @@ for it in etc/apt etc/ssl/certs usr/share/keyrings etc/resolv.conf etc/hosts; do
 done
 home=${CARGO_HOME:-$HOME/.cargo}
 cp "$home"/config.toml "$root/root/.cargo/" 2>/dev/null || true
-echo "==> a machine with nothing but make: set-up, then a build of what needs its libraries"
+echo "==> running setup on a system with only make, then building the crates that use system libraries"
 began=$(date +%s)
 unshare --mount --pid --fork --kill-child --propagation private \
-    "$0" --inside "$root" "$toolchain" "$home/registry" || stop "failed on a bare machine, as above"
-echo "==> works on a bare machine ($(($(date +%s) - began)) s)"
+    "$0" --inside "$root" "$toolchain" "$home/registry" || stop "failed on a minimal system; see the output above"
+echo "==> passed on a minimal system ($(($(date +%s) - began)) s)"

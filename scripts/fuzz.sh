@@ -22,8 +22,8 @@ for target in ${TARGETS:-$(ls fuzz/fuzz_targets | sed 's/\.rs$//')}; do
         -max_total_time="$each" -artifact_prefix="$found/" -timeout=10 -rss_limit_mb=2048 \
         -max_len=65536 >"$found/log" 2>&1 || {
         tail -n 60 "$found/log"
-        echo "$target fails: the input is in $found, all that was said in $found/log" >&2
+        echo "$target failed: the input is in $found, the full log in $found/log" >&2
         exit 1
     }
 done
-echo "==> nothing found; inputs that reached something new are in $folder/*/corpus"
+echo "==> no failures; inputs that increased coverage are in $folder/*/corpus"

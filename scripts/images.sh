@@ -9,7 +9,7 @@ profile=${PROFILE:-release}
 case "$profile" in
 release) target=${CARGO_TARGET_DIR:-target}/release ;;
 dev) target=${CARGO_TARGET_DIR:-target}/debug ;;
-*) echo "images: PROFILE is release or dev, not $profile" >&2; exit 2 ;;
+*) echo "images: invalid PROFILE '$profile'; expected release or dev" >&2; exit 2 ;;
 esac
 if [ "${SKIP_BUILD:-}" = "" ]; then
     ${CARGO:-cargo} build --profile "$profile" --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim

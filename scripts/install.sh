@@ -45,10 +45,10 @@ sudo_helps() {
 }
 
 if [ "${1:-}" != --pack ]; then
-    writable || sudo_helps || stop "you may not write $root; choose another folder: make install PREFIX=\$HOME/.local"
+    writable || sudo_helps || stop "cannot write to $root; choose another directory: make install PREFIX=\$HOME/.local"
     [ "${1:-}" != --check ] || exit 0
     if ! writable; then
-        echo "install: sudo copies into $root"
+        echo "install: using sudo to copy into $root"
         exec sudo env "PATH=$PATH" "PREFIX=$prefix" "DESTDIR=${DESTDIR:-}" "PROFILE=${PROFILE:-release}" \
             "CARGO_TARGET_DIR=$target" scripts/install.sh
     fi

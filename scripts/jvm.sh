@@ -41,7 +41,7 @@ case ${1:-} in
     TEPUI_SPARK="" maven package -Dmesos=0.28.2
     ;;
 *)
-    echo "jvm: --test or nothing, not $1" >&2
+    echo "jvm: unknown argument '$1'; expected --test or no argument" >&2
     exit 1
     ;;
 esac

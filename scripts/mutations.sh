@@ -21,7 +21,7 @@ git worktree prune
 git worktree add --quiet --detach "$tree" HEAD
 trap 'git worktree remove --force "$tree"; rm -rf "$plain"' EXIT
 names=${NAMES:-$("$plain/tepui-sim" mutations | cut -d' ' -f1)}
-echo '| bug | seeds | checker | first words |'
+echo '| bug | seeds | checker | message |'
 echo '|---|---|---|---|'
 # The first failure of what is run.
 first_of() {
@@ -51,7 +51,7 @@ for name in $names; do
         where='scenario '
     fi
     if [ -z "$found" ]; then
-        echo "| \`$name\` | not within $seeds | | |"
+        echo "| \`$name\` | not found in $seeds | | |"
         continue
     fi
     which=$(echo "$found" | sed 's/ FAILED:.*//; s/ (seed [12])//; s/^seed //')

@@ -16,26 +16,26 @@ wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 rustup="curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh"
 command -v rustup >/dev/null 2>&1 && rustup="rustup update stable && rustup default stable"
 command -v "${CARGO:-cargo}" >/dev/null 2>&1 || {
-    [ -z "${SUDO_USER:-}" ] || stop "root has no cargo; run make as $SUDO_USER, it asks sudo for what it needs"
+    [ -z "${SUDO_USER:-}" ] || stop "cargo is not installed for root; run make as $SUDO_USER (it uses sudo where needed)"
     stop "Rust $wanted or newer is missing; install it with: $rustup"
 }
 found=$("${RUSTC:-rustc}" --version 2>/dev/null | cut -d ' ' -f 2) || true
-[ -n "$found" ] || stop "cargo is here but rustc does not run; install Rust with: $rustup"
+[ -n "$found" ] || stop "cargo is installed but rustc does not run; install Rust with: $rustup"
 [ "$(printf '%s\n' "$wanted" "${found%%-*}" | sort -V | head -n 1)" = "$wanted" ] ||
-    stop "Rust $found is older than $wanted; renew it with: $rustup"
+    stop "Rust $found is older than $wanted; update it with: $rustup"
 
 # Room for what will be built, unless it has been.
 case ${1:-build} in
 run) folder=quick megabytes=1000 ;;
 test | web) folder=debug megabytes=8000 ;;
 build | coverage | fuzz | dist) folder=. megabytes=0 ;;
-*) stop "build, run, test, web, coverage, fuzz or dist, not $1" ;;
+*) stop "unknown argument '$1'; expected build, run, test, web, coverage, fuzz or dist" ;;
 esac
 target=${CARGO_TARGET_DIR:-target}
 place=$target; [ -d "$place" ] || place=.
 free=$(df -Pm "$place" | awk 'NR == 2 { print $4 }')
 [ -d "$target/$folder" ] || [ "$free" -ge "$megabytes" ] ||
-    stop "$(cd "$place" && pwd) has $free MB free and this build takes $megabytes; make room, or name another folder in CARGO_TARGET_DIR"
+    stop "$(cd "$place" && pwd) has $free MB free and this build needs $megabytes MB; make room, or set CARGO_TARGET_DIR to another directory"
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -82,14 +82,14 @@ if ! command -v apt-get >/dev/null 2>&1; then
         command -v "${manager%% *}" >/dev/null 2>&1 &&
             stop "$missing missing; install with: $sudo$manager"
     done
-    stop "$missing missing, and no package manager that is known here; Debian's names are$apt"
+    stop "$missing missing, and no supported package manager was found; the Debian packages are$apt"
 fi
 by_hand="${sudo}apt-get update && ${sudo}apt-get install -y$apt"
 if [ -n "$sudo" ]; then
     command -v sudo >/dev/null 2>&1 ||
         stop "$missing missing, and you are neither root nor have sudo; as root: $(echo "$by_hand" | sed 's/sudo //g')"
     # With a terminal it asks for the password.
-    [ -t 0 ] || sudo -n true 2>/dev/null || stop "$missing missing, and sudo wants a password; run: $by_hand"
+    [ -t 0 ] || sudo -n true 2>/dev/null || stop "$missing missing, and sudo requires a password; run: $by_hand"
 fi
 
 echo "setup: installing$apt"
@@ -100,13 +100,13 @@ apt_get() {
 # That option does not wait for the lock of the lists.
 tries=0
 until apt_get update || ! grep -q 'lists/lock' "$log" || [ "$tries" -ge 60 ]; do
-    [ "$tries" -gt 0 ] || echo "setup: waiting for another program that uses apt"
+    [ "$tries" -gt 0 ] || echo "setup: waiting for another process to release the apt lock"
     tries=$((tries + 1))
     sleep 5
 done
 # shellcheck disable=SC2086
 apt_get install -y --no-install-recommends $apt || {
     why=$(grep -m 1 '^E: ' "$log" || tail -n 1 "$log")
-    stop "apt-get could not install$apt (${why#E: }); when that is mended, or by hand: $by_hand"
+    stop "apt-get could not install$apt (${why#E: }); fix that and retry, or install by hand: $by_hand"
 }
-links -lrocksdb || stop "$missing installed, but cc still links no program with RocksDB: $(cc "$scratch/try.c" -o "$scratch/try" -lrocksdb 2>&1 | grep -m 1 . || true)"
+links -lrocksdb || stop "$missing installed, but cc still cannot link against RocksDB: $(cc "$scratch/try.c" -o "$scratch/try" -lrocksdb 2>&1 | grep -m 1 . || true)"

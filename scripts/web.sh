@@ -10,7 +10,7 @@ stop() {
     exit 1
 }
 
-command -v npm >/dev/null 2>&1 || stop "npm is missing; the pages are built with Node 20.19 or newer (Debian's packages: nodejs npm)"
+command -v npm >/dev/null 2>&1 || stop "npm is missing; building the web UI requires Node 20.19 or newer (Debian packages: nodejs npm)"
 node -e 'const [major, minor] = process.versions.node.split(".").map(Number);
     process.exit(major > 20 || (major === 20 && minor >= 19) ? 0 : 1)' ||
     stop "Node $(node --version) is too old; 20.19 or newer is needed"
@@ -37,13 +37,13 @@ case ${1:-} in
     scratch=$(mktemp -d)
     trap 'rm -rf "$scratch"' EXIT
     build "$scratch/dist"
-    diff -rq dist "$scratch/dist" || stop "web/dist is not what the sources give: run make web, and commit it"
-    echo "web/dist is what its sources give"
+    diff -rq dist "$scratch/dist" || stop "web/dist is out of date; run make web and commit the result"
+    echo "web/dist is up to date"
     ;;
 --test)
     # As for the other tests, so that whoever runs them as well builds nothing twice.
     (cd .. && ${CARGO:-cargo} build --workspace --bins --examples)
     npm run --silent test
     ;;
-*) stop "--check, --test or nothing, not $1" ;;
+*) stop "unknown argument '$1'; expected --check, --test or no argument" ;;
 esac
