@@ -38,7 +38,7 @@ public final class Calls {
     /** Sends a call of a type; what it says is asked for when it goes out. */
     void send(String type, Supplier<byte[]> call, Refused refused) {
         worker.execute(() -> post(type, call, (status, why) -> {
-            LOG.warning(type + " came to nothing: " + (status > 0 ? status + " " : "") + why);
+            LOG.warning(type + " failed: " + (status > 0 ? status + " " : "") + why);
             refused.because(status, why);
         }));
     }
@@ -62,7 +62,7 @@ public final class Calls {
 
     /** Sends a call, again if the master dies of which nobody knows whether it took it. */
     private void post(String type, Supplier<byte[]> call, Refused refused) {
-        String trouble = "there is no connection to the master";
+        String trouble = "not connected to the master";
         Session broken = null; // whose connection for calls has ended, and maybe nothing else
         for (Session to = link.soon(null); to != null; to = next(to, broken)) {
             broken = broken == to ? null : to;

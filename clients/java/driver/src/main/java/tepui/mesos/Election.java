@@ -39,7 +39,7 @@ final class Election {
             ZooKeeper.Node node = first == null ? null : zk.get(path + "/" + first);
             Matcher pid = PID.matcher(node == null ? "" : new String(node.data, StandardCharsets.UTF_8));
             if (!pid.find()) {
-                throw new IOException("no master leads at zk://" + servers + path);
+                throw new IOException("no leading master at zk://" + servers + path);
             }
             return Masters.address(pid.group(1));
         }

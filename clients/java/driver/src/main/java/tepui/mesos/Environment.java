@@ -43,7 +43,7 @@ public final class Environment {
     private static String required(String name) {
         String value = System.getenv(name);
         if (value == null) {
-            throw new IllegalStateException(name + " is not set; expected an agent to start this executor");
+            throw new IllegalStateException(name + " is not set; this executor must be started by an agent");
         }
         return value;
     }
@@ -70,7 +70,7 @@ public final class Environment {
             case "weeks":
                 return Math.round(value * TimeUnit.DAYS.toMillis(7));
             default:
-                throw new IllegalArgumentException(duration + " is no duration; expected one as 5secs or 15mins");
+                throw new IllegalArgumentException(duration + " is not a valid duration; expected a value such as 5secs or 15mins");
         }
     }
 }

@@ -37,7 +37,7 @@ public final class Fields {
                 read((int) (tag >>> 3), (int) tag & 7, in);
             }
         } catch (BufferUnderflowException e) {
-            throw new IOException("a message breaks off", e);
+            throw new IOException("truncated protobuf message", e);
         }
     }
 
@@ -72,7 +72,7 @@ public final class Fields {
                 break;
             }
             default:
-                throw new IOException("a message has a field of type " + type + "; expected protobuf");
+                throw new IOException("unsupported wire type " + type + " in a protobuf message");
         }
     }
 
@@ -85,7 +85,7 @@ public final class Fields {
                 return value;
             }
         }
-        throw new IOException("a message has a number without an end");
+        throw new IOException("malformed varint in a protobuf message");
     }
 
     /** The whole message, as it came. */

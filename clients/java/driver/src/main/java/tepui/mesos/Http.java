@@ -85,7 +85,7 @@ public final class Http implements Closeable {
         do {
             String[] first = line().split(" ", 3);
             if (first.length < 2 || !first[0].startsWith("HTTP/1.")) {
-                throw new IOException("no HTTP answer from " + to);
+                throw new IOException("invalid HTTP response from " + to);
             }
             status = Integer.parseInt(first[1]);
             headers.clear();
@@ -115,7 +115,7 @@ public final class Http implements Closeable {
         for (int n; (n = read(some, 0, some.length)) >= 0; ) {
             all.write(some, 0, n);
             if (all.size() > LONGEST_ANSWER) {
-                throw new IOException("the answer of " + to + " has no end");
+                throw new IOException("the response from " + to + " is too large");
             }
         }
         return all.toByteArray();
@@ -133,7 +133,7 @@ public final class Http implements Closeable {
                 break;
             }
             if (one[0] < '0' || one[0] > '9' || digits == 9) {
-                throw new IOException("the stream of " + to + " is not made of records");
+                throw new IOException("the stream from " + to + " is not valid RecordIO");
             }
             length = length * 10 + one[0] - '0';
         }
@@ -141,7 +141,7 @@ public final class Http implements Closeable {
         for (int at = 0, n; at < length; at += n) {
             n = read(record, at, length - at);
             if (n < 0) {
-                throw new EOFException("the stream ended within a record");
+                throw new EOFException("the stream ended in the middle of a record");
             }
         }
         return record;
@@ -206,7 +206,7 @@ public final class Http implements Closeable {
                 throw new EOFException("the connection to " + to + " was closed");
             }
             if (s.length() == LONGEST_LINE) {
-                throw new IOException("a line of the answer of " + to + " has no end");
+                throw new IOException("a line in the response from " + to + " is too long");
             }
             if (c != '\r') {
                 s.append((char) c);

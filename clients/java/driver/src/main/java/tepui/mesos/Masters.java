@@ -35,7 +35,7 @@ public final class Masters {
             m = new String(Files.readAllBytes(Paths.get(URI.create(m))), StandardCharsets.UTF_8).trim();
         }
         if (m.equals("local")) { // the default of Chronos
-            throw new IOException("there is no master in this process; start one with \"tepui local\", and say 127.0.0.1:5050");
+            throw new IOException("an in-process master is not supported; start one with \"tepui local\" and use 127.0.0.1:5050");
         }
         election = Election.of(m);
         if (election == null) {
@@ -71,7 +71,7 @@ public final class Masters {
                     if (learned.isEmpty()) {
                         throw e;
                     }
-                    LOG.fine("ZooKeeper does not name the leader: " + e);
+                    LOG.fine("cannot get the leader from ZooKeeper: " + e);
                 }
             }
             all.addAll(learned);
@@ -121,10 +121,10 @@ public final class Masters {
         try {
             u = URI.create(s.contains("://") ? s : (Settings.speaksTls() ? "https://" : "http://") + s);
         } catch (IllegalArgumentException e) {
-            throw new IOException("\"" + s + "\" is not the address of a master; expected HOST:PORT", e);
+            throw new IOException("\"" + s + "\" is not a valid master address; expected HOST:PORT", e);
         }
         if (u.getHost() == null || !u.getScheme().matches("https?")) {
-            throw new IOException("\"" + s + "\" is not the address of a master; expected HOST:PORT");
+            throw new IOException("\"" + s + "\" is not a valid master address; expected HOST:PORT");
         }
         return URI.create(u.getScheme() + "://" + u.getHost() + ":" + (u.getPort() < 0 ? PORT : u.getPort()));
     }

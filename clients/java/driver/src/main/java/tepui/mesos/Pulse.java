@@ -52,7 +52,7 @@ final class Pulse {
         for (URI other : all.get()) {
             URI leader = other.equals(master) ? null : leaderFor(other);
             if (leader != null && !isSame(leader, master)) {
-                LOG.info(master + " does not answer");
+                LOG.info(master + " is not responding");
                 leads.accept(leader);
                 return;
             }

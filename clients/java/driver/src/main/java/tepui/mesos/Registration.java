@@ -33,7 +33,7 @@ public final class Registration {
             try {
                 f.setHostname(InetAddress.getLocalHost().getHostName());
             } catch (IOException e) {
-                LOG.fine("this host has no name: " + e);
+                LOG.fine("cannot determine the local host name: " + e);
             }
         }
         if (f.getId().getValue().isEmpty()) {

@@ -74,7 +74,7 @@ public final class SchedulerRun {
             subscriber.start();
             return Status.DRIVER_RUNNING;
         } catch (IOException | RuntimeException e) {
-            LOG.log(Level.SEVERE, "can't use \"" + master + "\" as the master", e);
+            LOG.log(Level.SEVERE, "cannot use \"" + master + "\" as the master", e);
             status = Status.DRIVER_ABORTED;
             ended.countDown();
             scheduler.error(driver, "Failed to find a master from " + master + ": " + e.getMessage());
@@ -191,7 +191,7 @@ public final class SchedulerRun {
                     callback.run();
                 }
             } catch (Throwable t) {
-                LOG.log(Level.SEVERE, "the driver aborts, as the scheduler threw", t);
+                LOG.log(Level.SEVERE, "aborting the driver: the scheduler threw an exception", t);
                 abort();
             }
         }, delayMs, TimeUnit.MILLISECONDS);

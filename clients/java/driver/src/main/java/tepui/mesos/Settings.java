@@ -19,7 +19,7 @@ public final class Settings {
     public static String masterOfState() {
         String master = text("tepui.master", "");
         if (master.isEmpty()) {
-            throw new IllegalStateException("variables are kept by the masters: say where they are, with"
+            throw new IllegalStateException("state is stored on the masters; set their addresses with"
                     + " -Dtepui.master=HOST:PORT,... or TEPUI_MASTER");
         }
         return master;

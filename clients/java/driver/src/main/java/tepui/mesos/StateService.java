@@ -57,7 +57,7 @@ public final class StateService {
                     revision = Math.max(revision, answer.number(revisionField));
                     return answer;
                 }
-                trouble = new IOException("no master leads");
+                trouble = new IOException("no leading master");
             } catch (Refused e) {
                 throw e;
             } catch (IOException e) {
@@ -65,7 +65,7 @@ public final class StateService {
             }
             last = null;
             if (TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - began) + PAUSE_MS > timeoutMs) {
-                SocketTimeoutException late = new SocketTimeoutException("the masters did not answer within " + timeoutMs + " ms");
+                SocketTimeoutException late = new SocketTimeoutException("the masters did not respond within " + timeoutMs + " ms");
                 late.initCause(trouble);
                 throw late;
             }
@@ -73,7 +73,7 @@ public final class StateService {
                 Thread.sleep(PAUSE_MS);
             } catch (InterruptedException e) {
                 Thread.currentThread().interrupt();
-                throw new IOException("interrupted while no master answered", trouble);
+                throw new IOException("interrupted while waiting for a master", trouble);
             }
         }
     }
@@ -96,7 +96,7 @@ public final class StateService {
                 return null;
             }
             if (status != 200) {
-                throw new Refused(call + " is refused: " + status + " " + http.text());
+                throw new Refused(call + " was rejected: " + status + " " + http.text());
             }
             return new Fields(http.rest());
         }

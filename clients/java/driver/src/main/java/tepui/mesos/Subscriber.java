@@ -98,7 +98,7 @@ final class Subscriber {
     private void leads(URI leader) {
         Http open = stream;
         if (open != null && !open.to.equals(leader)) {
-            LOG.info(leader + " leads now");
+            LOG.info(leader + " is the new leader");
             elected = leader;
             open.close();
         }
@@ -113,7 +113,7 @@ final class Subscriber {
                 elected = null;
                 listen(leader == null ? masters.next() : leader);
             } catch (IOException | RuntimeException e) {
-                String why = "no connection to the master: " + e.getMessage();
+                String why = "connection to the master failed: " + e.getMessage();
                 if (!ended && elected == null) { // each reason once, until there is a connection again
                     LOG.log(said.add(why) ? Level.WARNING : Level.FINE, why);
                 }
@@ -145,7 +145,7 @@ final class Subscriber {
             connected = new Http(at);
         } catch (IOException e) {
             masters.unreachable(at);
-            throw new IOException(at + " cannot be reached: " + e.getMessage(), e);
+            throw new IOException("cannot connect to " + at + ": " + e.getMessage(), e);
         }
         try (Http http = connected) {
             stream = http;
@@ -165,10 +165,10 @@ final class Subscriber {
                 case 400:
                 case 401:
                 case 403:
-                    refused("the master refuses this framework: " + answer + " " + http.text());
+                    refused("the master rejected this framework: " + answer + " " + http.text());
                     break;
                 default:
-                    throw new IOException(at + " answers " + answer + " " + http.text());
+                    throw new IOException(at + " returned " + answer + " " + http.text());
             }
         } finally {
             stream = null;
@@ -195,12 +195,12 @@ final class Subscriber {
                     try {
                         listener.event(event);
                     } catch (IOException e) {
-                        LOG.log(Level.SEVERE, "an event cannot be read and is left out", e);
+                        LOG.log(Level.SEVERE, "skipping an event that cannot be parsed", e);
                     }
             }
         }
         if (!ended) {
-            throw new IOException(at + " has ended the stream");
+            throw new IOException(at + " closed the stream");
         }
     }
 

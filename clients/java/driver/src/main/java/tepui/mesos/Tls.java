@@ -35,7 +35,7 @@ final class Tls {
     static SSLSocketFactory sockets() throws IOException {
         String authorities = Settings.tlsFile("ca"), own = Settings.tlsFile("cert"), key = Settings.tlsFile("key");
         if (own.isEmpty() != key.isEmpty()) {
-            throw new IOException("tepui.tls_cert_file and tepui.tls_key_file need each other");
+            throw new IOException("tepui.tls_cert_file and tepui.tls_key_file must be set together");
         }
         if (authorities.isEmpty() && own.isEmpty()) {
             return (SSLSocketFactory) SSLSocketFactory.getDefault();
@@ -47,7 +47,7 @@ final class Tls {
             context.init(own.isEmpty() ? null : shown(own, key), trust.getTrustManagers(), null);
             return context.getSocketFactory();
         } catch (GeneralSecurityException e) {
-            throw new IOException("TLS cannot be spoken with these files: " + e.getMessage(), e);
+            throw new IOException("cannot initialize TLS from the configured files: " + e.getMessage(), e);
         }
     }
 
@@ -64,7 +64,7 @@ final class Tls {
         Matcher pem = KEY.matcher(new String(read("tepui.tls_key_file", key), StandardCharsets.ISO_8859_1));
         if (!pem.find()) {
             throw new IOException("tepui.tls_key_file: " + key
-                    + " has no \"BEGIN PRIVATE KEY\"; openssl pkcs8 -topk8 -nocrypt writes other keys so");
+                    + " has no \"BEGIN PRIVATE KEY\"; convert the key with openssl pkcs8 -topk8 -nocrypt");
         }
         PrivateKey secret = KeyFactory.getInstance(chain[0].getPublicKey().getAlgorithm())
                 .generatePrivate(new PKCS8EncodedKeySpec(Base64.getMimeDecoder().decode(pem.group(1))));
@@ -79,7 +79,7 @@ final class Tls {
         Certificate[] all = CertificateFactory.getInstance("X.509")
                 .generateCertificates(new ByteArrayInputStream(read(setting, file))).toArray(new Certificate[0]);
         if (all.length == 0) {
-            throw new IOException(setting + ": " + file + " has no certificate; expected some in PEM");
+            throw new IOException(setting + ": " + file + " contains no PEM certificate");
         }
         return all;
     }

@@ -39,7 +39,7 @@ public final class V1Run implements Subscriber.Listener {
         try {
             subscriber = new Subscriber(new Masters(master), this::subscription, account, link, this);
         } catch (IOException e) { // the constructors that call this declare none
-            throw new IllegalArgumentException("no master can be found from " + master + ": " + e.getMessage(), e);
+            throw new IllegalArgumentException("cannot find a master from " + master + ": " + e.getMessage(), e);
         }
     }
 
@@ -78,7 +78,7 @@ public final class V1Run implements Subscriber.Listener {
                 wait();
             }
         } catch (InterruptedException e) {
-            throw new IllegalStateException("interrupted while the scheduler did not subscribe", e);
+            throw new IllegalStateException("interrupted while waiting for the scheduler to subscribe", e);
         }
         return subscribe;
     }
@@ -113,7 +113,7 @@ public final class V1Run implements Subscriber.Listener {
             try {
                 callback.run();
             } catch (Throwable t) {
-                LOG.log(Level.SEVERE, "the process ends, as the scheduler threw", t);
+                LOG.log(Level.SEVERE, "exiting: the scheduler threw an exception", t);
                 Runtime.getRuntime().halt(1);
             }
         });

@@ -54,7 +54,7 @@ public final class ZooKeeper implements Closeable {
         Collections.shuffle(all);
         Socket s = null;
         DataInputStream i = null;
-        IOException last = new IOException("no ZooKeeper server is named");
+        IOException last = new IOException("no ZooKeeper server is configured");
         for (String server : all) {
             int colon = server.lastIndexOf(':');
             s = new Socket();
@@ -190,7 +190,7 @@ public final class ZooKeeper implements Closeable {
 
     private static boolean check(int error, String what) throws IOException {
         if (error != 0) {
-            throw new IOException("ZooKeeper answers " + error + " for " + what);
+            throw new IOException("ZooKeeper returned error " + error + " for " + what);
         }
         return true;
     }
@@ -213,7 +213,7 @@ public final class ZooKeeper implements Closeable {
     private int answer(DataInputStream[] answer) throws IOException {
         int length = in.readInt();
         if (length < 16 || length > MOST) {
-            throw new IOException("ZooKeeper sends a packet of " + length + " bytes");
+            throw new IOException("invalid ZooKeeper packet length: " + length + " bytes");
         }
         byte[] all = new byte[length];
         in.readFully(all);

@@ -169,7 +169,7 @@ public class Log {
             try {
                 turn = log.log.take(unit.toMillis(timeout) * Math.max(1, retries));
             } catch (IOException e) {
-                throw new IllegalStateException("no writer of the log: " + e.getMessage(), e);
+                throw new IllegalStateException("cannot create a log writer: " + e.getMessage(), e);
             }
         }
 
@@ -191,7 +191,7 @@ public class Log {
         try {
             return new Position(asked.position());
         } catch (IOException e) {
-            throw new IllegalStateException("the log cannot be read: " + e.getMessage(), e);
+            throw new IllegalStateException("cannot read the log: " + e.getMessage(), e);
         }
     }
 

@@ -40,7 +40,7 @@ public class MesosExecutorDriver implements ExecutorDriver {
 
     public MesosExecutorDriver(Executor executor) {
         if (executor == null) {
-            throw new NullPointerException("a MesosExecutorDriver needs its executor");
+            throw new NullPointerException("executor must not be null");
         }
         this.executor = executor;
     }
@@ -110,7 +110,7 @@ public class MesosExecutorDriver implements ExecutorDriver {
     @Override
     public Status sendStatusUpdate(TaskStatus update) {
         if (update.getState() == TaskState.TASK_STAGING) {
-            LOG.severe("the driver aborts: only an agent may say TASK_STAGING");
+            LOG.severe("aborting the driver: an executor may not send TASK_STAGING");
             return abort();
         }
         if (status != Status.DRIVER_RUNNING) {
@@ -137,10 +137,10 @@ public class MesosExecutorDriver implements ExecutorDriver {
             try (Http http = new Http(environment.agent)) {
                 int answer = http.post(environment.path, envelope(type, field, message), TYPE, environment.token);
                 if (answer != 202) {
-                    LOG.warning("the agent refuses a call: " + answer + " " + http.text());
+                    LOG.warning("the agent rejected a call: " + answer + " " + http.text());
                 }
             } catch (IOException e) {
-                LOG.warning("no connection to the agent: " + e);
+                LOG.warning("connection to the agent failed: " + e);
                 Http open = stream;
                 if (type == UPDATE && open != null) {
                     open.close(); // another subscription follows
@@ -173,7 +173,7 @@ public class MesosExecutorDriver implements ExecutorDriver {
                     event(new Fields(record));
                 }
             } catch (IOException | RuntimeException e) {
-                LOG.log(Level.FINE, "no subscription at the agent", e);
+                LOG.log(Level.FINE, "subscription to the agent failed", e);
             }
             if (was) {
                 seen = System.nanoTime();
@@ -255,7 +255,7 @@ public class MesosExecutorDriver implements ExecutorDriver {
             } catch (InterruptedException e) {
                 // then now
             }
-            LOG.severe("the executor did not end in time");
+            LOG.severe("the executor did not exit in time");
             Runtime.getRuntime().halt(1);
         }, "mesos-grace");
         end.setDaemon(true);
@@ -274,7 +274,7 @@ public class MesosExecutorDriver implements ExecutorDriver {
                     callback.run();
                 }
             } catch (Throwable t) {
-                LOG.log(Level.SEVERE, "the driver aborts, as the executor threw", t);
+                LOG.log(Level.SEVERE, "aborting the driver: the executor threw an exception", t);
                 abort();
             }
         });

@@ -70,7 +70,7 @@ public class MesosSchedulerDriver implements SchedulerDriver {
 
     private static <T> T given(String name, T argument) {
         if (argument == null) {
-            throw new NullPointerException("a MesosSchedulerDriver needs its " + name);
+            throw new NullPointerException(name + " must not be null");
         }
         return argument;
     }
@@ -195,7 +195,7 @@ public class MesosSchedulerDriver implements SchedulerDriver {
     @Override
     public Status acknowledgeStatusUpdate(TaskStatus update) {
         if (implicitAcknowledgements) {
-            throw new IllegalStateException("this driver acknowledges status updates itself");
+            throw new IllegalStateException("cannot acknowledge a status update: implicit acknowledgements are enabled");
         }
         run.callbacks().acknowledge(update);
         return run.status();

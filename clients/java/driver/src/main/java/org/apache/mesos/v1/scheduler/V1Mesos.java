@@ -21,7 +21,7 @@ public class V1Mesos implements Mesos {
     /** The credential may be null. */
     public V1Mesos(Scheduler scheduler, String master, Credential credential) {
         if (scheduler == null || master == null) {
-            throw new NullPointerException("a V1Mesos needs its " + (scheduler == null ? "scheduler" : "master"));
+            throw new NullPointerException((scheduler == null ? "scheduler" : "master") + " must not be null");
         }
         run = new V1Run(master, credential == null ? null : credential.toByteArray(),
                 () -> scheduler.connected(this), () -> scheduler.disconnected(this),
@@ -33,7 +33,7 @@ public class V1Mesos implements Mesos {
         try {
             return Event.parseFrom(bytes);
         } catch (IOException e) {
-            throw new UncheckedIOException("an event cannot be read", e);
+            throw new UncheckedIOException("cannot parse an event", e);
         }
     }
 
