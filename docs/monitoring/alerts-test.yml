@@ -1,9 +1,9 @@
-# A case for each alert: when it is quiet, and when it fires, with every word that it says.
+# Tests for alerts.yml. Each alert has a case in which it is inactive and one in which it fires.
 #   promtool test rules docs/monitoring/alerts-test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: a leader that steps down, and then nobody who answers
+  - name: leader steps down, then all masters are down
     interval: 1m
     input_series:
       - { series: 'tepui_master_leader{instance="a"}', values: '1 1 1 0 0 0 stale' }
@@ -15,16 +15,16 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'critical' }
             exp_annotations:
-              summary: 'No master leads'
-              description: 'Tasks go on, and nothing new starts. `tepui master list` says who is missing: more than half of the masters have to run and reach each other.'
+              summary: 'The cluster has no leader'
+              description: 'Running tasks continue, but new tasks cannot start. A majority of the masters must be running and connected. Run `tepui master list` to see which are unreachable.'
       - eval_time: 20m
         alertname: TepuiNoLeader
         exp_alerts:
           - exp_labels: { severity: 'critical' }
             exp_annotations:
-              summary: 'No master leads'
-              description: 'Tasks go on, and nothing new starts. `tepui master list` says who is missing: more than half of the masters have to run and reach each other.'
-  - name: a master that is away
+              summary: 'The cluster has no leader'
+              description: 'Running tasks continue, but new tasks cannot start. A majority of the masters must be running and connected. Run `tepui master list` to see which are unreachable.'
+  - name: master is down
     interval: 1m
     input_series:
       - { series: 'up{job="tepui-master",instance="a"}', values: '1 0x10' }
@@ -36,9 +36,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning', instance: 'a', job: 'tepui-master' }
             exp_annotations:
-              summary: 'Master a does not answer'
-              description: 'The others go on without it as long as they are more than half.'
-  - name: an election a minute
+              summary: 'Master a is down'
+              description: 'The cluster stays available as long as a majority of the masters is running.'
+  - name: one election per minute
     interval: 1m
     input_series:
       - { series: 'tepui_log_term{instance="a"}', values: '5x10 6 7 8 9 10' }
@@ -49,9 +49,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning' }
             exp_annotations:
-              summary: 'The masters had 4 elections in ten minutes'
-              description: 'The log says in one line each what began them; docs/operating.md, "Why did the leader change?", what helps.'
-  - name: slow disks, of which that of the leader counts
+              summary: 'There were 4 leader elections in 10 minutes'
+              description: 'The masters log the cause of each election. See "The leader changes often" in docs/troubleshooting.md.'
+  - name: only the commit latency of the leader counts
     interval: 1m
     input_series:
       - { series: 'tepui_log_commit_seconds{instance="a",percentile="p99"}', values: '0.1 0.8x20' }
@@ -65,9 +65,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning', instance: 'a', percentile: 'p99' }
             exp_annotations:
-              summary: 'A write of the masters'' log takes 800ms'
-              description: 'Every decision waits for it. The disk of a majority of the masters, or the network between them, is slow.'
-  - name: a diverged state that was replaced
+              summary: 'The p99 Raft commit latency is 800ms'
+              description: 'Every state change waits for a commit. Check the disks of the masters and the network between them.'
+  - name: diverged state is replaced
     interval: 1m
     input_series:
       - { series: 'tepui_master_state_diverged{instance="a"}', values: '0x15' }
@@ -80,8 +80,8 @@ tests:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
               summary: 'The state of master a diverged from the leader''s'
-              description: 'It replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.'
-  - name: a panic that cost one connection
+              description: 'The master replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.'
+  - name: master recovers from a panic
     interval: 1m
     input_series:
       - { series: 'tepui_master_panics_survived_total{instance="a"}', values: '0x5 1x10' }
@@ -93,9 +93,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
-              summary: 'Master a has found a mistake of its own'
-              description: 'It went on. Its log has what the developers need.'
-  - name: allocations that take two seconds
+              summary: 'Master a detected an internal error'
+              description: 'The master continued after a panic or an invariant violation. Include its log in a bug report.'
+  - name: allocation runs take two seconds
     interval: 1m
     input_series:
       - { series: 'tepui_allocator_run_seconds{instance="a",percentile="p99"}', values: '0.01 2x20' }
@@ -106,9 +106,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning', instance: 'a', percentile: 'p99' }
             exp_annotations:
-              summary: 'An allocation takes 2s'
-              description: 'Frameworks wait that long for their offers.'
-  - name: agents that are away
+              summary: 'The p99 duration of allocation runs is 2s'
+              description: 'Offers to frameworks are delayed by this duration.'
+  - name: agents are unreachable
     interval: 1m
     input_series:
       - { series: 'tepui_master_agents_unreachable{instance="a"}', values: '0 3x10' }
@@ -120,8 +120,8 @@ tests:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
               summary: '3 agents are unreachable'
-              description: 'Their tasks may go on or not. `tepui agents` names them.'
-  - name: an agent that no master takes
+              description: 'The state of their tasks is unknown. Run `tepui agents` to list the agents.'
+  - name: agent is not registered
     interval: 1m
     input_series:
       - { series: 'tepui_agent_registered{instance="a"}', values: '1 0x10' }
@@ -133,9 +133,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
-              summary: 'Agent a runs and is registered nowhere'
-              description: 'Its log says why. It gets no tasks meanwhile.'
-  - name: a Docker engine that fails
+              summary: 'Agent a is running but not registered'
+              description: 'The agent receives no tasks until it registers. Check its log for the reason.'
+  - name: containers fail to launch
     interval: 1m
     input_series:
       - { series: 'tepui_agent_container_launch_errors_total{instance="a"}', values: '0x5 1+1x10' }
@@ -147,9 +147,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
-              summary: 'Containers do not start on a'
-              description: 'The Docker engine, the registry or the disk of this agent fails; the tasks'' messages say which.'
-  - name: a disk that fills up
+              summary: 'Containers are failing to launch on a'
+              description: 'Check the Docker engine, the registry and the disk of this agent. The status messages of the tasks give the cause.'
+  - name: agent is low on disk space
     interval: 1m
     input_series:
       - { series: 'tepui_agent_sandbox_age_allowed_seconds{instance="a"}', values: '600000 1800x20' }
@@ -160,8 +160,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
-              summary: 'The disk of a fills up'
-              description: 'Sandboxes of ended tasks are removed after 30m 0s to make room.'
+              summary: 'Agent a is low on disk space'
+              description: 'Sandboxes of terminated tasks are garbage collected after 30m 0s to free space.'
   - name: half of the tasks fail
     interval: 1m
     input_series:
@@ -174,16 +174,16 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'warning' }
             exp_annotations:
-              summary: '90 tasks failed in ten minutes, more than a fifth of those that ended'
-              description: 'Where it was more than the exit status of a program, tepui_master_tasks_ended_by_reason_total has the reason.'
-  - name: few of very many tasks fail
+              summary: '90 tasks failed in 10 minutes, more than 20% of all terminated tasks'
+              description: 'For causes other than a nonzero exit status, see tepui_master_tasks_ended_by_reason_total.'
+  - name: a small fraction of the tasks fails
     interval: 1m
     input_series:
       - { series: 'tepui_master_tasks_ended_total{instance="a",state="failed"}', values: '0+10x20' }
       - { series: 'tepui_master_tasks_ended_total{instance="a",state="finished"}', values: '0+100x20' }
     alert_rule_test:
       - { eval_time: 15m, alertname: TepuiTasksFail, exp_alerts: [] }
-  - name: a framework that went away
+  - name: framework is disconnected
     interval: 1m
     input_series:
       - { series: 'tepui_master_frameworks_disconnected{instance="a"}', values: '0 1x10' }
@@ -195,8 +195,8 @@ tests:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
               summary: '1 frameworks are disconnected'
-              description: 'Their tasks end when the failover timeout of the framework does.'
-  - name: memory that has been given away, and processors that have not
+              description: 'The tasks of a disconnected framework are killed when its failover timeout expires.'
+  - name: memory is fully allocated but CPU is not
     interval: 1m
     input_series:
       - { series: 'tepui_master_cpus_used{instance="a",revocable="false"}', values: '10x40' }
@@ -210,5 +210,5 @@ tests:
         exp_alerts:
           - exp_labels: { severity: 'info', instance: 'a', revocable: 'false' }
             exp_annotations:
-              summary: 'Tasks have been given nearly all processors, or all memory'
-              description: 'New ones will wait. `tepui explain` says for what.'
+              summary: 'More than 95% of CPU or memory is allocated'
+              description: 'New tasks may have to wait for resources. Run `tepui explain` for details.'

@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. Each has a case in alerts-test.yml: `promtool test rules alerts-test.yml`.
-# They expect the jobs tepui-master and tepui-agent (metrics.md).
+# Prometheus alert rules. Test them with `promtool test rules alerts-test.yml`.
+# They expect the scrape jobs tepui-master and tepui-agent (see docs/monitoring.md).
 groups:
   - name: tepui-masters
     rules:
@@ -8,49 +8,49 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: No master leads
+          summary: The cluster has no leader
           description: >-
-            Tasks go on, and nothing new starts. `tepui master list` says who is missing: more than half of the
-            masters have to run and reach each other.
+            Running tasks continue, but new tasks cannot start. A majority of the masters must be running and
+            connected. Run `tepui master list` to see which are unreachable.
       - alert: TepuiMasterDown
         expr: up{job="tepui-master"} == 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: Master {{ $labels.instance }} does not answer
-          description: The others go on without it as long as they are more than half.
+          summary: Master {{ $labels.instance }} is down
+          description: The cluster stays available as long as a majority of the masters is running.
       - alert: TepuiLeaderChangesOften
         expr: max(tepui_log_term) - max(tepui_log_term offset 10m) > 3
         labels: { severity: warning }
         annotations:
-          summary: The masters had {{ $value }} elections in ten minutes
-          description: The log says in one line each what began them; docs/operating.md, "Why did the leader change?", what helps.
+          summary: There were {{ $value }} leader elections in 10 minutes
+          description: The masters log the cause of each election. See "The leader changes often" in docs/troubleshooting.md.
       - alert: TepuiCommitsSlow
         expr: tepui_log_commit_seconds{percentile="p99"} > 0.5 and on(instance) tepui_master_leader == 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: A write of the masters' log takes {{ $value | humanizeDuration }}
-          description: Every decision waits for it. The disk of a majority of the masters, or the network between them, is slow.
+          summary: The p99 Raft commit latency is {{ $value | humanizeDuration }}
+          description: Every state change waits for a commit. Check the disks of the masters and the network between them.
       - alert: TepuiMasterDiverged
         expr: tepui_master_state_diverged == 1 or increase(tepui_master_state_replacements_total[1h]) > 0
         labels: { severity: warning }
         annotations:
           summary: The state of master {{ $labels.instance }} diverged from the leader's
-          description: It replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.
+          description: The master replaces its state with a snapshot. See "State divergence" in docs/high-availability.md.
       - alert: TepuiMasterMistake
         expr: increase(tepui_master_panics_survived_total[1h]) + increase(tepui_master_contradictions_total[1h]) > 0
         labels: { severity: warning }
         annotations:
-          summary: Master {{ $labels.instance }} has found a mistake of its own
-          description: It went on. Its log has what the developers need.
+          summary: Master {{ $labels.instance }} detected an internal error
+          description: The master continued after a panic or an invariant violation. Include its log in a bug report.
       - alert: TepuiAllocationSlow
         expr: tepui_allocator_run_seconds{percentile="p99"} > 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: An allocation takes {{ $value | humanizeDuration }}
-          description: Frameworks wait that long for their offers.
+          summary: The p99 duration of allocation runs is {{ $value | humanizeDuration }}
+          description: Offers to frameworks are delayed by this duration.
   - name: tepui-agents
     rules:
       - alert: TepuiAgentsUnreachable
@@ -59,27 +59,27 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} agents are unreachable"
-          description: Their tasks may go on or not. `tepui agents` names them.
+          description: The state of their tasks is unknown. Run `tepui agents` to list the agents.
       - alert: TepuiAgentNotRegistered
         expr: tepui_agent_registered == 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Agent {{ $labels.instance }} runs and is registered nowhere
-          description: Its log says why. It gets no tasks meanwhile.
+          summary: Agent {{ $labels.instance }} is running but not registered
+          description: The agent receives no tasks until it registers. Check its log for the reason.
       - alert: TepuiContainersDoNotStart
         expr: increase(tepui_agent_container_launch_errors_total[10m]) > 5
         labels: { severity: warning }
         annotations:
-          summary: Containers do not start on {{ $labels.instance }}
-          description: The Docker engine, the registry or the disk of this agent fails; the tasks' messages say which.
+          summary: Containers are failing to launch on {{ $labels.instance }}
+          description: Check the Docker engine, the registry and the disk of this agent. The status messages of the tasks give the cause.
       - alert: TepuiSandboxesGoEarly
         expr: tepui_agent_sandbox_age_allowed_seconds < 3600
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The disk of {{ $labels.instance }} fills up
-          description: Sandboxes of ended tasks are removed after {{ $value | humanizeDuration }} to make room.
+          summary: Agent {{ $labels.instance }} is low on disk space
+          description: Sandboxes of terminated tasks are garbage collected after {{ $value | humanizeDuration }} to free space.
   - name: tepui-tasks
     rules:
       - alert: TepuiTasksFail
@@ -89,15 +89,15 @@ groups:
           > 0.2 * sum(increase(tepui_master_tasks_ended_total[10m]))
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanize }} tasks failed in ten minutes, more than a fifth of those that ended"
-          description: Where it was more than the exit status of a program, tepui_master_tasks_ended_by_reason_total has the reason.
+          summary: "{{ $value | humanize }} tasks failed in 10 minutes, more than 20% of all terminated tasks"
+          description: For causes other than a nonzero exit status, see tepui_master_tasks_ended_by_reason_total.
       - alert: TepuiFrameworkDisconnected
         expr: tepui_master_frameworks_disconnected > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} frameworks are disconnected"
-          description: Their tasks end when the failover timeout of the framework does.
+          description: The tasks of a disconnected framework are killed when its failover timeout expires.
       - alert: TepuiClusterFull
         expr: >-
           tepui_master_cpus_used{revocable="false"} > 0.95 * tepui_master_cpus_capacity{revocable="false"}
@@ -105,5 +105,5 @@ groups:
         for: 30m
         labels: { severity: info }
         annotations:
-          summary: Tasks have been given nearly all processors, or all memory
-          description: New ones will wait. `tepui explain` says for what.
+          summary: More than 95% of CPU or memory is allocated
+          description: New tasks may have to wait for resources. Run `tepui explain` for details.
