@@ -12,7 +12,7 @@ function operate(type: string, body: object): Promise<Response> {
   return order(call('api/v1'), { type, [type.toLowerCase()]: body });
 }
 
-const ended = (tasks: number) => (tasks === 0 ? 'No task runs there.' : tasks === 1 ? 'One task will be ended.' : `${count(tasks)} tasks will be ended.`);
+const ended = (tasks: number) => (tasks === 0 ? 'No tasks are running.' : tasks === 1 ? '1 task will be killed.' : `${count(tasks)} tasks will be killed.`);
 
 const agentId = (agent: Agent) => ({ agent_id: { value: agent.id } });
 
@@ -25,20 +25,20 @@ export function drain(agent: Agent): Question {
     children: (
       <>
         <p>
-          {ended(agent.tasks)} It is offered to nobody until it is reactivated.
+          {ended(agent.tasks)} The agent's resources will not be offered until it is reactivated.
         </p>
         <label class="field">
-          <span>Seconds that tasks get to end by themselves</span>
+          <span>Maximum grace period (seconds)</span>
           <input
             type="number"
             min="0"
-            placeholder="their own grace period"
+            placeholder="Default: each task's grace period"
             onInput={(event) => (grace.value = event.currentTarget.value)}
           />
         </label>
         <label class="check">
           <input type="checkbox" onChange={(event) => (isLast.value = event.currentTarget.checked)} />
-          It will not come back: mark it gone afterwards
+          Mark the agent as gone after draining (permanent)
         </label>
       </>
     ),
@@ -50,7 +50,7 @@ export function drain(agent: Agent): Question {
         ...(grace.value && { max_grace_period: `${Number(grace.value)}s` }),
         mark_gone: isLast.value,
       }),
-    done: `${agent.host} is being drained.`,
+    done: `Draining ${agent.host}.`,
   };
 }
 
@@ -59,10 +59,10 @@ export function deactivate(agent: Agent): Question {
     title: `Deactivate ${agent.host}?`,
     verb: 'Deactivate',
     isHarmless: true,
-    children: <p>It is offered to nobody any more. {agent.tasks > 0 && 'What runs there goes on.'}</p>,
+    children: <p>The agent's resources will no longer be offered. {agent.tasks > 0 && 'Running tasks are not affected.'}</p>,
     command: () => `tepui agent deactivate ${agent.id}`,
     act: () => operate('DEACTIVATE_AGENT', agentId(agent)),
-    done: `${agent.host} takes no new tasks.`,
+    done: `Deactivated ${agent.host}.`,
   };
 }
 
@@ -71,10 +71,10 @@ export function reactivate(agent: Agent): Question {
     title: `Reactivate ${agent.host}?`,
     verb: 'Reactivate',
     isHarmless: true,
-    children: <p>It is offered to frameworks again.</p>,
+    children: <p>The agent's resources will be offered to frameworks again.</p>,
     command: () => `tepui agent reactivate ${agent.id}`,
     act: () => operate('REACTIVATE_AGENT', agentId(agent)),
-    done: `${agent.host} takes tasks again.`,
+    done: `Reactivated ${agent.host}.`,
   };
 }
 
@@ -85,13 +85,13 @@ export function markGone(agent: Agent): Question {
     typed: agent.host,
     children: (
       <p>
-        For a machine that will never come back: its tasks ({count(agent.tasks)} now) and the data of its volumes count as lost, and it is
-        refused should it return.
+        Use this only for a host that is permanently out of service. Its tasks (currently {count(agent.tasks)}) and volume data are
+        considered lost, and the agent cannot register again.
       </p>
     ),
     command: () => `tepui agent gone ${agent.id}`,
     act: () => operate('MARK_AGENT_GONE', agentId(agent)),
-    done: `${agent.host} is gone.`,
+    done: `Marked ${agent.host} as gone.`,
   };
 }
 
@@ -101,12 +101,12 @@ export function kill(task: Task): Question {
     verb: 'Kill',
     children: (
       <p>
-        One task ends{task.host && ` on ${task.host}`}. Its framework, {task.framework_name || task.framework}, is told, and may start another one.
+        The task{task.host && ` on ${task.host}`} will be killed. Its framework, {task.framework_name || task.framework}, is notified and may launch a replacement.
       </p>
     ),
     command: () => `tepui kill ${task.id}`,
     act: () => order(call('tepui/v1/kill'), { framework_id: task.framework, task_id: task.id }),
-    done: `${task.id} is being killed.`,
+    done: `Killing ${task.id}.`,
   };
 }
 
@@ -116,21 +116,21 @@ export function tearDown(framework: Framework): Question {
     title: `Tear down ${framework.name}?`,
     verb: 'Tear down',
     typed: framework.name || framework.id,
-    children: <p>{ended(tasks)} The framework can never come back under its id.</p>,
+    children: <p>{ended(tasks)} The framework cannot subscribe again with the same ID.</p>,
     command: () => `tepui framework teardown ${framework.id}`,
     act: () => operate('TEARDOWN', { framework_id: { value: framework.id } }),
-    done: `${framework.name} is torn down.`,
+    done: `Removed framework ${framework.name}.`,
   };
 }
 
 export function handOver(master: { address: string }): Question {
   return {
-    title: `Hand the leadership to ${master.address}?`,
-    verb: 'Hand over',
+    title: `Transfer leadership to ${master.address}?`,
+    verb: 'Transfer',
     isHarmless: true,
-    children: <p>No task ends. Frameworks and agents connect to the new leader within moments.</p>,
+    children: <p>Running tasks are not affected. Frameworks and agents reconnect to the new leader shortly.</p>,
     command: () => `tepui master transfer --to ${master.address}`,
     act: () => order(call('tepui/v1/masters/transfer'), { to: master.address }),
-    done: `${master.address} leads now.`,
+    done: `${master.address} is now the leader.`,
   };
 }

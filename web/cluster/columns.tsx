@@ -39,12 +39,12 @@ export const agentColumns: Choice<Agent>[] = [
   { name: 'tasks', title: 'Tasks', sort: '-tasks', isNumber: true, line: 2, show: (it) => some(it.tasks) },
   { name: 'attributes', isSpare: true, title: 'Attributes', width: 180, show: (it) => <Pairs of={it.attributes} /> },
   { name: 'version', title: 'Version', width: 70, sort: 'version', isExtra: true, show: (it) => it.version },
-  { name: 'since', title: 'Since', sort: '-since', isExtra: true, show: (it) => <Ago at={it.since} /> },
+  { name: 'since', title: 'In state', sort: '-since', isExtra: true, show: (it) => <Ago at={it.since} /> },
   { name: 'id', title: 'ID', width: 300, sort: 'id', isExtra: true, show: (it) => <code>{it.id}</code> },
   { name: 'address', title: 'Address', width: 150, sort: 'address', isExtra: true, show: (it) => <code>{it.address}</code> },
   { name: 'zone', title: 'Zone', width: 140, sort: 'region,zone', fields: ['region', 'zone'], isExtra: true, show: (it) => [it.region, it.zone].filter(Boolean).join(' / ') },
-  { name: 'cpus_measured', title: 'CPUs measured', width: 110, sort: '-cpus_measured', isNumber: true, isExtra: true, show: (it) => it.cpus_measured !== undefined && count(it.cpus_measured) },
-  { name: 'mem_measured', title: 'Memory measured', width: 130, sort: '-mem_measured', isNumber: true, isExtra: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
+  { name: 'cpus_measured', title: 'Host CPU usage', width: 120, sort: '-cpus_measured', isNumber: true, isExtra: true, show: (it) => it.cpus_measured !== undefined && count(it.cpus_measured) },
+  { name: 'mem_measured', title: 'Host memory usage', width: 145, sort: '-mem_measured', isNumber: true, isExtra: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
 ];
 
 export const taskColumns: Choice<Task>[] = [
@@ -52,7 +52,7 @@ export const taskColumns: Choice<Task>[] = [
   { name: 'name', title: 'Name', sort: 'name', line: 1, isWide: true, fields: ['name', 'container', 'over'], show: (it) => <TaskLink of={it} /> },
   { name: 'framework', title: 'Framework', isSpare: true, width: 140, sort: 'framework_name', fields: ['framework_name'], line: 2, show: (it) => <FrameworkLink id={it.framework} name={it.framework_name} /> },
   { name: 'agent', title: 'Agent', width: 160, sort: 'host', fields: ['agent', 'host'], line: 2, show: (it) => <AgentLink id={it.agent} host={it.host} /> },
-  { name: 'since', title: 'Since', sort: '-since', isNumber: true, line: 1, show: (it) => <Ago at={it.since} /> },
+  { name: 'since', title: 'In state', sort: '-since', isNumber: true, line: 1, show: (it) => <Ago at={it.since} /> },
   { name: 'cpus', isSpare: true, title: 'CPUs', sort: '-cpus', isNumber: true, show: (it) => count(it.cpus) },
   { name: 'mem', isSpare: true, title: 'Memory', sort: '-mem', isNumber: true, show: (it) => megabytes(it.mem) },
   { name: 'message', title: 'Last message', line: 2, isWide: true, show: (it) => <span class="message" title={it.message}>{it.message}</span> },
@@ -62,8 +62,8 @@ export const taskColumns: Choice<Task>[] = [
   { name: 'ports', title: 'Ports', width: 140, isExtra: true, show: (it) => it.ports?.join(', ') },
   { name: 'labels', title: 'Labels', width: 180, isExtra: true, show: (it) => <Pairs of={it.labels} /> },
   { name: 'launched', title: 'Launched', sort: '-launched', isNumber: true, isExtra: true, show: (it) => <Ago at={it.launched} /> },
-  { name: 'cpus_measured', title: 'CPUs measured', width: 110, sort: '-cpus_measured', isNumber: true, isExtra: true, show: (it) => it.cpus_measured !== undefined && count(it.cpus_measured) },
-  { name: 'mem_measured', title: 'Memory measured', width: 130, sort: '-mem_measured', isNumber: true, isExtra: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
+  { name: 'cpus_measured', title: 'CPU usage', width: 110, sort: '-cpus_measured', isNumber: true, isExtra: true, show: (it) => it.cpus_measured !== undefined && count(it.cpus_measured) },
+  { name: 'mem_measured', title: 'Memory usage', width: 130, sort: '-mem_measured', isNumber: true, isExtra: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
 ];
 
 /** Number of tasks in some state, which leads to them. */
@@ -84,15 +84,15 @@ export const frameworkColumns: Choice<Framework>[] = [
   tasks('failed', 'Failed', 'failed,lost,error,dropped,gone,gone_by_operator'),
   { name: 'cpus_used', title: 'CPUs', sort: '-cpus_used', isNumber: true, line: 2, show: (it) => some(it.cpus_used) },
   { name: 'mem_used', title: 'Memory', sort: '-mem_used', isNumber: true, line: 2, show: (it) => megabytes(it.mem_used) },
-  { name: 'mem_measured', isSpare: true, title: 'Really used', width: 90, sort: '-mem_measured', isNumber: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
+  { name: 'mem_measured', isSpare: true, title: 'Actual usage', width: 100, sort: '-mem_measured', isNumber: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
   { name: 'disk_used', title: 'Disk', sort: '-disk_used', isNumber: true, isExtra: true, show: (it) => megabytes(it.disk_used) },
   { name: 'gpus_used', title: 'GPUs', sort: '-gpus_used', isNumber: true, isExtra: true, show: (it) => some(it.gpus_used) },
-  { name: 'offers', title: 'Offers held', width: 90, sort: '-offers', isNumber: true, show: (it) => some(it.offers) },
+  { name: 'offers', title: 'Offers', width: 90, sort: '-offers', isNumber: true, show: (it) => some(it.offers) },
   { name: 'cpus_offered', isSpare: true, title: 'CPUs offered', width: 100, sort: '-cpus_offered', isNumber: true, show: (it) => some(it.cpus_offered) },
   { name: 'mem_offered', title: 'Memory offered', width: 120, sort: '-mem_offered', isNumber: true, isExtra: true, show: (it) => megabytes(it.mem_offered) },
-  { name: 'since', isSpare: true, title: 'Since', sort: '-since', isNumber: true, show: (it) => <Ago at={it.since} /> },
+  { name: 'since', isSpare: true, title: 'In state', sort: '-since', isNumber: true, show: (it) => <Ago at={it.since} /> },
   { name: 'user', title: 'User', width: 100, sort: 'user', isExtra: true, show: (it) => it.user },
-  { name: 'principal', title: 'Account', width: 120, sort: 'principal', isExtra: true, show: (it) => it.principal },
+  { name: 'principal', title: 'Principal', width: 120, sort: 'principal', isExtra: true, show: (it) => it.principal },
   { name: 'host', title: 'Host', sort: 'host', width: 170, isExtra: true, show: (it) => it.host },
   { name: 'id', title: 'ID', width: 300, sort: 'id', isExtra: true, show: (it) => <code>{it.id}</code> },
 ];

@@ -11,14 +11,14 @@ export function Drain({ agent }: { agent: Agent }) {
   const done = answer.value.value?.rows.filter((it) => it.since >= (agent.since ?? 0)).length ?? 0;
   const all = done + agent.tasks;
   const empty = {
-    drained: 'Drained: nothing runs here any more, and it can be switched off.',
+    drained: 'Drain complete: no tasks remain, and the host is safe to shut down.',
     // Its master waits for frameworks to acknowledge the last states.
-    draining: 'Nothing runs here any more, and it can be switched off. Frameworks have yet to hear that their tasks ended.',
+    draining: 'No tasks remain, and the host is safe to shut down. Waiting for frameworks to acknowledge the final status updates.',
   }[agent.state];
-  const text = agent.tasks === 0 ? empty : `${done} of ${all} ${all === 1 ? 'task has' : 'tasks have'} ended`;
+  const text = agent.tasks === 0 ? empty : `${done} of ${all} ${all === 1 ? 'task' : 'tasks'} stopped`;
   return (
     <p class="drain">
-      <progress max={Math.max(1, all)} value={all === 0 ? 1 : done} aria-label="Drain" />
+      <progress max={Math.max(1, all)} value={all === 0 ? 1 : done} aria-label="Drain progress" />
       {text}
     </p>
   );

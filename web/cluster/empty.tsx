@@ -5,8 +5,8 @@ import { Command } from '../kit/small';
 
 export function NoAgents() {
   return (
-    <Notice title="No agent has registered yet">
-      <p>Nothing can run before one has. Start one on each machine that should run tasks:</p>
+    <Notice title="No agents registered">
+      <p>Tasks need at least one agent. Start an agent on each host that should run tasks:</p>
       <Command text={`tepui-agent --master=${location.host} --work_dir=/var/lib/tepui/agent`} />
     </Notice>
   );

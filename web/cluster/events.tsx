@@ -13,10 +13,10 @@ import type { Event } from './rows';
 const MARKS = { error: 'failed', warning: 'changing' } as const;
 
 const columns = (): Choice<Event>[] => [
-  { name: 'at', title: `Time, ${offset()}`, sort: '-at', line: 1, width: 130, show: (it) => <Clock at={it.at} /> },
+  { name: 'at', title: `Time (${offset()})`, sort: '-at', line: 1, width: 130, show: (it) => <Clock at={it.at} /> },
   {
     name: 'text',
-    title: 'What',
+    title: 'Message',
     fields: ['text', 'level', 'event', 'task', 'framework', 'agent', 'role'],
     line: 2,
     isWide: true,
@@ -29,11 +29,11 @@ const columns = (): Choice<Event>[] => [
       </span>
     ),
   },
-  { name: 'principal', title: 'Who', line: 1, width: 90, show: (it) => it.principal },
+  { name: 'principal', title: 'Principal', line: 1, width: 90, show: (it) => it.principal },
   { name: 'task', title: 'Task', width: 200, isExtra: true, fields: ['task', 'framework', 'name'], show: (it) => it.task && it.framework && <TaskLink of={{ id: it.task, framework: it.framework }}>{it.name || it.task}</TaskLink> },
   { name: 'agent', title: 'Agent', width: 150, isSpare: true, fields: ['agent', 'host'], show: (it) => <AgentLink id={it.agent} host={it.host} /> },
   { name: 'framework', title: 'Framework', width: 200, isExtra: true, fields: ['framework', 'framework_name'], show: (it) => <FrameworkLink id={it.framework} name={it.framework_name} /> },
-  { name: 'event', title: 'Kind', width: 150, isExtra: true, show: (it) => it.event?.replaceAll('_', ' ') },
+  { name: 'event', title: 'Type', width: 150, isExtra: true, show: (it) => it.event?.replaceAll('_', ' ') },
   { name: 'role', title: 'Role', width: 120, isExtra: true, show: (it) => it.role },
 ];
 
@@ -76,7 +76,7 @@ export function Events({ within = '' }: { within?: string }) {
       parameters={{ from: bound('from'), to: bound('to') }}
       quick={[
         ['errors', 'level=error'],
-        ['by people', 'principal!=""'],
+        ['user actions', 'principal!=""'],
       ]}
       more={
         <>
@@ -85,8 +85,8 @@ export function Events({ within = '' }: { within?: string }) {
         </>
       }
       nothing={
-        <Notice title="Nothing went wrong, and nobody changed anything">
-          <p class="muted">Failures and changes are kept for a week. Tasks that start and end well are no events.</p>
+        <Notice title="No events">
+          <p class="muted">Failures and changes are retained for one week. Normal task starts and completions are not recorded.</p>
         </Notice>
       }
     />

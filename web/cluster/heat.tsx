@@ -107,14 +107,14 @@ export function HeatMap({ where }: { where: string }) {
   return (
     <figure class="heat">
       <figcaption>
-        <span class="quick" role="group" aria-label="Map of">
+        <span class="quick" role="group" aria-label="Heat map resource">
           {(['cpus', 'mem'] as const).map((it) => (
             <button key={it} type="button" aria-pressed={of === it} onClick={() => setOf(it)}>
               {it === 'cpus' ? 'CPUs' : 'Memory'}
             </button>
           ))}
         </span>
-        <span class="muted">{about || 'A cell an agent: the fuller, the darker'}</span>
+        <span class="muted">{about || 'One cell per agent; a stronger color means higher allocation'}</span>
       </figcaption>
       <div>
         <canvas ref={canvas} aria-hidden="true" onClick={(event) => void open(event)} onMouseMove={point} onMouseLeave={() => setAbout('')} />

@@ -23,8 +23,8 @@ const TABS: Tab[] = [
 ];
 
 const HELP: [string, string][] = [
-  ['l', 'output of the row'],
-  ['e', 'explain the row'],
+  ['l', 'logs of the selected row'],
+  ['e', 'explain the selected row'],
 ];
 
 /** Each page is loaded when it is opened. */
@@ -49,7 +49,7 @@ function Leader() {
   if (masters.value.length === 0) return null;
   return (
     <a class="leader" href={to(['masters'])}>
-      {leader ? <State of={`${leader.address} leads`} mark="running" /> : <State of="no master leads" mark="failed" />}
+      {leader ? <State of={`Leader: ${leader.address}`} mark="running" /> : <State of="No leader" mark="failed" />}
     </a>
   );
 }

@@ -17,8 +17,8 @@ interface Config {
 
 const KINDS = [
   ['cpus', 'CPUs'],
-  ['mem', 'Memory, MB'],
-  ['disk', 'Disk, MB'],
+  ['mem', 'Memory (MB)'],
+  ['disk', 'Disk (MB)'],
   ['gpus', 'GPUs'],
 ] as const;
 
@@ -57,17 +57,17 @@ export function edit(role: Role): Question {
     return amounts.length > 0 && `--${name} ${amounts.join()}`;
   };
   return {
-    title: `Quota and weight of ${role.name}`,
+    title: `Edit quota and weight for ${role.name}`,
     verb: 'Save',
     isHarmless: true,
     children: (
       <>
-        <p class="muted">It gets at least what is guaranteed and at most its limit. An empty field: neither.</p>
+        <p class="muted">The role receives at least its guarantee and at most its limit. Leave a field empty for no guarantee or no limit.</p>
         <table class="form">
           <thead>
             <tr>
               <th scope="col">Resource</th>
-              <th scope="col">Guaranteed</th>
+              <th scope="col">Guarantee</th>
               <th scope="col">Limit</th>
             </tr>
           </thead>
@@ -81,7 +81,7 @@ export function edit(role: Role): Question {
                       type="number"
                       min="0"
                       step="any"
-                      aria-label={`${title}, ${name}`}
+                      aria-label={`${title} ${name}`}
                       defaultValue={String(role[`${kind}_${name}`] ?? '')}
                       onInput={(event) => (written.value = { ...written.value, [kind]: event.currentTarget.value })}
                     />
@@ -92,7 +92,7 @@ export function edit(role: Role): Question {
           </tbody>
         </table>
         <label class="field">
-          <span>Weight: its share beside other roles</span>
+          <span>Weight (share relative to other roles)</span>
           <input type="number" min="0.000001" step="any" required defaultValue={weight.peek()} onInput={(event) => (weight.value = event.currentTarget.value)} />
         </label>
       </>
@@ -112,6 +112,6 @@ export function edit(role: Role): Question {
         await order(call('api/v1'), { type: 'UPDATE_WEIGHTS', update_weights: { weight_infos: [{ role: role.name, weight: Number(weight.value) }] } });
       }
     },
-    done: `${role.name} is changed.`,
+    done: `Updated role ${role.name}.`,
   };
 }

@@ -55,22 +55,22 @@ export function plan(): Question {
   const hours = signal('1');
   const names = () => hosts.value.split(/[\s,]+/).filter(Boolean);
   return {
-    title: 'Plan maintenance',
-    verb: 'Plan',
+    title: 'Schedule maintenance',
+    verb: 'Schedule',
     isHarmless: true,
     children: (
       <>
-        <p>Frameworks are asked to leave these machines before it begins. Nothing is ended until a machine is taken down.</p>
+        <p>Frameworks are asked to vacate these hosts before the window starts. No tasks are killed until a host is taken down.</p>
         <label class="field">
-          <span>Hosts, separated by spaces</span>
+          <span>Hosts (space-separated)</span>
           <input required spellcheck={false} onInput={(event) => (hosts.value = event.currentTarget.value)} />
         </label>
         <label class="field">
-          <span>Begins</span>
+          <span>Start time</span>
           <input type="datetime-local" required defaultValue={begin.peek()} onInput={(event) => (begin.value = event.currentTarget.value)} />
         </label>
         <label class="field">
-          <span>Hours</span>
+          <span>Duration (hours)</span>
           <input type="number" min="0.1" step="any" required defaultValue="1" onInput={(event) => (hours.value = event.currentTarget.value)} />
         </label>
       </>
@@ -84,7 +84,7 @@ export function plan(): Question {
       const window = { machine_ids: names().map((hostname) => ({ hostname })), unavailability };
       return reschedule((windows) => [...windows, window]);
     },
-    done: 'The maintenance is planned.',
+    done: 'Maintenance scheduled.',
   };
 }
 
@@ -95,13 +95,13 @@ export function cancel(window: Window): Question {
     it.machine_ids.length === window.machine_ids.length &&
     it.machine_ids.every((machine, at) => isSame(machine, window.machine_ids[at]!));
   return {
-    title: `Cancel the maintenance of ${clock(seconds(window.unavailability.start))}?`,
+    title: `Cancel the maintenance scheduled for ${clock(seconds(window.unavailability.start))}?`,
     verb: 'Cancel maintenance',
     isHarmless: true,
-    children: <p>{hosts.join(', ')} will be offered as before.</p>,
+    children: <p>Resources on {hosts.join(', ')} will be offered as usual.</p>,
     command: () => `tepui maintenance cancel ${hosts.join(' ')}`,
     act: () => reschedule((windows) => windows.filter((it) => !isThis(it))),
-    done: 'The maintenance is cancelled.',
+    done: 'Maintenance cancelled.',
   };
 }
 
@@ -111,10 +111,10 @@ export function takeDown(machines: Machine[]): Question {
     title: `Take ${names.join(', ')} down?`,
     verb: 'Take down',
     ...(names.length === 1 && { typed: names[0]! }),
-    children: <p>All tasks on {counted(names.length, 'machine')} end, and their agents are refused until they are brought up again.</p>,
+    children: <p>All tasks on {counted(names.length, 'host')} will be killed. Agents cannot register until their host is brought up again.</p>,
     command: () => `tepui maintenance down ${names.join(' ')}`,
     act: () => order(call('machine/down'), machines),
-    done: `${names.join(', ')} can be switched off.`,
+    done: `${names.join(', ')} can now be shut down.`,
   };
 }
 
@@ -124,9 +124,9 @@ export function bringUp(machines: Machine[]): Question {
     title: `Bring ${names.join(', ')} up?`,
     verb: 'Bring up',
     isHarmless: true,
-    children: <p>Their agents may register again, and their maintenance is over.</p>,
+    children: <p>This ends the maintenance and allows the agents to register again.</p>,
     command: () => `tepui maintenance up ${names.join(' ')}`,
     act: () => order(call('machine/up'), machines),
-    done: `${names.join(', ')} may come back.`,
+    done: `Maintenance ended for ${names.join(', ')}.`,
   };
 }

@@ -68,7 +68,7 @@ export function runNow(job: Job): Question {
   const Given = () =>
     isOnlyCounted.value ? null : (
       <>
-        <Text draft={draft} at={['arguments']} label="Arguments, instead of its own" />
+        <Text draft={draft} at={['arguments']} label="Arguments (override)" />
         <Variables draft={draft} />
       </>
     );
@@ -79,10 +79,10 @@ export function runNow(job: Job): Question {
     children: (
       <>
         <p>
-          Its schedule stays as it is.
+          The schedule is not affected.
           {children.length > 0 && (
             <>
-              {' '}When it has succeeded, <Names of={children} /> may follow.
+              {' '}On success, it may trigger <Names of={children} />.
             </>
           )}
         </p>
@@ -90,7 +90,7 @@ export function runNow(job: Job): Question {
         {children.length > 0 && (
           <label class="check">
             <input type="checkbox" onChange={(event) => (isOnlyCounted.value = event.currentTarget.checked)} />
-            Do not run it: count it as a success, so that what comes after it runs
+            Mark as succeeded without running, to trigger dependent jobs
           </label>
         )}
       </>
@@ -100,7 +100,7 @@ export function runNow(job: Job): Question {
       isOnlyCounted.value
         ? change('PUT', `${CHRONOS}/job/success/${part(job.name)}`)
         : order(call(`${CHRONOS}/job/${part(job.name)}/runs`), givenOf(given.value)),
-    done: `${job.name} starts as soon as there is room.`,
+    done: `${job.name} will start when resources are available.`,
   };
 }
 
@@ -110,12 +110,12 @@ export function kill(name: string, running: number): Question {
     verb: 'Kill',
     children: (
       <p>
-        {running === 1 ? 'Its run ends' : `Its ${counted(running, 'run')} end`}, and {running === 1 ? 'is' : 'are'} not tried again. The next one comes when it is due.
+        {counted(running, 'active run')} will be killed and not retried. The next run starts as scheduled.
       </p>
     ),
     command: () => `tepui job kill ${name}`,
     act: () => change('DELETE', `${CHRONOS}/task/kill/${part(name)}`),
-    done: `${name} is being killed.`,
+    done: `Killing ${name}.`,
   };
 }
 
@@ -124,10 +124,10 @@ export function disable({ name }: Job): Question {
     title: `Disable ${name}?`,
     verb: 'Disable',
     isHarmless: true,
-    children: <p>It does not run by itself any more, until somebody enables it. What runs goes on, and it can still be started by hand.</p>,
+    children: <p>The job will not run automatically until it is enabled. Active runs continue, and you can still run it manually.</p>,
     command: () => `tepui job disable ${name}`,
     act: () => change('PUT', `tepui/v1/disabled/${part(name)}`),
-    done: `${name} is disabled.`,
+    done: `Disabled ${name}.`,
   };
 }
 
@@ -136,22 +136,22 @@ export function enable({ name, schedule }: Job): Question {
     title: `Enable ${name}?`,
     verb: 'Enable',
     isHarmless: true,
-    children: <p>It runs by itself again.{schedule && ' If it was due meanwhile, it runs once at once, unless it says that late runs are skipped.'}</p>,
+    children: <p>The job will run automatically again.{schedule && ' If it missed a scheduled run, it runs once immediately, unless its misfire policy skips missed runs.'}</p>,
     command: () => `tepui job enable ${name}`,
     act: () => change('DELETE', `tepui/v1/disabled/${part(name)}`),
-    done: `${name} is enabled.`,
+    done: `Enabled ${name}.`,
   };
 }
 
 /** `version` is when it was defined so, in milliseconds since the epoch. */
 export function restore(name: string, version: number): Question {
   return {
-    title: `Take ${name} back?`,
+    title: `Roll back ${name}?`,
     verb: 'Roll back',
     isHarmless: true,
-    children: <p>It is defined again as it was since {clock(version / 1000)}. What it has done stays, and what runs goes on.</p>,
+    children: <p>This restores the definition from {clock(version / 1000)}. Run history is kept, and active runs continue.</p>,
     act: () => change('PUT', `${CHRONOS}/job/${part(name)}/versions/${version}`),
-    done: `${name} is again what it was.`,
+    done: `Rolled back ${name}.`,
   };
 }
 
@@ -161,10 +161,10 @@ export function remove({ name, running = 0 }: Job, then: () => void): Question {
   const orphans = signal('inherit');
   const Orphans = () => (
     <div class="field">
-      <label htmlFor="children">What becomes of those that run after it</label>
+      <label htmlFor="children">Dependent jobs</label>
       <select id="children" value={orphans.value} onChange={(event) => (orphans.value = event.currentTarget.value)}>
-        <option value="inherit">They run when it would have run</option>
-        <option value="detach">They only lose it: without other parents they wait for somebody to start them</option>
+        <option value="inherit">Inherit: run when this job would have run</option>
+        <option value="detach">Detach: jobs with no other parent run only manually</option>
       </select>
     </div>
   );
@@ -174,13 +174,13 @@ export function remove({ name, running = 0 }: Job, then: () => void): Question {
     children: (
       <>
         <p>
-          The job <strong>{name}</strong> is removed with its definition and its history.
-          {running > 0 && ` ${running === 1 ? 'Its run ends' : `Its ${counted(running, 'run')} end`}.`} This cannot be undone.
+          The job <strong>{name}</strong> will be deleted, including its definition and history.
+          {running > 0 && ` ${counted(running, 'active run')} will be killed.`} This cannot be undone.
         </p>
         {children.length > 0 && (
           <>
             <p>
-              After it runs: <Names of={children} />.
+              Jobs that depend on it: <Names of={children} />.
             </p>
             <Orphans />
           </>
@@ -192,7 +192,7 @@ export function remove({ name, running = 0 }: Job, then: () => void): Question {
       await change('DELETE', `${CHRONOS}/job/${part(name)}`, { children: orphans.value });
       then();
     },
-    done: `${name} is deleted.`,
+    done: `Deleted ${name}.`,
   };
 }
 
@@ -201,10 +201,10 @@ export function stop(name: string, at: string, isWaiting: boolean): Question {
   return {
     title: isWaiting ? `Cancel this run of ${name}?` : `Kill this run of ${name}?`,
     verb: isWaiting ? 'Cancel run' : 'Kill',
-    dismiss: 'Let it go on',
-    children: <p>{isWaiting ? 'It does not start any more.' : 'Its task ends, and it is not tried again.'} The next run comes when it is due.</p>,
+    dismiss: 'Keep run',
+    children: <p>{isWaiting ? 'This run will not start.' : 'The task will be killed and not retried.'} The next run starts as scheduled.</p>,
     act: () => change('DELETE', `${CHRONOS}/job/${part(name)}/runs/${at}`),
-    done: isWaiting ? 'The run is cancelled.' : 'The run is being killed.',
+    done: isWaiting ? 'Run cancelled.' : 'Killing the run.',
   };
 }
 
@@ -212,21 +212,21 @@ export function stop(name: string, at: string, isWaiting: boolean): Question {
 export function repeat(name: string, at: string): Question {
   const children = childrenOf(name);
   return {
-    title: `Try this run of ${name} again?`,
-    verb: 'Try again',
+    title: `Retry this run of ${name}?`,
+    verb: 'Retry',
     isHarmless: true,
     children: (
       <p>
-        It runs with the same arguments.
+        The retry uses the same arguments.
         {children.length > 0 && (
           <>
-            {' '}When it succeeds, <Names of={children} /> go on as if it had done so at first.
+            {' '}On success, the workflow continues with <Names of={children} /> as if the original run had succeeded.
           </>
         )}
       </p>
     ),
     command: () => `tepui job run ${name} --again ${at}`,
     act: () => change('PUT', `${CHRONOS}/job/${part(name)}/runs/${at}`),
-    done: `${name} is tried again.`,
+    done: `Retrying ${name}.`,
   };
 }

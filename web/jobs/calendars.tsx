@@ -13,7 +13,7 @@ export type Calendars = Record<string, string[]>;
 export const useCalendars = () => useAnswer<Calendars>(call('v1/scheduler/calendars'));
 
 /** What may be written for a day. */
-export const DAY_FORMS = '2026-12-25, 12-25 for each year, 2026-12-24/2027-01-06, or SUN';
+export const DAY_FORMS = '2026-12-25, 12-25 (every year), 2026-12-24/2027-01-06, or SUN';
 
 const addressOf = (name: string) => call(`v1/scheduler/calendars/${encodeURIComponent(name)}`);
 
@@ -33,7 +33,7 @@ export function write(known: { name: string; days: string[] } | undefined, then:
         </label>
       )}
       <div class="field">
-        <label htmlFor="days">Days, one on each line</label>
+        <label htmlFor="days">Days (one per line)</label>
         <textarea {...plainText} id="days" rows={8} aria-describedby="day-forms" value={days.value} onInput={(event) => (days.value = event.currentTarget.value)} />
         <span class="hint" id="day-forms">
           {DAY_FORMS}
@@ -42,24 +42,24 @@ export function write(known: { name: string; days: string[] } | undefined, then:
     </>
   );
   return {
-    title: known ? `Change ${known.name}` : 'Create a calendar',
+    title: known ? `Edit ${known.name}` : 'Create calendar',
     verb: known ? 'Save changes' : 'Create calendar',
     isHarmless: true,
     children: (
       <>
-        <p>{known ? 'Jobs that keep it follow at once.' : 'Jobs that keep it do not run on its days.'}</p>
+        <p>{known ? 'Changes apply immediately to jobs that use this calendar.' : 'Jobs that use this calendar do not run on these days.'}</p>
         <Days />
       </>
     ),
     command: () => (name.value ? ['tepui job calendar set', name.value, ...daysOf(days.value)].join(' ') : ''),
     act: async () => {
       if (!known && name.value in (await ask<Calendars>(call('v1/scheduler/calendars')))) {
-        throw new Refused(409, `There is a calendar ${name.value} already: change it instead.`);
+        throw new Refused(409, `Calendar ${name.value} already exists. Edit it instead.`);
       }
       await order(addressOf(name.value), daysOf(days.value), 'PUT');
       then(name.value);
     },
-    done: known ? `${known.name} is changed.` : 'The calendar is there.',
+    done: known ? `Updated ${known.name}.` : 'Calendar created.',
   };
 }
 
@@ -67,12 +67,12 @@ export function remove(name: string, then: () => void): Question {
   return {
     title: `Delete ${name}?`,
     verb: 'Delete',
-    children: <p>Its days are forgotten.</p>,
+    children: <p>The calendar and its excluded days will be deleted.</p>,
     command: () => `tepui job calendar delete ${name}`,
     act: async () => {
       await send(addressOf(name), { method: 'DELETE' });
       then();
     },
-    done: `${name} is deleted.`,
+    done: `Deleted ${name}.`,
   };
 }

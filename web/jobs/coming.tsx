@@ -80,7 +80,7 @@ export function Preview({ of, name }: { of: Definition | undefined; name?: strin
   return (
     <div class="coming" role="status" aria-label="Next runs">
       {/* Nothing is wrong with a time that is still to be written. */}
-      {of.schedule === '' && <p class="muted">When does it run?</p>}
+      {of.schedule === '' && <p class="muted">Enter a schedule.</p>}
       {(of.schedule === '' ? [] : sentences(tried.faults)).map((it) => (
         <p key={it} class="problem">
           {it}
@@ -97,7 +97,7 @@ export function Preview({ of, name }: { of: Definition | undefined; name?: strin
           {runs.map((it, at) => (
             <span key={it}>
               {at > 0 && ' · '}
-              <time dateTime={it} title={`${clock(timeOf(it)!)} here`}>
+              <time dateTime={it} title={`${clock(timeOf(it)!)} local time`}>
                 {wallClock(it)}
               </time>
             </span>
@@ -106,7 +106,7 @@ export function Preview({ of, name }: { of: Definition | undefined; name?: strin
         </p>
       )}
       {runs.length === 0 && !tried.faults && (
-        <p class="muted">{Array.isArray(of.parents) ? `It runs after ${of.parents.join(', ')}.` : 'It does not run by itself: somebody has to start it.'}</p>
+        <p class="muted">{Array.isArray(of.parents) ? `Runs after ${of.parents.join(', ')}.` : 'No scheduled runs: this job must be started manually.'}</p>
       )}
     </div>
   );
@@ -119,17 +119,17 @@ export function Coming({ job }: { job: Job }) {
   const answer = useFollowed<{ runs: string[] }>(call(`tepui/v1/coming/${encodeURIComponent(job.name)}`, { count: LISTED }), [job.name]);
   const runs = answer.value.value?.runs;
   if (!runs) return answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />;
-  if (runs.length === 0) return <Notice title={job.parents.length > 0 ? `It runs after ${job.parents.join(', ')}` : 'Nothing more comes: it runs when somebody starts it'} />;
+  if (runs.length === 0) return <Notice title={job.parents.length > 0 ? `Runs after ${job.parents.join(', ')}` : 'No scheduled runs: this job must be started manually'} />;
   return (
     <section class="block coming" aria-label="Next runs">
-      {job.disabled && <p class="changing">The job is disabled: these come when somebody enables it.</p>}
+      {job.disabled && <p class="changing">This job is disabled. These runs will start only if it is enabled.</p>}
       <Short
         label="Next runs"
         rows={runs.map((it) => ({ key: it, at: timeOf(it)! }))}
         columns={[
-          { name: 'there', title: `In ${clockOf(job.schedule ?? '', job.zone)}`, width: 200, line: 1, isWide: true, show: (it) => <time dateTime={it.key}>{wallClock(it.key)}</time> },
-          { name: 'here', title: 'Here', width: 160, line: 2, show: (it) => clock(it.at) },
-          { name: 'left', title: 'Time until then', width: 130, line: 2, show: (it) => <Until at={it.at} /> },
+          { name: 'there', title: `Time (${clockOf(job.schedule ?? '', job.zone)})`, width: 200, line: 1, isWide: true, show: (it) => <time dateTime={it.key}>{wallClock(it.key)}</time> },
+          { name: 'here', title: 'Local time', width: 160, line: 2, show: (it) => clock(it.at) },
+          { name: 'left', title: 'Starts', width: 130, line: 2, show: (it) => <Until at={it.at} /> },
         ]}
       />
     </section>

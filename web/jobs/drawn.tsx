@@ -13,9 +13,9 @@ function Node({ name, isChosen, x, y }: { name: string; isChosen: boolean; x: nu
   const style = { left: `${x}px`, top: `${y}px`, width: `${SIZE.width}px`, height: `${SIZE.height}px` };
   if (!job) {
     return (
-      <span class="job missing" style={style} title={`There is no job ${name} yet`}>
+      <span class="job missing" style={style} title={`Job ${name} does not exist yet`}>
         <span>{name}</span>
-        <span class="muted">is not there yet</span>
+        <span class="muted">not defined yet</span>
       </span>
     );
   }
@@ -43,7 +43,7 @@ export function Drawn({ jobs, chosen }: { jobs: Linked[]; chosen?: string }) {
   const links = JSON.stringify(jobs.map((it) => [it.name, it.parents]));
   const { nodes, edges, width, height } = useMemo(() => draw(jobs), [links]);
   return (
-    <figure class="graph" aria-label={chosen ? `What ${chosen} depends on, and what depends on it` : `${jobs[0]!.name} and ${counted(jobs.length - 1, 'other job')}`}>
+    <figure class="graph" aria-label={chosen ? `Dependency graph of ${chosen}` : `${jobs[0]!.name} and ${counted(jobs.length - 1, 'other job')}`}>
       <div style={{ width: `${width}px`, height: `${height}px` }}>
         <svg width={width} height={height} aria-hidden="true">
           {edges.map((it) => (

@@ -19,30 +19,30 @@ function takeImage(draft: Draft, image: string): void {
 function Image({ draft }: { draft: Draft }) {
   const value = read(draft.value, IMAGE);
   return (
-    <Labelled draft={draft} at={IMAGE} label="Docker image" hint="Without one it runs as a process of its agent.">
+    <Labelled draft={draft} at={IMAGE} label="Docker image" hint="Leave empty to run as a process on the agent.">
       {(marks) => <input {...plainText} {...marks} value={typeof value === 'string' ? value : ''} onInput={(event) => takeImage(draft, event.currentTarget.value.trim())} />}
     </Labelled>
   );
 }
 
 function Failures({ draft }: { draft: Draft }) {
-  const hint = hasMail.value ? 'Also when it is disabled or deleted. Several addresses have commas between them.' : 'This scheduler sends no mail: it was started without --mail_server.';
+  const hint = hasMail.value ? 'Comma-separated addresses. Also notified when the job is disabled or deleted.' : 'Email is disabled: the scheduler was started without --mail_server.';
   return (
-    <Part title="When it fails">
-      <Text draft={draft} at={['owner']} label="Send mail to" hint={hint} />
+    <Part title="Failure handling">
+      <Text draft={draft} at={['owner']} label="Notification email" hint={hint} />
       <div class="amounts">
-        <Amount draft={draft} at={['retries']} label="Further tries" whole />
-        <Amount draft={draft} at={['retryDelay']} label="Seconds before each" />
-        <Amount draft={draft} at={['maxCompletionTime']} label="Seconds it may take" whole />
+        <Amount draft={draft} at={['retries']} label="Retries" whole />
+        <Amount draft={draft} at={['retryDelay']} label="Retry delay (seconds)" />
+        <Amount draft={draft} at={['maxCompletionTime']} label="Timeout (seconds)" whole />
       </div>
-      <Check draft={draft} at={['softError']} label="Jobs that run after it run all the same" />
+      <Check draft={draft} at={['softError']} label="Run dependent jobs even if this job fails" />
     </Part>
   );
 }
 
 function Files({ draft }: { draft: Draft }) {
   return (
-    <Part title="Files" hint="They are fetched into the folder in which it runs.">
+    <Part title="Files" hint="Downloaded into the sandbox before the job starts.">
       <Entries
         draft={draft}
         at={['fetch']}
@@ -50,8 +50,8 @@ function Files({ draft }: { draft: Draft }) {
         fresh={() => ({ uri: '', extract: true, executable: false, cache: false })}
         show={(at) => (
           <>
-            <Text draft={draft} at={[...at, 'uri']} label="Address" isKept />
-            <Check draft={draft} at={[...at, 'extract']} label="Unpack" />
+            <Text draft={draft} at={[...at, 'uri']} label="URI" isKept />
+            <Check draft={draft} at={[...at, 'extract']} label="Extract" />
             <Check draft={draft} at={[...at, 'executable']} label="Executable" />
             <Check draft={draft} at={[...at, 'cache']} label="Cache" />
           </>
@@ -63,7 +63,7 @@ function Files({ draft }: { draft: Draft }) {
 
 function Constraints({ draft }: { draft: Draft }) {
   return (
-    <Part title="Placement" hint="By hostname or an attribute of agents.">
+    <Part title="Placement constraints" hint="Match on hostname or an agent attribute.">
       <Entries
         draft={draft}
         at={['constraints']}
@@ -75,7 +75,7 @@ function Constraints({ draft }: { draft: Draft }) {
             <Choice
               draft={draft}
               at={[...at, 1]}
-              label="Rule"
+              label="Operator"
               of={[
                 ['EQUALS', 'is'],
                 ['LIKE', 'matches'],
@@ -108,15 +108,15 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
   const others = othersOf(draft.value);
   return (
     <div class="form-parts">
-      <Part title="What runs">
+      <Part title="General">
         {isNew && <Text draft={draft} at={['name']} label="Name" hint="Letters, digits and _ . -" />}
         <Text draft={draft} at={['command']} label="Command" lines={2} />
         <Image draft={draft} />
-        <Text draft={draft} at={['description']} label="What it is for" />
+        <Text draft={draft} at={['description']} label="Description" />
       </Part>
       <Timing draft={draft} />
       <Failures draft={draft} />
-      <Part title="What it needs">
+      <Part title="Resources">
         <div class="amounts">
           <Amount draft={draft} at={['cpus']} label="CPUs" />
           <Amount draft={draft} at={['mem']} label="Memory (MB)" />
@@ -131,7 +131,7 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
       <Constraints draft={draft} />
       {others.length > 0 && (
         <p class="hint">
-          Also set, and left as it is: {others.join(', ')}. <em>JSON</em> shows all of it.
+          Other fields, left unchanged: {others.join(', ')}. Switch to <em>JSON</em> to see all fields.
         </p>
       )}
     </div>

@@ -127,7 +127,7 @@ export function Lanes({ names }: { names: string[] }) {
   return (
     <section class="timeline" aria-label="Timeline">
       <div class="tools">
-        <span class="quick" role="group" aria-label="How much is shown">
+        <span class="quick" role="group" aria-label="Time range">
           {Object.keys(SPANS).map((it) => (
             <button key={it} type="button" aria-pressed={it === chosen} onClick={() => change({ span: it === USUAL ? undefined : it })}>
               {it}

@@ -64,20 +64,20 @@ export const skippedOf = ({ state }: Run) =>
   typeof state === 'object' && 'over' in state && typeof state.over.end === 'object' ? state.over.end.skipped : undefined;
 
 const SKIPPED: Record<string, string> = {
-  merged: 'a later one was due as well, and its run is for both',
-  tooLate: 'it could not start in time',
+  merged: 'merged into a later run',
+  tooLate: 'missed its start deadline',
   disabled: 'the job was disabled',
-  cancelled: 'somebody emptied the queue',
-  early: 'its time has not come yet',
-  tooMany: 'too many runs of the job were not over',
-  noRoom: 'the masters kept no more of the scheduler',
+  cancelled: 'cancelled by a user',
+  early: 'not due yet (clock skew)',
+  tooMany: 'too many unfinished runs',
+  noRoom: 'scheduler storage quota exceeded',
 };
 
 /** What there is to know of its end in a few words. */
 export function outcomeOf(run: Run): string {
   const skipped = skippedOf(run);
   if (skipped) return SKIPPED[skipped] ?? skipped;
-  if (run.stop === 'timedOut') return 'it took longer than it may';
+  if (run.stop === 'timedOut') return 'timed out';
   const message = run.attempts?.at(-1)?.last?.message;
   return ['failed', 'excused'].includes(run.status) ? message || 'failed' : '';
 }

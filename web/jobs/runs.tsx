@@ -42,7 +42,7 @@ export function Deeds({ job, at, word }: { job: string; at: string; word: string
   if (!['failed', 'killed', 'skipped'].includes(word)) return null;
   return (
     <Act needs="change" question={() => repeat(job, at)}>
-      Try again
+      Retry
     </Act>
   );
 }
@@ -93,9 +93,9 @@ function Last({ of: { run, word, at } }: { of: Line }) {
 export function Runs({ of }: { of: Run[] }) {
   if (of.length === 0) {
     return (
-      <Notice title="It has not run yet">
+      <Notice title="No runs yet">
         <p class="muted">
-          <em>Run now</em> starts it at once.
+          Select <em>Run now</em> to start the job immediately.
         </p>
       </Notice>
     );
@@ -110,7 +110,7 @@ export function Runs({ of }: { of: Run[] }) {
           { name: 'state', title: 'State', width: 110, line: 1, show: (it) => <RunState of={it.word} /> },
           {
             name: 'at',
-            title: 'When',
+            title: 'Time',
             width: 130,
             line: 1,
             show: (it) => (
@@ -119,9 +119,9 @@ export function Runs({ of }: { of: Run[] }) {
               </a>
             ),
           },
-          { name: 'took', title: 'Took', width: 70, isNumber: true, line: 1, show: (it) => tookOf(it.run) },
-          { name: 'exit', title: 'Status', width: 70, isNumber: true, show: (it) => it.run.exitStatus },
-          { name: 'what', title: 'What happened', isWide: true, line: 2, show: (it) => <What of={it} /> },
+          { name: 'took', title: 'Duration', width: 80, isNumber: true, line: 1, show: (it) => tookOf(it.run) },
+          { name: 'exit', title: 'Exit code', width: 80, isNumber: true, show: (it) => it.run.exitStatus },
+          { name: 'what', title: 'Details', isWide: true, line: 2, show: (it) => <What of={it} /> },
           { name: 'host', title: 'Host', width: 120, show: (it) => it.run.attempts?.at(-1)?.hostname },
           { name: 'deeds', title: 'Actions', width: 160, line: 2, show: (it) => <Last of={it} /> },
         ]}

@@ -143,7 +143,7 @@ export function wordsOf(text: string): string {
     case 'once':
       return `Once, ${when.at.slice(0, 16).replace('T', ' at ')}`;
     case 'hand':
-      return 'When somebody starts it';
+      return 'Manual only';
     case 'text':
       return when.text;
   }

@@ -64,7 +64,7 @@ export function Timing({ of }: { of: Job }) {
   return (
     <span>
       {of.schedule && `${wordsOf(of.schedule)}, and after `}
-      {!of.schedule && (of.any && of.parents.length > 1 ? 'After one of ' : 'After ')}
+      {!of.schedule && (of.any && of.parents.length > 1 ? 'After any of ' : 'After ')}
       <JobLinks names={of.parents} />
     </span>
   );
@@ -83,7 +83,7 @@ export function Recent({ of }: { of: string | undefined }) {
   const words = [...of].map((it) => LETTERS[it] ?? it);
   const sums = [...new Set(words)].map((word) => `${words.filter((it) => it === word).length} ${word}`);
   return (
-    <span class="recent" title={`The last ${counted(words.length, 'run')}: ${sums.join(', ')}`}>
+    <span class="recent" title={`${counted(words.length, 'recent run')}: ${sums.join(', ')}`}>
       {words.map((it, at) => (
         <Shape key={at} mark={MARKS[it]!} />
       ))}
@@ -102,14 +102,14 @@ export function CauseOf({ run }: { run: Run }) {
 }
 
 function Cause({ of: cause }: { of: Run['cause'] }) {
-  if (cause === 'manual') return <>started by hand</>;
-  if (cause === 'marked') return <>only counted as a success</>;
+  if (cause === 'manual') return <>started manually</>;
+  if (cause === 'marked') return <>marked as succeeded</>;
   if ('parent' in cause) return <>after <RunLink id={cause.parent} isWhole /></>;
-  if ('repeat' in cause) return <>again, for <RunLink id={cause.repeat} /></>;
-  if ('early' in cause) return <>by a clock that was far ahead, for <Clock at={timeOf(cause.early.last)} /></>;
+  if ('repeat' in cause) return <>retry of <RunLink id={cause.repeat} /></>;
+  if ('early' in cause) return <>triggered early by clock skew, scheduled for <Clock at={timeOf(cause.early.last)} /></>;
   const { first, last, count: times } = cause.schedule;
-  if (times === 1) return <>due <Clock at={timeOf(last)} /></>;
-  return <>{count(times)} times due, <Clock at={timeOf(first)} /> to <Clock at={timeOf(last)} /></>;
+  if (times === 1) return <>scheduled for <Clock at={timeOf(last)} /></>;
+  return <>{count(times)} scheduled times, <Clock at={timeOf(first)} /> to <Clock at={timeOf(last)} /></>;
 }
 
 /** Why a run waits. */
@@ -122,9 +122,9 @@ export function Why({ of }: { of: Wait }) {
 }
 
 function Reason({ of }: { of: Wait }) {
-  if (of.kind === 'attempt') return <>it is tried again <Until at={timeOf(of.until)} /></>;
-  if (of.kind === 'run') return <>another run of this job is under way, of <RunLink id={of.run} /></>;
+  if (of.kind === 'attempt') return <>retrying <Until at={timeOf(of.until)} /></>;
+  if (of.kind === 'run') return <>blocked by the active run from <RunLink id={of.run} /></>;
   if (of.kind === 'role') return <>{of.reason}</>;
-  if (!of.reason) return <>no agent has offered anything yet</>;
+  if (!of.reason) return <>no offers received yet</>;
   return <>{meaning(of.reason)} on {counted(of.offers ?? 1, 'agent')}</>;
 }

@@ -13,13 +13,13 @@ import { DAYS, homeZone, nameOf, textOf, UNITS, whenOf, ZONES, zoneOf, type Day,
 type Kind = When['kind'] | 'parents';
 
 const KINDS: [Kind, string][] = [
-  ['week', 'on days of the week'],
-  ['month', 'on a day of each month'],
-  ['every', 'again and again'],
-  ['once', 'once'],
-  ['parents', 'after other jobs'],
-  ['hand', 'only when somebody starts it'],
-  ['text', 'as a cron or ISO 8601 text says'],
+  ['week', 'Daily or weekly'],
+  ['month', 'Monthly'],
+  ['every', 'Fixed interval'],
+  ['once', 'Once'],
+  ['parents', 'After other jobs'],
+  ['hand', 'Manual only'],
+  ['text', 'Cron or ISO 8601 expression'],
 ];
 
 const WEEKDAYS = DAYS.slice(0, 5);
@@ -106,7 +106,7 @@ function Month({ when, take, zone }: PickProps<'month'>) {
               {it}
             </option>
           ))}
-          <option value="L">the last one</option>
+          <option value="L">Last day</option>
         </select>
       </div>
       <Time value={when.time} onChange={(time) => take({ ...when, time })} />
@@ -136,11 +136,11 @@ function Every({ when, take, zone }: PickProps<'every'>) {
         </select>
       </div>
       <label class="field">
-        <span>First run, if not at once</span>
+        <span>First run (default: now)</span>
         <input type="datetime-local" name="start" value={when.start} onInput={(event) => take({ ...when, start: event.currentTarget.value })} />
       </label>
       <label class="field">
-        <span>Runs, if not for ever</span>
+        <span>Maximum runs (optional)</span>
         <input type="number" name="times" min="1" step="1" value={when.times ?? ''} onInput={(event) => take({ ...when, times: wholeOf(event.currentTarget) })} />
       </label>
       {zone}
@@ -164,10 +164,10 @@ function Written({ when, take, zone }: PickProps<'text'>) {
   return (
     <>
       <div class="field">
-        <label htmlFor="text">Schedule</label>
+        <label htmlFor="text">Expression</label>
         <input {...plainText} id="text" aria-describedby="forms" placeholder="30 7 * * MON-FRI" value={when.text} onInput={(event) => take({ ...when, text: event.currentTarget.value })} />
         <span class="hint" id="forms">
-          Minute, hour, day, month, weekday, with seconds before them if need be: <code>*/15 8-18 * * MON-FRI</code>. Or a repetition: <code>R/2026-12-24T07:30:00Z/P1D</code>
+          Cron fields are seconds (optional), minute, hour, day, month and weekday: <code>*/15 8-18 * * MON-FRI</code>. ISO 8601 repeating interval: <code>R/2026-12-24T07:30:00Z/P1D</code>
         </span>
       </div>
       {zone}
@@ -197,7 +197,7 @@ const ZONE = ['scheduleTimeZone'];
 function Zone({ draft, onChange }: { draft: Draft; onChange(zone: string): void }) {
   const value = read(draft.value, ZONE);
   return (
-    <Labelled draft={draft} at={ZONE} label="Time zone" hint="A city will do: Rome">
+    <Labelled draft={draft} at={ZONE} label="Time zone" hint="Zone or city name, such as Rome">
       {(marks) => (
         <>
           <input
@@ -230,10 +230,10 @@ function Parents({ draft }: { draft: Draft }) {
       <Entries
         draft={draft}
         at={['parents']}
-        what="job"
+        what="parent job"
         fresh={() => ''}
         show={(at, name) => (
-          <Labelled draft={draft} at={at} label="After the job">
+          <Labelled draft={draft} at={at} label="Parent job">
             {(marks) => <input {...plainText} {...marks} list="jobs" value={String(name)} onInput={(event) => put(draft, [at, event.currentTarget.value])} />}
           </Labelled>
         )}
@@ -247,10 +247,10 @@ function Parents({ draft }: { draft: Draft }) {
         <Choice
           draft={draft}
           at={['parentRule']}
-          label="It waits until"
+          label="Run when"
           of={[
-            ['ALL', 'all of them have succeeded'],
-            ['ANY', 'one of them has succeeded'],
+            ['ALL', 'All parent jobs succeed'],
+            ['ANY', 'Any parent job succeeds'],
           ]}
         />
       )}
@@ -279,7 +279,7 @@ function Kept({ draft }: { draft: Draft }) {
     );
   return (
     <div class="days" role="group" aria-label="Calendars">
-      {names.length > 0 && <span>Not on the days of</span>}
+      {names.length > 0 && <span>Excluded calendars</span>}
       {names.map((it) => (
         <label key={it} class="check">
           <input type="checkbox" checked={kept.includes(it)} onChange={(event) => keep(it, event.currentTarget.checked)} />
@@ -298,29 +298,29 @@ function Exceptions({ draft }: { draft: Draft }) {
   const end = read(draft.value, ['scheduleEnd']);
   return (
     <details class="more">
-      <summary>Last day, holidays, late runs</summary>
+      <summary>End date, excluded days and missed runs</summary>
       <div class="amounts">
-        <Labelled draft={draft} at={['scheduleEnd']} label="Last day">
+        <Labelled draft={draft} at={['scheduleEnd']} label="End date">
           {(marks) => <input type="date" {...marks} value={typeof end === 'string' ? end.slice(0, 10) : ''} onInput={(event) => put(draft, [['scheduleEnd'], event.currentTarget.value || undefined])} />}
         </Labelled>
         <Choice
           draft={draft}
           at={['misfirePolicy']}
-          label="When it could not start in time"
+          label="Misfire policy"
           of={[
-            ['ONCE', 'it runs once, as soon as it can'],
-            ['ALL', 'it runs for each time that was missed'],
-            ['SKIP', 'it waits for the next time'],
+            ['ONCE', 'Run once as soon as possible'],
+            ['ALL', 'Run every missed occurrence'],
+            ['SKIP', 'Skip missed runs'],
           ]}
         />
       </div>
       <Entries
         draft={draft}
         at={['excludedDays']}
-        what="day off"
+        what="excluded day"
         fresh={() => ''}
         show={(at, day) => (
-          <Labelled draft={draft} at={at} label="Not on" hint={DAY_FORMS}>
+          <Labelled draft={draft} at={at} label="Excluded day" hint={DAY_FORMS}>
             {(marks) => <input {...plainText} {...marks} value={String(day)} onInput={(event) => put(draft, [at, event.currentTarget.value])} />}
           </Labelled>
         )}
@@ -345,8 +345,8 @@ export function Timing({ draft }: { draft: Draft }) {
     return put(draft, ...none, [['parents'], ['']]);
   };
   return (
-    <Part title="When it runs">
-      <Labelled draft={draft} at={[hasParents ? 'parents' : 'schedule']} label="It runs">
+    <Part title="Schedule">
+      <Labelled draft={draft} at={[hasParents ? 'parents' : 'schedule']} label="Schedule type">
         {(marks) => (
           <select {...marks} value={kind} onChange={(event) => choose(event.currentTarget.value as Kind)}>
             {KINDS.map(([name, words]) => (
@@ -359,7 +359,7 @@ export function Timing({ draft }: { draft: Draft }) {
       </Labelled>
       {hasParents ? <Parents draft={draft} /> : <Pick when={when} take={take} zone={<Zone draft={draft} onChange={(there) => take(when, there)} />} />}
       {!hasParents && when.kind !== 'hand' && <Exceptions draft={draft} />}
-      <Check draft={draft} at={['concurrent']} label="A run may begin while another one is under way" />
+      <Check draft={draft} at={['concurrent']} label="Allow concurrent runs" />
     </Part>
   );
 }

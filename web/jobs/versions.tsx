@@ -23,10 +23,10 @@ interface Version {
   changed?: Change[];
 }
 
-const shown = (value: Json | undefined) => (value === undefined || value === null ? 'nothing' : typeof value === 'string' ? value : JSON.stringify(value));
+const shown = (value: Json | undefined) => (value === undefined || value === null ? '(not set)' : typeof value === 'string' ? value : JSON.stringify(value));
 
 function Changes({ of }: { of: Change[] | undefined }) {
-  if (!of) return <span class="muted">the first one that is remembered</span>;
+  if (!of) return <span class="muted">oldest retained version</span>;
   return (
     <ul class="changes">
       {of.map(({ field, from, to }) => (
@@ -48,9 +48,9 @@ export function Versions({ job }: { job: string }) {
         label="Versions"
         rows={versions.map((it) => ({ ...it, key: String(it.version) }))}
         columns={[
-          { name: 'since', title: 'Since', width: 150, line: 1, show: (it) => <Clock at={it.version / 1000} /> },
+          { name: 'since', title: 'Created', width: 150, line: 1, show: (it) => <Clock at={it.version / 1000} /> },
           { name: 'age', title: 'Age', width: 70, line: 1, show: (it) => <Ago at={it.version / 1000} /> },
-          { name: 'changed', title: 'Changed', width: 300, isWide: true, line: 2, show: (it) => <Changes of={it.changed} /> },
+          { name: 'changed', title: 'Changes', width: 300, isWide: true, line: 2, show: (it) => <Changes of={it.changed} /> },
           {
             name: 'act',
             title: 'Actions',

@@ -26,7 +26,7 @@ const OWN = { 'Tepui-UI': '1' };
 
 /** The reason in a refusal: a sentence as text, or as `{message, details}`. */
 function refusal(status: number, text: string): Refused {
-  const usual = `The ${server.name} answers ${status}.`;
+  const usual = `The ${server.name} returned HTTP ${status}.`;
   if (!text || text.startsWith('<')) return new Refused(status, usual);
   if (!text.startsWith('{')) return new Refused(status, text);
   try {
@@ -48,7 +48,7 @@ export async function send(address: string, options: RequestInit = {}): Promise<
     answer = await fetch(address, { ...options, headers, credentials: 'same-origin' });
   } catch (problem) {
     if (options.signal?.aborted && options.signal.reason?.name !== 'TimeoutError') throw problem;
-    throw new Refused(0, `No ${server.name} answers.`);
+    throw new Refused(0, `Cannot connect to the ${server.name}.`);
   }
   // A proxy has a page of its own for a server that is gone.
   if (answer.status < 502 || !answer.headers.get('Content-Type')?.startsWith('text/html')) hear();

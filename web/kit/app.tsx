@@ -17,7 +17,7 @@ export interface AppProps extends Omit<ShellProps, 'children'> {
 
 function Nowhere({ first }: { first: string }) {
   return (
-    <Notice isPage title="There is no such page">
+    <Notice isPage title="Page not found">
       <a href={to([])}>{first}</a>
     </Notice>
   );

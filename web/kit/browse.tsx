@@ -81,7 +81,7 @@ export function Filter({ value, label, example, onChange }: { value: string; lab
 function Columns<R>({ all, shown, left, onChange }: { all: Choice<R>[]; shown: string[]; left: number; onChange(names: string[]): void }) {
   return (
     <details class="menu">
-      <summary title={left > 0 ? 'There is no room for all of them' : undefined}>Columns{left > 0 && ` +${left}`}</summary>
+      <summary title={left > 0 ? 'Some columns are hidden to fit the window' : undefined}>Columns{left > 0 && ` +${left}`}</summary>
       <div>
         {all.map((it) => (
           <label key={it.name}>

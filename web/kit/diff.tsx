@@ -47,15 +47,15 @@ export function changed(before: { [name: string]: Json }, after: { [name: string
   return [...names].filter((it) => JSON.stringify(before[it]) !== JSON.stringify(after[it]));
 }
 
-const WORDS = { ' ': undefined, '-': 'without', '+': 'with' };
+const WORDS = { ' ': undefined, '-': 'removed', '+': 'added' };
 
 export function Diff({ before, after }: { before: Json; after: Json }) {
   const lines = difference(written(before).split('\n'), written(after).split('\n'));
   const isNear = (at: number) => lines.slice(Math.max(0, at - CONTEXT), at + CONTEXT + 1).some((it) => it.sign !== ' ');
   const shown = lines.map((it, at) => ({ ...it, at })).filter((it) => isNear(it.at));
-  if (shown.length === 0) return <p>Nothing is different.</p>;
+  if (shown.length === 0) return <p>No changes.</p>;
   return (
-    <div class="log diff" role="region" aria-label="Differences" tabIndex={0}>
+    <div class="log diff" role="region" aria-label="Diff" tabIndex={0}>
       {shown.map((it, index) => (
         <div key={it.at} class={`${it.sign === '+' ? 'added' : it.sign === '-' ? 'removed' : ''}${index > 0 && shown[index - 1]!.at < it.at - 1 ? ' apart' : ''}`}>
           <span aria-hidden="true">{it.sign} </span>

@@ -33,9 +33,9 @@ export interface EditorProps {
 function parse(text: string, example: string): Definition | string {
   try {
     const value = JSON.parse(text) as Json;
-    return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : `Expected an object: ${example}`;
+    return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : `Expected a JSON object: ${example}`;
   } catch (problem) {
-    return `This is no JSON: ${problem instanceof Error ? problem.message : String(problem)}`;
+    return `Invalid JSON: ${problem instanceof Error ? problem.message : String(problem)}`;
   }
 }
 
@@ -115,7 +115,7 @@ export function Editor({ title, verb, first, back, example, form, beside, tidy =
       }}
     >
       <Head title={title}>
-        <span class="quick" role="group" aria-label="Edit as">
+        <span class="quick" role="group" aria-label="Editor mode">
           <button type="button" aria-pressed={!isText} onClick={() => show(false)}>
             Form
           </button>
@@ -126,7 +126,7 @@ export function Editor({ title, verb, first, back, example, form, beside, tidy =
       </Head>
       {isText ? (
         <label class="field">
-          <span>Definition as JSON</span>
+          <span>JSON definition</span>
           <textarea class="json" name="json" rows={Math.min(40, Math.max(16, text.split('\n').length + 1))} spellcheck={false} value={text} onInput={(event) => setText(event.currentTarget.value)} />
         </label>
       ) : (
@@ -141,7 +141,7 @@ export function Editor({ title, verb, first, back, example, form, beside, tidy =
         )}
         {tried && (
           <section aria-label="Preview" class="block">
-            <h2>What this would do</h2>
+            <h2>Planned changes</h2>
             {tried}
           </section>
         )}

@@ -41,7 +41,7 @@ function Preview({ address }: { address: string }) {
       {text}
     </pre>
   ) : (
-    <Notice title="This is not text: download it to look at it" />
+    <Notice title="Cannot preview a binary file. Download it instead." />
   );
 }
 
@@ -58,7 +58,7 @@ export function Files({ agent, top, page }: { agent: string; top: string; page: 
   const download = (below: string) => afar(agent, 'files/download', { path: top + below });
   return (
     <section class="files" aria-label="Files">
-      <nav class="crumbs" aria-label="Folder">
+      <nav class="crumbs" aria-label="Path">
         <a href={link('')}>sandbox</a>
         {parts.map((it, at) => (
           <span key={at}>
@@ -75,7 +75,7 @@ export function Files({ agent, top, page }: { agent: string; top: string; page: 
       {isFile && <Preview address={download(path)} />}
       {!isFile && folder.problem.value && <Problem of={folder.problem.value} again={folder.again} />}
       {!isFile && !entries && !folder.problem.value && <Loading />}
-      {!isFile && entries?.length === 0 && <Notice title="This folder is empty" />}
+      {!isFile && entries?.length === 0 && <Notice title="This directory is empty" />}
       {!isFile && entries && entries.length > 0 && (
         <Short
           label="Files"
@@ -93,7 +93,7 @@ export function Files({ agent, top, page }: { agent: string; top: string; page: 
               },
             },
             { name: 'size', title: 'Size', isNumber: true, line: 2, show: (it) => !it.isFolder && bytes(it.size) },
-            { name: 'mtime', title: 'Changed', width: 100, line: 2, show: (it) => <><Ago at={it.mtime} /> ago</> },
+            { name: 'mtime', title: 'Modified', width: 100, line: 2, show: (it) => <><Ago at={it.mtime} /> ago</> },
             { name: 'mode', title: 'Mode', width: 100, show: (it) => <code>{it.mode}</code> },
           ]}
         />

@@ -9,7 +9,7 @@ export function count(value: number): string {
 
 /** `3 tasks`, `one task`. */
 export function counted(value: number, one: string, several = `${one}s`): string {
-  return value === 1 ? `one ${one}` : `${count(value)} ${several}`;
+  return value === 1 ? `1 ${one}` : `${count(value)} ${several}`;
 }
 
 /** Megabytes as `512 MB` or `1.5 GB`. */

@@ -77,7 +77,7 @@ export function Jump({ to: { what, find, address }, onClose }: { to: Jumps; onCl
         onInput={(event) => setText(event.currentTarget.value)}
         onKeyDown={press}
       />
-      <ul id="found" role="listbox" aria-label="Found" class="found">
+      <ul id="found" role="listbox" aria-label="Search results" class="found">
         {found.map((it, index) => (
           <li
             key={it.about + it.key}
@@ -93,7 +93,7 @@ export function Jump({ to: { what, find, address }, onClose }: { to: Jumps; onCl
           </li>
         ))}
       </ul>
-      {isAnswered && found.length === 0 && <p class="muted" role="status">Nothing is called so.</p>}
+      {isAnswered && found.length === 0 && <p class="muted" role="status">No results</p>}
     </Modal>
   );
 }

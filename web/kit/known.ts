@@ -49,7 +49,7 @@ function conditions(text: string): Condition[] {
       now.value += text[at] ?? '';
     }
   }
-  if (isQuoted) throw new Refused(400, 'where ends within quotes: expected another "');
+  if (isQuoted) throw new Refused(400, 'where has unbalanced quotes: expected a closing "');
   return found;
 }
 
@@ -80,7 +80,7 @@ function amount({ field, value }: Condition, isTime: boolean): number {
   const [, number, unit = ''] = /^(-?[\d.]+)\s*([a-z]?)(?:i?b)?$/i.exec(value) ?? [];
   const factor = unit ? units[unit.toLowerCase()] : 1;
   const found = Number(number) * (factor ?? NaN);
-  if (Number.isNaN(found)) throw new Refused(400, `where: ${field} is compared with "${value}": expected ${isTime ? 'an age such as 10m' : 'a number, or such as 4G'}`);
+  if (Number.isNaN(found)) throw new Refused(400, `where: invalid value "${value}" for ${field}: expected ${isTime ? 'an age such as 10m, 2h or 3d' : 'a number, or a size such as 4G'}`);
   return found;
 }
 

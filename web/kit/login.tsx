@@ -26,11 +26,11 @@ export function Login({ onDone }: { onDone(): void }) {
     <Modal title="Log in" onClose={() => (wantsLogin.value = false)}>
       <form onSubmit={send}>
         <label class="field">
-          <span>Account</span>
+          <span>Username</span>
           <input name="username" autocomplete="username" autofocus value={name} onInput={(event) => setName(event.currentTarget.value)} />
         </label>
         <label class="field">
-          <span>Secret</span>
+          <span>Password</span>
           <input
             name="password"
             type="password"
@@ -46,7 +46,7 @@ export function Login({ onDone }: { onDone(): void }) {
         )}
         <div class="buttons">
           <button type="submit" class="main" disabled={isBusy}>
-            {isBusy ? 'Logging in …' : 'Log in'}
+            {isBusy ? 'Logging in…' : 'Log in'}
           </button>
         </div>
       </form>

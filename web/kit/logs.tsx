@@ -110,7 +110,7 @@ export function Pane({ source, stream, at, title, of, kept }: PaneProps) {
   };
   const problem = output.problem.value;
   // On a page of its own it is within what is called so.
-  const both = of ? 'output' : 'stdout and stderr';
+  const both = of ? 'logs' : 'stdout and stderr';
   const name = stream === 'both' ? both : stream;
   const { stdout, stderr } = output.end.value;
   const isMixed = stream === 'both' && stdout > 0 && stderr > 0;
@@ -121,18 +121,18 @@ export function Pane({ source, stream, at, title, of, kept }: PaneProps) {
         {title ?? written}
         <span class="muted">
           {isEmpty ? ' is empty' : output.isKnown.value && ` ${bytes(stdout + stderr)}`}
-          {output.isKnown.value && !output.isOver.value && ', followed'}
+          {output.isKnown.value && !output.isOver.value && ', following'}
         </span>
       </h2>
       {problem && problem.status !== 0 && <p class="muted">{problem.message}</p>}
       {problem && kept && (
         <>
-          <p>Its last lines:</p>
+          <p>Last log lines:</p>
           <pre class="log">{kept}</pre>
         </>
       )}
       {!isEmpty && (
-        <div class={`log ${isMixed ? 'mixed' : ''} ${wrap.value === 'on' ? 'wrap' : ''}`} ref={frame} onScroll={scroll} tabIndex={0} role="log" aria-live="off" aria-label={`Output${of ? ` of ${of}` : ''}${stream === 'both' ? '' : ` to ${stream}`}`}>
+        <div class={`log ${isMixed ? 'mixed' : ''} ${wrap.value === 'on' ? 'wrap' : ''}`} ref={frame} onScroll={scroll} tabIndex={0} role="log" aria-live="off" aria-label={`Log output${of ? ` of ${of}` : ''}${stream === 'both' ? '' : ` (${stream})`}`}>
           <div>
             {blocks.map((lines) => (
               <Block key={lines[0] && keyOf(lines[0])} lines={lines} marked={marked} />
@@ -175,15 +175,15 @@ function Search({ source, searched, onFound }: { source: Source; searched: Strea
       setProblem(reason instanceof Refused ? reason.message : String(reason));
     }
   };
-  const where = searched.length > 1 ? 'output' : searched[0];
+  const where = searched.length > 1 ? 'logs' : searched[0];
   return (
     <form class="search" role="search" onSubmit={look} onKeyDown={(event) => event.key === 'Escape' && setHits(undefined)}>
-      <input name="text" type="search" aria-label={`Search in all of ${where}, or a time`} placeholder={`Search ${where}, or 03:12`} spellcheck={false} />
+      <input name="text" type="search" aria-label={`Search ${where} or jump to a time`} placeholder={`Search ${where}, or 03:12`} spellcheck={false} />
       {problem && <p class="problem" role="alert">{problem}</p>}
       {hits && (
         <div class="hits">
           <p class="muted" role="status">
-            {hits.lines.length === 0 ? 'No line has this.' : `${hits.lines.length}${hits.more ? ' and more' : ''} found`}
+            {hits.lines.length === 0 ? 'No results' : `${hits.lines.length}${hits.more ? '+' : ''} found`}
           </p>
           <ul>
             {hits.lines.map((it) => (
@@ -221,6 +221,9 @@ function lineIn(pane: Element): string | undefined {
 /** What can be shown: panes, of which each has one stream or both. */
 const VIEWS: Record<string, Shown[]> = { together: ['both'], apart: ['stdout', 'stderr'], stdout: ['stdout'], stderr: ['stderr'] };
 
+/** Button labels that differ from the view's key, which is stored in URLs and settings. */
+const VIEW_LABELS: Record<string, string> = { together: 'combined', apart: 'split' };
+
 /** Output of one run. */
 export function Logs({ source, kept }: { source: Source; kept?: string | undefined }) {
   const { query, change } = usePlace();
@@ -234,14 +237,14 @@ export function Logs({ source, kept }: { source: Source; kept?: string | undefin
     const at = pane && lineIn(pane);
     if (!at) return;
     change({ at, stream: view });
-    void copy(location.href).then((isDone) => say(isDone ? 'The address of this line is copied.' : 'The address of this page is that of the line now.'));
+    void copy(location.href).then((isDone) => say(isDone ? 'Link copied to clipboard.' : 'The page URL now links to this line.'));
   };
   /** Whether a pane has what is looked for. */
   const has = (shown: Shown) => shown === 'both' || !query.at?.includes(':') || query.at.startsWith(shown);
   return (
-    <section class="logs" ref={box} aria-label="Output">
+    <section class="logs" ref={box} aria-label="Logs">
       <div class="tools">
-        <span class="quick" role="group" aria-label="stdout and stderr">
+        <span class="quick" role="group" aria-label="Log streams">
           {Object.keys(VIEWS).map((it) => (
             <button
               key={it}
@@ -252,7 +255,7 @@ export function Logs({ source, kept }: { source: Source; kept?: string | undefin
                 change({ stream: undefined, at: undefined });
               }}
             >
-              {it}
+              {VIEW_LABELS[it] ?? it}
             </button>
           ))}
         </span>
@@ -260,7 +263,7 @@ export function Logs({ source, kept }: { source: Source; kept?: string | undefin
         <span class="space" />
         {query.at && (
           <button type="button" onClick={() => change({ at: undefined })}>
-            To the end
+            Jump to end
           </button>
         )}
         <label class="check">
@@ -293,5 +296,5 @@ export function Logs({ source, kept }: { source: Source; kept?: string | undefin
 }
 
 export function NoLogs() {
-  return <Notice title="Nothing was started, so there is no output" />;
+  return <Notice title="No logs: the task has not started" />;
 }

@@ -32,7 +32,7 @@ export function Problem({ of, again }: { of: Refused; again?: () => void }) {
   // That nobody answers is said once, above every page.
   if (of.status === 0 && !again) return silent.value > SILENCE ? null : <Loading />;
   if (of.status === 401) return wantsLogin.value ? null : <LoggedOut />;
-  const title = of.status === 403 ? 'You may not see this' : of.status === 404 ? 'This does not exist' : 'This did not work';
+  const title = of.status === 403 ? 'Not authorized' : of.status === 404 ? 'Not found' : 'Request failed';
   return (
     <div class="notice problem" role="alert">
       <p>
@@ -41,7 +41,7 @@ export function Problem({ of, again }: { of: Refused; again?: () => void }) {
       <p>{of.message}</p>
       {again && (
         <button type="button" onClick={again}>
-          Try again
+          Retry
         </button>
       )}
     </div>
@@ -51,7 +51,7 @@ export function Problem({ of, again }: { of: Refused; again?: () => void }) {
 /** For who has closed the dialog. */
 function LoggedOut() {
   return (
-    <Notice title="This cluster asks for an account">
+    <Notice title="Authentication required">
       <button type="button" onClick={() => (wantsLogin.value = true)}>
         Log in
       </button>
@@ -68,7 +68,7 @@ export function Loading() {
   }, []);
   return isLate ? (
     <div class="notice muted" role="status">
-      Loading …
+      Loading…
     </div>
   ) : null;
 }

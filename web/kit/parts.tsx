@@ -40,7 +40,7 @@ export function Tabs({ page, all }: { page: string[]; all: [string, string, (() 
   const shown = all.find(([name]) => name === query.tab) ?? all[0]!;
   return (
     <>
-      <nav class="parts" aria-label="Parts of this page">
+      <nav class="parts" aria-label="Page sections">
         {all.map((it, at) => (
           <a key={it[0]} href={to(page, { run: query.run, try: query.try, agent: query.agent, tab: at > 0 && it[0] })} aria-current={it === shown ? 'page' : undefined}>
             {it[1]}

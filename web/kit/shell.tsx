@@ -46,21 +46,21 @@ function Banner() {
     const since = now.peek() - (performance.now() - heard.value) / 1000;
     return (
       <p class="banner changing" role="status">
-        No {server.name} answers. What is shown is of {clock(since)}; it goes on by itself.
+        Cannot connect to the {server.name}. Showing data from {clock(since)}. Reconnecting automatically.
       </p>
     );
   }
   if (isPast.value) {
     return (
       <p class="banner changing" role="status">
-        No {server.name} leads at the moment: this is the last known state, and nothing can be changed.
+        No leading {server.name}. Showing the last known state; changes are disabled.
       </p>
     );
   }
   if (who.value.open) {
     return (
       <p class="banner failed">
-        This cluster is open to the network without accounts: whoever reaches it can run commands as root on every agent.
+        Authentication is disabled: anyone with network access to this cluster can run commands as root on every agent.
       </p>
     );
   }
@@ -76,17 +76,17 @@ function Settings() {
         <label>
           Theme
           <select value={theme.value} onChange={(event) => (theme.value = event.currentTarget.value)}>
-            <option value="system">As the system</option>
+            <option value="system">System</option>
             <option value="light">Light</option>
             <option value="dark">Dark</option>
           </select>
         </label>
         <label>
           <input type="checkbox" checked={letters.value === 'on'} onChange={(event) => (letters.value = event.currentTarget.checked ? 'on' : 'off')} />
-          Single-letter keys
+          Single-key shortcuts
         </label>
         <button type="button" data-key="?" onClick={() => (isHelping.value = true)}>
-          Keyboard help
+          Keyboard shortcuts
         </button>
         {accounts && !principal && (
           <button type="button" onClick={() => (wantsLogin.value = true)}>
@@ -105,16 +105,16 @@ function Settings() {
 
 function Help({ tabs, help }: { tabs: Tab[]; help: [string, string][] }) {
   const keys: [string, string][] = [
-    ['Ctrl-K', 'jump to anything'],
+    ['Ctrl-K', 'search'],
     ['/', 'filter'],
-    ['j k', 'next row, row before; or arrows'],
-    ['Enter', 'open the row'],
-    ['r', 'show changes of the order'],
+    ['j k', 'next or previous row (or arrow keys)'],
+    ['Enter', 'open the selected row'],
+    ['r', 'apply pending row updates'],
     ...help,
     ...tabs.map((it): [string, string] => [`g ${it.key}`, it.title.toLowerCase()]),
   ];
   return (
-    <Modal title="Keyboard" onClose={() => (isHelping.value = false)}>
+    <Modal title="Keyboard shortcuts" onClose={() => (isHelping.value = false)}>
       <dl class="facts keys">
         {keys.map(([key, text]) => (
           <div key={key}>
@@ -168,7 +168,7 @@ export function Shell({ name, tabs, status, jumps, help, children }: ShellProps)
     <>
       {/* No link: `#main` would be one of the folder that <base> names. */}
       <button type="button" class="skip" onClick={() => document.getElementById('main')!.focus()}>
-        To the content
+        Skip to content
       </button>
       <header>
         <a class="brand" href={to([])}>
@@ -177,7 +177,7 @@ export function Shell({ name, tabs, status, jumps, help, children }: ShellProps)
           {cluster && <span class="muted">{cluster}</span>}
         </a>
         <button type="button" class="find" onClick={() => (isJumping.value = true)}>
-          Jump to … <kbd>Ctrl K</kbd>
+          Jump to… <kbd>Ctrl K</kbd>
         </button>
         <span class="space" />
         {status}

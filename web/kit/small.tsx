@@ -112,7 +112,7 @@ export function Amount({ share, unit = 'number' }: { share: Share; unit?: 'numbe
     share.offered ? `, ${write(share.offered)} offered` : '',
   ];
   return (
-    <span class="amount" title={`${write(share.used)} of ${write(share.total)} used${more.join('')}`}>
+    <span class="amount" title={`${write(share.used)} of ${write(share.total)} allocated${more.join('')}`}>
       <Bar {...share} />
       <span>
         {write(share.used)}

@@ -302,7 +302,7 @@ export function Counts<R extends Row>({ list, isFiltered }: { list: List<R>; isF
         </button>
       )}
       {list.rows.value && (
-        <span class="muted" title={list.every.value > 1.5 ? `A large cluster: changes come every ${Math.round(list.every.value)} s` : undefined}>
+        <span class="muted" title={list.every.value > 1.5 ? `Large cluster: updates every ${Math.round(list.every.value)} s` : undefined}>
           {count(list.matched.value)}
           {isFiltered && ` of ${count(list.total.value)}`}
           {list.every.value > 1.5 && `, every ${Math.round(list.every.value)} s`}

@@ -55,9 +55,9 @@ export function Tail({ label, address }: { label: string; address: (offset: numb
   };
   if (problem?.status === 404 && !text) {
     return (
-      <Notice title="It keeps no log file">
+      <Notice title="No log file">
         <p>
-          Its log goes to standard error; with <code>--log_dir</code> it is here as well.
+          Logs are written to stderr. Set <code>--log_dir</code> to view them here too.
         </p>
       </Notice>
     );

@@ -38,12 +38,12 @@ export interface Guarded {
  * Why somebody cannot do something; nothing when he can. `deed` is what it is to him: `kill tasks`. Without an object it is
  * enough that he can do it to some.
  */
-export function hindrance(action: string, deed = 'do this', object: Guarded = {}): string | undefined {
+export function hindrance(action: string, deed = 'perform this action', object: Guarded = {}): string | undefined {
   const { readonly, permitted, principal } = who.value;
-  if (isPast.value) return `Nothing can be changed while no ${server.name} leads.`;
-  if (readonly) return 'This interface is read-only.';
+  if (isPast.value) return `Changes are disabled: no leading ${server.name}.`;
+  if (readonly) return 'The web UI is read-only.';
   if (permitted?.[action] !== false && !object.forbidden?.includes(action)) return undefined;
-  return `${principal ?? 'Who has no account'} is not permitted to ${deed} (${action}).`;
+  return `${principal ?? 'An anonymous user'} is not authorized to ${deed} (${action}).`;
 }
 
 /** Basic credentials are bytes of UTF-8. */

@@ -18,7 +18,7 @@ const NAMED = 8;
 
 const tasksOf = (it: App) => it.running + it.staged;
 
-const ends = (tasks: number) => (tasks === 0 ? 'None of its instances runs.' : tasks === 1 ? 'Its one instance ends.' : `Its ${count(tasks)} instances end.`);
+const ends = (tasks: number) => (tasks === 0 ? 'No instances are running.' : tasks === 1 ? '1 instance will be stopped.' : `${count(tasks)} instances will be stopped.`);
 
 /** A change of one app. */
 function about(app: string) {
@@ -51,7 +51,7 @@ export function scale(app: App): Question {
     children: (
       <>
         <p>
-          {counted(app.instances, 'instance')} {app.instances === 1 ? 'is' : 'are'} wanted now, {count(app.running)} running.
+          Currently {counted(app.instances, 'instance')} desired, {count(app.running)} running.
         </p>
         <Wanted />
         {busy}
@@ -59,7 +59,7 @@ export function scale(app: App): Question {
     ),
     command: () => `tepui service scale ${app.id} ${Number.isNaN(wanted.value) ? 0 : wanted.value}`,
     act: () => send('PUT', '', { instances: wanted.value }),
-    done: `${app.id} is being scaled.`,
+    done: `Scaling ${app.id}.`,
   };
 }
 
@@ -70,13 +70,13 @@ export function suspend(app: App): Question {
     verb: 'Suspend',
     children: (
       <>
-        <p>{ends(tasksOf(app))} What it is defined as stays, and it can be resumed.</p>
+        <p>{ends(tasksOf(app))} The definition is kept, so you can resume the app later.</p>
         {busy}
       </>
     ),
     command: () => `tepui service scale ${app.id} 0`,
     act: () => send('PUT', '', { instances: 0 }),
-    done: `${app.id} is being suspended.`,
+    done: `Suspending ${app.id}.`,
   };
 }
 
@@ -112,7 +112,7 @@ export function resume(app: App): Question {
     ),
     command: () => `tepui service scale ${app.id} ${wanted.value}`,
     act: () => send('PUT', '', { instances: wanted.value }),
-    done: `${app.id} is being resumed.`,
+    done: `Resuming ${app.id}.`,
   };
 }
 
@@ -124,13 +124,13 @@ export function restart(app: App): Question {
     isHarmless: true,
     children: (
       <>
-        <p>{count(tasksOf(app))} running instances are replaced by new ones, as many at a time as its upgrade strategy allows.</p>
+        <p>{counted(tasksOf(app), 'running instance')} will be replaced in a rolling restart, following the app's upgrade strategy.</p>
         {busy}
       </>
     ),
     command: () => `tepui service restart ${app.id}`,
     act: () => send('POST', '/restart'),
-    done: `${app.id} is being restarted.`,
+    done: `Restarting ${app.id}.`,
   };
 }
 
@@ -138,13 +138,13 @@ export function restart(app: App): Question {
 export function destroy(app: App, then: () => void): Question {
   const tasks = tasksOf(app);
   return {
-    title: `Destroy ${app.id}?`,
-    verb: 'Destroy',
+    title: `Delete ${app.id}?`,
+    verb: 'Delete',
     ...((tasks > MANY || app.resident) && { typed: app.id }),
     children: (
       <p>
-        The app <strong>{app.id}</strong> is removed with its definition. {ends(tasks)}
-        {app.resident && ' The data on its persistent volumes is deleted.'} This cannot be undone.
+        The app <strong>{app.id}</strong> and its definition will be deleted. {ends(tasks)}
+        {app.resident && ' The data on its persistent volumes will be deleted.'} This cannot be undone.
       </p>
     ),
     command: () => `tepui service delete ${app.id}`,
@@ -152,7 +152,7 @@ export function destroy(app: App, then: () => void): Question {
       await change('DELETE', `v2/apps${app.id}`);
       then();
     },
-    done: `${app.id} is being destroyed.`,
+    done: `Deleting ${app.id}.`,
   };
 }
 
@@ -161,19 +161,19 @@ export function rollBack(app: string, version: string, difference: ComponentChil
   const { busy, send } = about(app);
   const when = clock(Date.parse(version) / 1000);
   return {
-    title: `Roll ${app} back to ${when}?`,
+    title: `Roll back ${app} to ${when}?`,
     verb: 'Roll back',
     isHarmless: true,
     children: (
       <>
-        <p>It is defined again as it was then:</p>
+        <p>This restores the earlier definition:</p>
         {difference}
         {busy}
       </>
     ),
     command: () => `tepui service rollback ${app} ${version}`,
     act: () => send('PUT', '', { version }),
-    done: `${app} goes back to what it was at ${when}.`,
+    done: `Rolling back ${app} to the version from ${when}.`,
   };
 }
 
@@ -186,17 +186,17 @@ export function kill(app: string, task: string, host: string): Question {
     children: (
       <>
         <p>
-          <code>{task}</code> on {host} ends, and another one takes its place.
+          <code>{task}</code> on {host} will be killed and replaced.
         </p>
         <label class="check">
           <input type="checkbox" onChange={(event) => (isFewer.value = event.currentTarget.checked)} />
-          Start no other one: scale {app} down by one
+          Do not replace it: scale {app} down by one
         </label>
         {busy}
       </>
     ),
     act: () => send('DELETE', `/tasks/${task}`, undefined, { scale: isFewer.value }),
-    done: 'The instance is being killed.',
+    done: 'Killing the instance.',
   };
 }
 
@@ -209,17 +209,17 @@ export function createGroup(within: string): Question {
   const name = signal('');
   const path = () => `${within === '/' ? '' : within}/${name.value.trim().replace(/^\/+|\/+$/g, '')}`;
   return {
-    title: 'Create a group',
+    title: 'Create group',
     verb: 'Create group',
     isHarmless: true,
     children: (
       <label class="field">
-        <span>Name, in {within === '/' ? 'the top level' : within}</span>
+        <span>Name (in {within === '/' ? 'the root group' : within})</span>
         <input name="group" required autofocus spellcheck={false} autocomplete="off" onInput={(event) => (name.value = event.currentTarget.value)} />
       </label>
     ),
     act: () => change('POST', 'v2/groups', {}, { id: path() }),
-    done: 'The group is there.',
+    done: 'Group created.',
   };
 }
 
@@ -250,7 +250,7 @@ export function scaleGroup(group: string, apps: App[]): Question {
     children: (
       <>
         <label class="field">
-          <span>Factor for the instances of every app</span>
+          <span>Scale factor (applies to every app)</span>
           <input type="number" name="factor" min="0" step="any" required autofocus defaultValue="2" onInput={(event) => (factor.value = event.currentTarget.valueAsNumber)} />
         </label>
         <What />
@@ -258,21 +258,21 @@ export function scaleGroup(group: string, apps: App[]): Question {
       </>
     ),
     act: () => change('PUT', `v2/groups${group}`, queryOf(way, touches), { scaleBy: factor.value }),
-    done: `${group} is being scaled.`,
+    done: `Scaling ${group}.`,
   };
 }
 
 export function destroyGroup(group: string, apps: App[], then: () => void): Question {
   const tasks = apps.reduce((sum, it) => sum + tasksOf(it), 0);
   return {
-    title: `Destroy ${group}?`,
-    verb: 'Destroy',
+    title: `Delete ${group}?`,
+    verb: 'Delete',
     ...((tasks > MANY || apps.some((it) => it.resident)) && { typed: group }),
     children: (
       <>
         <p>
-          The group <strong>{group}</strong> is removed with {apps.length === 0 ? 'nothing in it' : 'all that is in it'}.
-          {tasks > 0 && ` ${counted(tasks, 'instance')} ${tasks === 1 ? 'ends' : 'end'}.`} This cannot be undone.
+          The group <strong>{group}</strong> {apps.length === 0 ? 'has no apps and' : 'and everything in it'} will be deleted.
+          {tasks > 0 && ` ${counted(tasks, 'instance')} will be stopped.`} This cannot be undone.
         </p>
         <Named apps={apps} say={(it) => counted(tasksOf(it), 'instance')} />
       </>
@@ -281,7 +281,7 @@ export function destroyGroup(group: string, apps: App[], then: () => void): Ques
       await change('DELETE', `v2/groups${group}`, { force: true });
       then();
     },
-    done: `${group} is being destroyed.`,
+    done: `Deleting ${group}.`,
   };
 }
 
@@ -289,10 +289,10 @@ export function undo(deployment: string, what: string): Question {
   return {
     title: `Roll back the deployment of ${what}?`,
     verb: 'Roll back',
-    dismiss: 'Let it go on',
-    children: <p>Everything that it changes becomes what it was before. Apps that it has created end.</p>,
+    dismiss: 'Keep deploying',
+    children: <p>All changes in this deployment will be reverted, and any apps it created will be removed.</p>,
     act: () => change('DELETE', `v2/deployments/${deployment}`),
-    done: 'The deployment is being rolled back.',
+    done: 'Rolling back the deployment.',
   };
 }
 
@@ -300,13 +300,13 @@ export function cancel(deployment: string, what: string): Question {
   return {
     title: `Cancel the deployment of ${what}?`,
     verb: 'Cancel deployment',
-    dismiss: 'Let it go on',
+    dismiss: 'Keep deploying',
     children: (
       <p>
-        It stops where it is: old and new instances stay side by side until the next change. <em>Roll back</em> goes back to what was before.
+        The deployment stops at its current step. Old and new instances keep running until the next change. Use <em>Roll back</em> to restore the previous version.
       </p>
     ),
     act: () => change('DELETE', `v2/deployments/${deployment}`, { force: true }),
-    done: 'The deployment is cancelled.',
+    done: 'Deployment cancelled.',
   };
 }

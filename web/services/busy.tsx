@@ -19,10 +19,10 @@ export function Busy({ way, touches }: { way: Way; touches: (id: string) => bool
   if (!isBusy(touches)) return null;
   return (
     <div class="field">
-      <label htmlFor="way">Another deployment is under way here</label>
+      <label htmlFor="way">Another deployment is in progress</label>
       <select id="way" value={way.value} onChange={(event) => (way.value = event.currentTarget.value as 'force' | 'queue')}>
-        <option value="force">Stop it: this change takes its place</option>
-        <option value="queue">Wait until it has ended</option>
+        <option value="force">Force: cancel it and deploy this change</option>
+        <option value="queue">Queue: deploy after it finishes</option>
       </select>
     </div>
   );

@@ -10,7 +10,7 @@ const texts = (it: Json | undefined) => (Array.isArray(it) ? it : []) as { [name
 /** Variables, of which some are secrets. */
 function environment(it: Json | undefined): Record<string, string> | undefined {
   if (!it || Object.keys(it).length === 0) return undefined;
-  return Object.fromEntries(Object.entries(it).map(([name, value]) => [name, typeof value === 'string' ? value : '(a secret)']));
+  return Object.fromEntries(Object.entries(it).map(([name, value]) => [name, typeof value === 'string' ? value : '(secret)']));
 }
 
 function ports(it: Definition): string {
@@ -46,8 +46,8 @@ export function Configuration({ app }: { app: object }) {
           ['Labels', isFull(labels) && <Pairs of={labels} />],
         ]}
       />
-      <h2>As JSON</h2>
-      <pre class="log definition" tabIndex={0} aria-label="Definition as JSON" role="region">
+      <h2>JSON</h2>
+      <pre class="log definition" tabIndex={0} aria-label="JSON definition" role="region">
         {written(it)}
       </pre>
     </section>

@@ -36,10 +36,10 @@ interface Said {
 /** In one line, for the top of the page. */
 export function reasonOf(queued: Queued): string {
   if (queued.obstacle) return queued.obstacle;
-  if (queued.delay.timeLeftSeconds > 0) return `started again in ${queued.delay.timeLeftSeconds} s, since instances have ended too soon`;
+  if (queued.delay.timeLeftSeconds > 0) return `restart backoff (crash loop), next launch in ${queued.delay.timeLeftSeconds} s`;
   const reasons = queued.processedOffersSummary.rejectSummaryLastOffers.filter((it) => it.declined > 0);
   const [most] = reasons.sort((one, other) => other.declined - one.declined);
-  if (!most) return 'no agent has offered anything yet';
+  if (!most) return 'no offers received yet';
   return `${meaning(most.reason)} on ${counted(most.declined, 'agent')}`;
 }
 
@@ -55,7 +55,7 @@ function everybody(queued: Queued, agents: Agent[]): Said[] {
     ...others.map((it): Said => {
       const [cpus, mem] = [it.cpus_total - it.cpus_used, it.mem_total - it.mem_used];
       const isFull = cpus <= 0 || mem <= 0;
-      const why = it.state !== 'active' ? `it is ${it.state}` : isFull ? 'all of it is used' : 'it offers nothing at the moment: others have its offers';
+      const why = it.state !== 'active' ? `agent is ${it.state}` : isFull ? 'fully allocated' : 'resources currently offered to other frameworks';
       return { key: it.id, host: it.host, why, cpus, mem };
     }),
   ];
@@ -72,10 +72,10 @@ function Needs({ app }: { app: Whole }) {
   const constraints = app.constraints ?? [];
   return (
     <p>
-      Each instance needs {amounts.filter(Boolean).join(', ')} on one agent
+      Each instance requires {amounts.filter(Boolean).join(', ')} on one agent
       {constraints.length > 0 && (
         <>
-          , where <code>{constraints.map((it) => it.join(' ')).join(', ')}</code>
+          , with constraints <code>{constraints.map((it) => it.join(' ')).join(', ')}</code>
         </>
       )}
       .
@@ -90,16 +90,16 @@ function Agents({ queued }: { queued: Queued }) {
   const columns = 'id,host,state,cpus_total,cpus_used,mem_total,mem_used';
   const agents = useAnswer<{ rows: Agent[] }>(call('tepui/v1/list/agents', { limit: LISTED, columns, where: 'state!=gone' }), 3);
   const rows = everybody(queued, agents.value.value?.rows ?? []);
-  if (rows.length === 0) return <p>No agent has registered with the masters.</p>;
+  if (rows.length === 0) return <p>No agents registered.</p>;
   return (
     <Short<Said>
       label="Agents"
       rows={rows.slice(0, LISTED)}
       columns={[
         { name: 'host', title: 'Agent', width: 180, line: 1, show: (it) => it.host },
-        { name: 'why', title: 'Why not there', isWide: true, line: 2, show: (it) => it.why },
-        { name: 'cpus', title: 'CPUs free', isNumber: true, width: 90, line: 2, show: (it) => it.cpus !== undefined && count(it.cpus) },
-        { name: 'mem', title: 'Memory free', isNumber: true, width: 110, line: 2, show: (it) => it.mem !== undefined && megabytes(it.mem) },
+        { name: 'why', title: 'Reason', isWide: true, line: 2, show: (it) => it.why },
+        { name: 'cpus', title: 'Free CPUs', isNumber: true, width: 90, line: 2, show: (it) => it.cpus !== undefined && count(it.cpus) },
+        { name: 'mem', title: 'Free memory', isNumber: true, width: 110, line: 2, show: (it) => it.mem !== undefined && megabytes(it.mem) },
       ]}
     />
   );
@@ -110,7 +110,7 @@ function Waiting({ app, queued }: { app: Whole; queued: Queued }) {
   const why = hindrance('change');
   const start = () =>
     launchNow(app.id).then(
-      () => say('It is started with the next offer.'),
+      () => say('Backoff reset. Launching on the next offer.'),
       (problem: unknown) => say(problem instanceof Error ? problem.message : String(problem)),
     );
   return (
@@ -118,13 +118,13 @@ function Waiting({ app, queued }: { app: Whole; queued: Queued }) {
       <p class="calm">
         <Shape mark="changing" />
         <span>
-          <strong>{count(queued.count)}</strong> {queued.count === 1 ? 'instance waits' : 'instances wait'} to be started, for <Ago at={timeOf(queued.since)} />.
+          <strong>{count(queued.count)}</strong> {queued.count === 1 ? 'instance has' : 'instances have'} been waiting to launch for <Ago at={timeOf(queued.since)} />.
         </span>
       </p>
       {queued.obstacle && <p>{queued.obstacle}</p>}
       {left > 0 && (
         <p class="head">
-          Instances have ended too soon, so the next one is started in {left} s.
+          Restart backoff (crash loop): next launch in {left} s.
           <button type="button" disabled={why !== undefined} title={why} onClick={() => void start()}>
             Start now
           </button>
@@ -141,7 +141,7 @@ export function Explain({ app, row, queued }: { app: Whole; row: App | undefined
   if (!row) return <Loading />;
   return (
     <section class="block why" aria-labelledby="why">
-      <h2 id="why">{queued ? 'Why do not all instances run?' : 'Nothing waits to be started'}</h2>
+      <h2 id="why">{queued ? 'Pending instances' : 'No pending instances'}</h2>
       {queued ? (
         <Waiting app={app} queued={queued} />
       ) : (

@@ -19,7 +19,7 @@ function takeImage(draft: Draft, image: string): void {
 function Image({ draft }: { draft: Draft }) {
   const value = read(draft.value, IMAGE);
   return (
-    <Labelled draft={draft} at={IMAGE} label="Docker image" hint="Without one it runs as a process of its agent.">
+    <Labelled draft={draft} at={IMAGE} label="Docker image" hint="Leave empty to run as a process on the agent.">
       {(marks) => <input {...plainText} {...marks} value={typeof value === 'string' ? value : ''} onInput={(event) => takeImage(draft, event.currentTarget.value.trim())} />}
     </Labelled>
   );
@@ -28,13 +28,13 @@ function Image({ draft }: { draft: Draft }) {
 const PROTOCOLS: [string, string][] = [
   ['tcp', 'TCP'],
   ['udp', 'UDP'],
-  ['udp,tcp', 'both'],
+  ['udp,tcp', 'TCP and UDP'],
 ];
 
 const NETWORKS: [string, string][] = [
-  ['host', 'Of the host'],
+  ['host', 'Host'],
   ['container/bridge', 'Bridge'],
-  ['container', 'Of its own'],
+  ['container', 'Container'],
 ];
 
 /** Ports move with the network: on the host's they are its own, on others they are mapped. */
@@ -60,8 +60,8 @@ function Ports({ draft }: { draft: Draft }) {
   const name = (at: Place) => <Text draft={draft} at={[...at, 'name']} label="Port name" />;
   const protocol = (at: Place) => <Choice draft={draft} at={[...at, 'protocol']} label="Protocol" of={PROTOCOLS} />;
   return (
-    <Part title="Network and ports" hint="Instances find their ports in $PORT0, $PORT1 and so on. A service port of 0 is assigned.">
-      <Choice draft={draft} at={['networks', 0, 'mode']} label="Network" of={NETWORKS} onChange={(it) => takeNetwork(draft, it)} />
+    <Part title="Network and ports" hint="Ports are passed to instances as $PORT0, $PORT1 and so on. Set a service port to 0 to assign it automatically.">
+      <Choice draft={draft} at={['networks', 0, 'mode']} label="Network mode" of={NETWORKS} onChange={(it) => takeNetwork(draft, it)} />
       {mode === 'host' ? (
         <Entries
           draft={draft}
@@ -115,7 +115,7 @@ function takeProtocol(draft: Draft, at: Place, protocol: string): void {
 function HealthChecks({ draft }: { draft: Draft }) {
   const seconds = (at: Place, name: string, label: string) => <Amount draft={draft} at={[...at, name]} label={label} whole />;
   return (
-    <Part title="Health checks" hint="An instance that fails so many checks in a row is replaced. Failures do not count in its first seconds.">
+    <Part title="Health checks" hint="An instance is replaced when its consecutive failures reach the failure threshold. Failures during the grace period are ignored.">
       <Entries
         draft={draft}
         at={['healthChecks']}
@@ -125,13 +125,13 @@ function HealthChecks({ draft }: { draft: Draft }) {
           const protocol = String(read(it, ['protocol']) ?? '');
           return (
             <>
-              <Choice draft={draft} at={[...at, 'protocol']} label="Checked by" of={CHECKS} onChange={(now) => takeProtocol(draft, at, now)} />
+              <Choice draft={draft} at={[...at, 'protocol']} label="Check type" of={CHECKS} onChange={(now) => takeProtocol(draft, at, now)} />
               {protocol.includes('HTTP') && <Text draft={draft} at={[...at, 'path']} label="Path" />}
               {protocol === 'COMMAND' ? <Text draft={draft} at={[...at, 'command', 'value']} label="Check command" /> : seconds(at, 'portIndex', 'Port index')}
-              {seconds(at, 'gracePeriodSeconds', 'First seconds')}
-              {seconds(at, 'intervalSeconds', 'Seconds between')}
-              {seconds(at, 'timeoutSeconds', 'Seconds to answer')}
-              {seconds(at, 'maxConsecutiveFailures', 'Failures in a row')}
+              {seconds(at, 'gracePeriodSeconds', 'Grace period (seconds)')}
+              {seconds(at, 'intervalSeconds', 'Interval (seconds)')}
+              {seconds(at, 'timeoutSeconds', 'Timeout (seconds)')}
+              {seconds(at, 'maxConsecutiveFailures', 'Failure threshold')}
             </>
           );
         }}
@@ -141,10 +141,10 @@ function HealthChecks({ draft }: { draft: Draft }) {
 }
 
 const OPERATORS: [string, string][] = [
-  ['UNIQUE', 'all different'],
-  ['CLUSTER', 'all the same'],
-  ['GROUP_BY', 'spread evenly over'],
-  ['MAX_PER', 'at most so many each'],
+  ['UNIQUE', 'unique'],
+  ['CLUSTER', 'cluster (same value)'],
+  ['GROUP_BY', 'group by (spread)'],
+  ['MAX_PER', 'max per value'],
   ['IS', 'is'],
   ['LIKE', 'matches'],
   ['UNLIKE', 'does not match'],
@@ -152,7 +152,7 @@ const OPERATORS: [string, string][] = [
 
 function Constraints({ draft }: { draft: Draft }) {
   return (
-    <Part title="Placement" hint="By hostname, @zone, @region or an attribute of agents.">
+    <Part title="Placement constraints" hint="Match on hostname, @zone, @region or an agent attribute.">
       <Entries
         draft={draft}
         at={['constraints']}
@@ -161,7 +161,7 @@ function Constraints({ draft }: { draft: Draft }) {
         show={(at) => (
           <>
             <Text draft={draft} at={[...at, 0]} label="Attribute" isKept />
-            <Choice draft={draft} at={[...at, 1]} label="Rule" of={OPERATORS} />
+            <Choice draft={draft} at={[...at, 1]} label="Operator" of={OPERATORS} />
             <Text draft={draft} at={[...at, 2]} label="Constraint value" />
           </>
         )}
@@ -180,8 +180,8 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
   const others = Object.keys(draft.value).filter((it) => !SHOWN.includes(it));
   return (
     <div class="form-parts">
-      <Part title="What runs">
-        {isNew && <Text draft={draft} at={['id']} label="ID" hint="Its path: /group/name, in small letters" />}
+      <Part title="General">
+        {isNew && <Text draft={draft} at={['id']} label="ID" hint="Lowercase path, such as /group/name" />}
         <Text draft={draft} at={['cmd']} label="Command" lines={2} />
         <Image draft={draft} />
         <div class="amounts">
@@ -200,15 +200,15 @@ export function Form({ draft, isNew }: { draft: Draft; isNew: boolean }) {
       </Part>
       <HealthChecks draft={draft} />
       <Constraints draft={draft} />
-      <Part title="Upgrades" hint="As parts of the instances: 1 and 1 start a whole second set, 0.5 and 0 replace half of them at a time.">
+      <Part title="Upgrade strategy" hint="Fractions of the instance count: 1 and 1 start a full second set; 0.5 and 0 replace half at a time.">
         <div class="amounts">
-          <Amount draft={draft} at={['upgradeStrategy', 'minimumHealthCapacity']} label="At least healthy" />
-          <Amount draft={draft} at={['upgradeStrategy', 'maximumOverCapacity']} label="At most more" />
+          <Amount draft={draft} at={['upgradeStrategy', 'minimumHealthCapacity']} label="Minimum healthy" />
+          <Amount draft={draft} at={['upgradeStrategy', 'maximumOverCapacity']} label="Maximum surge" />
         </div>
       </Part>
       {others.length > 0 && (
         <p class="hint">
-          Also set, and left as it is: {others.join(', ')}. <em>JSON</em> shows all of it.
+          Other fields, left unchanged: {others.join(', ')}. Switch to <em>JSON</em> to see all fields.
         </p>
       )}
     </div>

@@ -85,15 +85,15 @@ function words(it: Event): Said {
       return { mark: BAD.includes(state) ? 'failed' : state === 'running' ? 'running' : 'ended', text: `${state}${it.message ? `: ${it.message}` : ''}` };
     }
     case 'unhealthy_instance_kill_event':
-      return { mark: 'failed', text: `killed, since its health checks fail${it.reason ? `: ${it.reason}` : ''}` };
+      return { mark: 'failed', text: `killed after failed health checks${it.reason ? `: ${it.reason}` : ''}` };
     case 'health_status_changed_event':
       return it.alive ? { mark: 'running', text: 'healthy' } : { mark: 'failed', text: 'unhealthy' };
     case 'deployment_success':
-      return { mark: 'running', text: 'Deployment done' };
+      return { mark: 'running', text: 'Deployment succeeded' };
     case 'deployment_failed':
-      return { mark: 'failed', text: `Deployment stopped${it.reason ? `: ${it.reason}` : ''}` };
+      return { mark: 'failed', text: `Deployment failed${it.reason ? `: ${it.reason}` : ''}` };
     default:
-      return { mark: 'ended', text: 'Defined anew' };
+      return { mark: 'ended', text: 'Definition updated' };
   }
 }
 
@@ -103,7 +103,7 @@ const isAbout = (it: Event, app: string) =>
 /** What has happened to an app and its instances. */
 export function Happened({ app }: { app: string }) {
   const events = useEvents(OF_APPS, (it) => isAbout(it, app));
-  if (events.length === 0) return <Notice title="Nothing has happened since the scheduler was started" />;
+  if (events.length === 0) return <Notice title="No events since the scheduler started" />;
   return (
     <ul class="events" aria-label="Events">
       {events.map((it) => {

@@ -42,7 +42,7 @@ export function Ports({ host, ports, names }: { host: string; ports: number[]; n
 }
 
 export function HealthOf({ health }: { health: string }) {
-  if (!health) return <span class="muted">not known</span>;
+  if (!health) return <span class="muted">unknown</span>;
   return <State of={health} mark={health === 'healthy' ? 'running' : 'failed'} />;
 }
 
@@ -63,8 +63,8 @@ const columns: Choice<Instance>[] = [
   { name: 'health', title: 'Health', width: 110, sort: 'health', line: 2, show: (it) => (it.state === 'running' ? <HealthOf health={it.health} /> : null) },
   { name: 'host', title: 'Host', width: 120, sort: 'host', line: 2, show: (it) => it.host },
   { name: 'ports', title: 'Ports', width: 90, line: 2, show: (it) => <Ports host={it.host} ports={it.ports} names={it.names} /> },
-  { name: 'since', title: 'Since', width: 70, sort: '-since', line: 2, show: (it) => <Ago at={it.since} /> },
-  { name: 'version', title: 'Version', width: 80, sort: 'old', isSpare: true, show: (it) => (it.old ? <State of="old" mark="changing" /> : it.version ? 'current' : null) },
+  { name: 'since', title: 'Age', width: 70, sort: '-since', line: 2, show: (it) => <Ago at={it.since} /> },
+  { name: 'version', title: 'Version', width: 95, sort: 'old', isSpare: true, show: (it) => (it.old ? <State of="outdated" mark="changing" /> : it.version ? 'current' : null) },
   {
     name: 'actions',
     title: 'Actions',
@@ -104,7 +104,7 @@ export function Instances({ app }: { app: Whole }) {
       columns={columns}
       always={[]}
       sort="-old,state"
-      nothing={<Notice title={app.instances === 0 ? 'This app is suspended: it has no instance' : 'No instance has been started yet'} />}
+      nothing={<Notice title={app.instances === 0 ? 'No instances: this app is suspended' : 'No instances started yet'} />}
     />
   );
 }

@@ -16,10 +16,10 @@ export interface Step {
 }
 
 const WORDS: Record<string, string> = {
-  StartApplication: 'Define',
-  ScaleApplication: 'Start or end instances of',
-  RestartApplication: 'Replace all instances of',
-  StopApplication: 'End all instances of',
+  StartApplication: 'Create',
+  ScaleApplication: 'Scale',
+  RestartApplication: 'Restart',
+  StopApplication: 'Stop',
 };
 
 export const wordsOf = (it: Action) => WORDS[it.action] ?? it.action;
@@ -36,14 +36,14 @@ export function Actions({ of, more }: { of: Action[]; more?: (it: Action) => Com
           {more?.(it)}
         </li>
       ))}
-      {of.length > LISTED && <li class="muted">and of {count(of.length - LISTED)} more</li>}
+      {of.length > LISTED && <li class="muted">and {count(of.length - LISTED)} more</li>}
     </ul>
   );
 }
 
 /** What a change would do; the step that only defines an app ends at once. */
 export function Plan({ steps }: { steps: Step[] }) {
-  if (steps.length === 0) return <p>Nothing would start or end.</p>;
+  if (steps.length === 0) return <p>No instances would be started or stopped.</p>;
   return (
     <ol class="plan">
       {steps.map((it, at) => (

@@ -42,9 +42,9 @@ type Counted = Pick<App, 'instances' | 'running' | 'healthy' | 'unhealthy' | 'ch
 /** What health checks say. */
 export function Health({ of }: { of: Counted }) {
   if (of.unhealthy > 0) return <State of={`${count(of.unhealthy)} unhealthy`} mark="failed" />;
-  if (!of.checked) return of.running > 0 ? <span class="muted">not checked</span> : null;
+  if (!of.checked) return of.running > 0 ? <span class="muted">no health checks</span> : null;
   if (of.healthy > 0) return <State of={`${count(of.healthy)} healthy`} mark="running" />;
-  return of.running > 0 ? <State of="not known yet" mark="changing" /> : null;
+  return of.running > 0 ? <State of="unknown" mark="changing" /> : null;
 }
 
 /** How many instances run, of those that are wanted. */
@@ -54,7 +54,7 @@ export function Instances({ of }: { of: Counted }) {
       <Bar used={of.running} total={of.daemon ? of.running : of.instances} />
       <span>
         {count(of.running)}
-        <span class="muted">{of.daemon ? ', one an agent' : ` of ${count(of.instances)}`}</span>
+        <span class="muted">{of.daemon ? ', one per agent' : ` of ${count(of.instances)}`}</span>
       </span>
     </span>
   );

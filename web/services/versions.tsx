@@ -70,10 +70,10 @@ export function Versions({ app }: { app: string }) {
           { name: 'age', title: 'Age', width: 70, line: 1, show: (it) => <Ago at={timeOf(it.key)} /> },
           {
             name: 'changes',
-            title: 'Changed',
+            title: 'Changes',
             isWide: true,
             line: 2,
-            show: (it) => (it.changes ? it.changes.join(', ') || 'nothing: a restart' : it.key === all.at(-1) ? 'created' : null),
+            show: (it) => (it.changes ? it.changes.join(', ') || 'none (restart)' : it.key === all.at(-1) ? 'created' : null),
           },
           {
             name: 'act',
@@ -86,7 +86,7 @@ export function Versions({ app }: { app: string }) {
               ) : (
                 <span class="buttons">
                   <button type="button" aria-pressed={it.key === compared} onClick={() => change({ compare: it.key })}>
-                    Differences
+                    Compare
                   </button>
                   {it.definition && now?.definition && (
                     <Act needs="change" question={() => rollBack(app, it.key, <Diff before={now.definition!} after={it.definition!} />)}>
@@ -106,7 +106,7 @@ export function Versions({ app }: { app: string }) {
       {before && now?.definition && (
         <>
           <h2>
-            What has changed since <Clock at={timeOf(compared)} />
+            Changes since <Clock at={timeOf(compared)} />
           </h2>
           <Diff before={before} after={now.definition} />
         </>

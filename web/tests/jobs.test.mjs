@@ -53,8 +53,8 @@ test('every weekday at 7:30 in Rome, then mail me when it fails', async () => {
   await button('Weekdays').click();
   await label('Time').fill('07:30');
   await label('Time zone').fill('rome');
-  await label('Send mail to').fill('me@example.org');
-  await label('Further tries').fill('0');
+  await label('Notification email').fill('me@example.org');
+  await label('Retries').fill('0');
   // What it comes to is said before anything is made.
   await coming().getByText(/^(Mon|Tue|Wed|Thu|Fri) .* 07:30$/).nth(3).waitFor();
   await coming().getByText('in Europe/Rome').waitFor();
@@ -69,19 +69,19 @@ test('every weekday at 7:30 in Rome, then mail me when it fails', async () => {
   await confirm('Run now');
   await text('exited with status 3').waitFor();
   await page.getByRole('table', { name: 'Runs' }).getByText('no table called orders').waitFor();
-  await link('Its logs').click();
+  await link('View logs').click();
   await text('no table called orders').waitFor();
 });
 
 test('the same, but not on holidays', async () => {
   await link('report').click();
   await button('Edit').click();
-  await text('Last day, holidays, late runs').click();
+  await text('End date, excluded days and missed runs').click();
   await button('Create calendar').click();
   await dialog().getByLabel('Name').fill('holidays');
   await dialog().getByLabel(/^Days/).fill('12-25\nsomeday');
   await confirm('Create calendar');
-  await dialog().getByText("'someday' is no day").waitFor();
+  await dialog().getByText("'someday' is not a valid day").waitFor();
   await dialog().getByLabel(/^Days/).fill('12-25\nMON');
   await confirm('Create calendar');
   // It is kept at once, and what else was written is still there.
@@ -96,7 +96,7 @@ test('the same, but not on holidays', async () => {
   await calendars.getByRole('link', { name: 'report' }).waitFor();
   await button('Delete').click();
   await confirm('Delete');
-  await dialog().getByText("the job 'report' does not run on the days of 'holidays'").waitFor();
+  await dialog().getByText("calendar 'holidays' is in use; remove it from the excludedCalendars of job 'report' first").waitFor();
   await dialog().getByRole('button', { name: 'Cancel' }).click();
   await button('Edit').click();
   await dialog().getByLabel(/^Days/).fill('12-25');
@@ -112,40 +112,40 @@ test('what is wrong in a form is said at its field', async () => {
   assert.equal(await page.locator('[name=name]').getAttribute('aria-invalid'), 'true');
   await label('Name').fill('report');
   await button('Create job').click();
-  await text('another job is called so').waitFor();
-  await label('It runs').selectOption('as a cron or ISO 8601 text says');
-  await label('Schedule').fill('0 0 30 2 *');
-  await coming().getByText('never comes').waitFor();
+  await text('a job with this name already exists').waitFor();
+  await label('Schedule type').selectOption('Cron or ISO 8601 expression');
+  await label('Expression').fill('0 0 30 2 *');
+  await coming().getByText('never matches').waitFor();
 });
 
 test('when a job runs can be said in many ways', async () => {
   await button('Create job').click();
   const json = async () => {
     await button('JSON').click();
-    const { schedule, parents } = JSON.parse(await label('Definition as JSON').inputValue());
+    const { schedule, parents } = JSON.parse(await label('JSON definition').inputValue());
     await button('Form').click();
     return schedule ?? parents;
   };
-  const choose = (words) => label('It runs').selectOption(words);
+  const choose = (words) => label('Schedule type').selectOption(words);
   await label('Sat').check();
   assert.equal(await json(), '0 7 * * MON-SAT');
-  await choose('on a day of each month');
-  await label('Day').selectOption('the last one');
+  await choose('Monthly');
+  await label('Day').selectOption('Last day');
   assert.equal(await json(), '0 7 L * *');
-  await choose('again and again');
+  await choose('Fixed interval');
   await label('Every').fill('15');
   await label('Unit').selectOption('minutes');
   assert.equal(await json(), 'R//PT15M');
-  await label('First run, if not at once').fill('2099-12-24T18:00');
+  await label('First run (default: now)').fill('2099-12-24T18:00');
   assert.equal(await json(), 'R/2099-12-24T18:00:00/PT15M');
   await coming().getByText('Thu 24 Dec 2099 18:15').waitFor();
-  await choose('once');
+  await choose('Once');
   await label('Date and time').fill('2099-12-24T18:00');
   assert.equal(await json(), 'R1/2099-12-24T18:00:00/P1D');
-  await choose('only when somebody starts it');
-  await coming().getByText('somebody has to start it').waitFor();
-  await choose('after other jobs');
-  await label('After the job').fill('report');
+  await choose('Manual only');
+  await coming().getByText('must be started manually').waitFor();
+  await choose('After other jobs');
+  await label('Parent job').fill('report');
   assert.deepEqual(await json(), ['report']);
 });
 
@@ -174,7 +174,7 @@ test('a job is run with other arguments and variables, killed, disabled and enab
   await page.getByRole('table', { name: 'Runs' }).getByText('killed').waitFor();
   await button('Disable').click();
   await confirm('Disable');
-  await text('It is disabled').waitFor();
+  await text('This job is disabled').waitFor();
   assert.equal((await job('long')).disabled, true);
   await button('Enable').click();
   await confirm('Enable');
@@ -208,7 +208,7 @@ test('what ran and what comes, on a timeline', async () => {
   await until('its first run', async () => (await job('hourly')).successCount === 1);
   await link('Timeline').click();
   await label('Filter jobs').fill('hourly');
-  await page.getByRole('region', { name: 'Timeline' }).getByText(/one run, next/).waitFor({ state: 'attached' });
+  await page.getByRole('region', { name: 'Timeline' }).getByText(/: 1 run, next/).waitFor({ state: 'attached' });
   const marks = async (kind) => page.locator(`.track ${kind}`).count();
   await until('twelve hours', async () => (await marks('.due')) >= 10);
   await until('the filter', async () => (await marks('.mark')) === 1);
@@ -221,7 +221,7 @@ test('why does it not start?', async () => {
   await link('huge').click();
   await button('Run now').click();
   await confirm('Run now');
-  await text('too few CPUs are free on one agent').waitFor();
+  await text('insufficient CPU on 1 agent').waitFor();
   await button('Edit').click();
   await label('CPUs').fill('0.1');
   await button('Save changes').click();
@@ -237,18 +237,18 @@ test('a form changes what it shows, and nothing else', async () => {
   await button('Edit').click();
   await label('Memory (MB)').fill('32');
   await button('Preview').click();
-  await page.getByRole('region', { name: 'Differences' }).getByText('"mem": 32').waitFor();
+  await page.getByRole('region', { name: 'Diff' }).getByText('"mem": 32').waitFor();
   await button('Save changes').click();
   await heading('kept').waitFor();
   assert.deepEqual(await job('kept'), { ...before, mem: 32 });
 
   await button('Edit').click();
   await button('JSON').click();
-  const json = label('Definition as JSON');
+  const json = label('JSON definition');
   const written = JSON.parse(await json.inputValue());
   await json.fill('{');
   await button('Save changes').click();
-  await page.getByRole('alert').getByText('This is no JSON').waitFor();
+  await page.getByRole('alert').getByText('Invalid JSON').waitFor();
   await json.fill(JSON.stringify({ ...written, environmentVariables: [] }));
   await button('Save changes').click();
   await until('the change', async () => (await job('kept')).environmentVariables.length === 0);

@@ -22,17 +22,17 @@ test('an account lets somebody in until he logs out', async () => {
   const page = await open(browser, address);
   await page.goto(`http://${address}/ui/agents`);
   const dialog = page.getByRole('dialog', { name: 'Log in' });
-  await dialog.getByLabel('Account').fill('ops');
-  assert.equal(await page.getByText('did not work').count(), 0);
-  await dialog.getByLabel('Secret').fill('something else');
+  await dialog.getByLabel('Username').fill('ops');
+  assert.equal(await page.getByText('Request failed').count(), 0);
+  await dialog.getByLabel('Password').fill('something else');
   await dialog.getByRole('button', { name: 'Log in' }).click();
   await dialog.getByRole('alert').waitFor();
-  await dialog.getByLabel('Secret').fill('hidden words');
+  await dialog.getByLabel('Password').fill('hidden words');
   await dialog.getByRole('button', { name: 'Log in' }).click();
-  await page.getByText('No agent has registered').waitFor();
+  await page.getByText('No agents registered').waitFor();
 
   await page.reload();
-  await page.getByText('No agent has registered').waitFor();
+  await page.getByText('No agents registered').waitFor();
   const kept = await page.evaluate(() => JSON.stringify({ ...localStorage, ...sessionStorage }) + document.cookie + location.href);
   assert.ok(!kept.includes('hidden'), kept);
 

@@ -44,15 +44,15 @@ const tab = (name) => page.getByRole('navigation', { name: 'Pages' }).getByRole(
 
 test('why does my task not start?', async () => {
   await tab('Explain').click();
-  const choice = page.getByLabel('Framework that should start it');
+  const choice = page.getByLabel('Framework');
   const waiting = (await cluster.ask('tepui/v1/list/frameworks?where=state=active running=0')).rows[0];
   await choice.selectOption(waiting.id);
-  await text('It is connected').waitFor();
-  await text('It declines offers').waitFor();
+  await text('Framework is connected').waitFor();
+  await text('Declining offers').waitFor();
 });
 
 test('which agent is sick?', async () => {
-  await page.getByRole('heading', { name: 'What needs attention' }).waitFor();
+  await page.getByRole('heading', { name: 'Needs attention' }).waitFor();
   await link(/3 tasks of 3 frameworks failed on/).click();
   await page.getByRole('table', { name: 'Tasks' }).getByRole('link', { name: 'report.1', exact: true }).waitFor();
 });
@@ -73,8 +73,8 @@ test('what did it say then, and before that?', async () => {
   await told('ready to serve,no cache,serving without');
   await page.getByRole('button', { name: 'stderr', exact: true }).click();
   await told('no cache');
-  await page.getByRole('button', { name: 'together' }).click();
-  await page.getByRole('searchbox', { name: /Search in all/ }).fill('CACHE');
+  await page.getByRole('button', { name: 'combined' }).click();
+  await page.getByRole('searchbox', { name: /Search logs/ }).fill('CACHE');
   await page.keyboard.press('Enter');
   await page.getByRole('button', { name: /no cache/ }).click();
   await log.locator('.marked').getByText('no cache').waitFor();
@@ -101,9 +101,9 @@ test('what happened a while ago?', async () => {
 });
 
 test('who leads?', async () => {
-  await link(`${cluster.masters[0]} leads`).click();
+  await link(`Leader: ${cluster.masters[0]}`).click();
   await page.getByRole('heading', { name: 'Masters' }).waitFor();
-  await text('1 of 1 voters answer').waitFor();
+  await text('1 of 1 voters reachable').waitFor();
 });
 
 test('where does it run?', async () => {
@@ -118,7 +118,7 @@ test('where does it run?', async () => {
   await page.getByRole('option', { name: /task web\.1/ }).waitFor();
   await page.keyboard.press('Enter');
   await text('ready to serve').waitFor();
-  await page.getByRole('complementary', { name: 'About this task' }).getByText('Agent', { exact: true }).waitFor();
+  await page.getByRole('complementary', { name: 'Task details' }).getByText('Agent', { exact: true }).waitFor();
 });
 
 test('where does it run, without a mouse?', async () => {
@@ -142,21 +142,21 @@ test('would 16 cpus and 64 GB fit anywhere?', async () => {
   await tab('Explain').click();
   await page.getByLabel('CPUs').fill('16');
   await page.getByLabel('Memory').fill('64G');
-  await button('Look').click();
-  await text('No, nowhere').waitFor();
+  await button('Check').click();
+  await text('Does not fit on any available agent').waitFor();
   await page.getByLabel('CPUs').fill('1');
   await page.getByLabel('Memory').fill('100');
-  await button('Look').click();
-  await text('Yes: on one agent now').waitFor();
+  await button('Check').click();
+  await text('Fits on 1 agent now').waitFor();
 });
 
 test('who hoards offers, whose quota is full?', async () => {
   await tab('Frameworks').click();
-  await button('Offers held').waitFor();
+  await button('Offers').waitFor();
   await tab('Roles').click();
   await button('Edit *').click();
   const dialog = page.getByRole('dialog');
-  await dialog.getByLabel('CPUs, limit').fill('1');
+  await dialog.getByLabel('CPUs limit').fill('1');
   await dialog.getByText('tepui quota set').waitFor();
   await dialog.getByRole('button', { name: 'Cancel' }).click();
 });
@@ -179,7 +179,7 @@ test('can I switch this machine off?', async () => {
   await tab('Agents').click();
   await page.getByRole('table', { name: 'Agents' }).getByRole('row').nth(1).getByRole('link').first().click();
   await button('Drain').click();
-  await page.getByRole('dialog').getByText(/will be ended/).waitFor();
+  await page.getByRole('dialog').getByText(/will be killed/).waitFor();
   await page.getByRole('dialog').getByRole('button', { name: 'Drain' }).click();
-  await text('it can be switched off').waitFor();
+  await text('safe to shut down').waitFor();
 });

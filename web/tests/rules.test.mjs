@@ -77,10 +77,10 @@ test('a page goes on when its master dies', async () => {
   await page.goto(`http://${leader}/ui/tasks?where=web`);
   const task = page.getByRole('table', { name: 'Tasks' }).getByRole('link', { name: 'web.1', exact: true });
   await task.waitFor();
-  await page.getByRole('link', { name: /leads/ }).waitFor();
+  await page.getByRole('link', { name: /Leader: / }).waitFor();
   cluster.kill(leader);
-  await page.getByText(/No master answers/).waitFor();
+  await page.getByText(/Cannot connect to the master/).waitFor();
   await page.waitForURL((url) => url.host !== leader && url.search === '?where=web');
   await task.waitFor();
-  await page.getByRole('link', { name: /leads/ }).waitFor();
+  await page.getByRole('link', { name: /Leader: / }).waitFor();
 });

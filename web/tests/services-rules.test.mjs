@@ -31,8 +31,8 @@ after(async () => {
 async function logIn(page, address) {
   await page.goto(`http://${address}/ui/`);
   const dialog = page.getByRole('dialog', { name: 'Log in' });
-  await dialog.getByLabel('Account').fill('ops');
-  await dialog.getByLabel('Secret').fill('hidden words');
+  await dialog.getByLabel('Username').fill('ops');
+  await dialog.getByLabel('Password').fill('hidden words');
   await dialog.getByRole('button', { name: 'Log in' }).click();
   await page.getByRole('link', { name: '/huge' }).waitFor();
 }
@@ -56,7 +56,7 @@ for (const colorScheme of ['light', 'dark']) {
       for (const it of await violations(page)) found.push(`${path}: ${it}`);
     }
     await page.goto(`http://${address}/ui/apps/huge`);
-    for (const verb of ['Scale', 'Destroy']) {
+    for (const verb of ['Scale', 'Delete']) {
       await page.getByRole('button', { name: verb, exact: true }).click();
       await page.getByRole('dialog').waitFor();
       for (const it of await violations(page)) found.push(`${verb}: ${it}`);

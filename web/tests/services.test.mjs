@@ -55,7 +55,7 @@ test('a web server, from nothing to its page', async () => {
   await label('Variable name').fill('LEVEL');
   await label('Variable value').fill('info');
   await button('Preview').click();
-  await text('Start or end instances of').waitFor();
+  await page.getByRole('region', { name: 'Preview' }).getByText('Scale /shop/web').waitFor();
   assert.equal((await cluster.serviceAsk('v2/apps')).apps.length, 0);
   await button('Create app').click();
   await heading('/shop/web').waitFor();
@@ -88,7 +88,7 @@ test('more instances, none, and some again', async () => {
   await confirm('Scale');
   await text('3 of 3 instances running').waitFor();
   await button('Suspend').click();
-  await dialog().getByText('Its 3 instances end').waitFor();
+  await dialog().getByText('3 instances will be stopped').waitFor();
   await confirm('Suspend');
   await text('suspended').waitFor();
   await button('Resume').click();
@@ -131,15 +131,15 @@ test('a form changes what it shows, and nothing else', async () => {
 
   await button('Edit').click();
   await button('JSON').click();
-  const json = label('Definition as JSON');
+  const json = label('JSON definition');
   const written = JSON.parse(await json.inputValue());
   delete written.labels.a;
   await json.fill(`${JSON.stringify(written)} x`);
   await button('Save changes').click();
-  await page.getByRole('alert').getByText('This is no JSON').waitFor();
+  await page.getByRole('alert').getByText('Invalid JSON').waitFor();
   await json.fill(JSON.stringify(written));
   await button('Preview').click();
-  await page.getByRole('region', { name: 'Differences' }).getByText('"a": "1"').waitFor();
+  await page.getByRole('region', { name: 'Diff' }).getByText('"a": "1"').waitFor();
   await button('Save changes').click();
   await until('the change', async () => (await app('/kept')).labels.a === undefined);
   assert.equal((await app('/kept')).backoffFactor, 2);
@@ -148,10 +148,10 @@ test('a form changes what it shows, and nothing else', async () => {
 test('a version that was better', async () => {
   await link('/kept').click();
   await link('Versions').click();
-  await page.getByRole('region', { name: 'Differences' }).waitFor();
+  await page.getByRole('region', { name: 'Diff' }).waitFor();
   const row = page.getByRole('row').filter({ hasText: 'created' });
-  await row.getByRole('button', { name: 'Differences' }).click();
-  await page.getByRole('region', { name: 'Differences' }).getByText('"team": "shop"').waitFor();
+  await row.getByRole('button', { name: 'Compare' }).click();
+  await page.getByRole('region', { name: 'Diff' }).getByText('"team": "shop"').waitFor();
   await row.getByRole('button', { name: 'Roll back' }).click();
   await dialog().getByText('"cpus": 0.1').waitFor();
   await confirm('Roll back');
@@ -162,10 +162,10 @@ test('a version that was better', async () => {
 test('why does nothing start?', async () => {
   await define({ id: '/huge', cmd: 'sleep 1000', cpus: 64 });
   await link('/huge').click();
-  await text('too few CPUs are free on one agent').waitFor();
-  await link('Why?').click();
-  await text('Each instance needs 64 CPUs').waitFor();
-  await page.getByRole('table', { name: 'Agents' }).getByRole('row', { name: /127.0.0.1 too few CPUs are free/ }).waitFor();
+  await text('insufficient CPU on 1 agent').waitFor();
+  await link('View details').click();
+  await text('Each instance requires 64 CPUs').waitFor();
+  await page.getByRole('table', { name: 'Agents' }).getByRole('row', { name: /127.0.0.1 insufficient CPU/ }).waitFor();
   // Its first deployment cannot end, and is no hindrance.
   await button('Edit').click();
   await label('CPUs').fill('0.1');
@@ -177,7 +177,7 @@ test('what did it say before it failed?', async () => {
   await define({ id: '/broken', cmd: 'echo no table called orders >&2; exit 3', backoffSeconds: 60 });
   await link('/broken').click();
   await text('exited with status 3').waitFor();
-  await link('Its logs').click();
+  await link('View logs').click();
   await text('no table called orders').waitFor();
   await page.goBack();
   await link('Events').click();
@@ -191,13 +191,13 @@ test('a deployment that hangs is taken back', async () => {
   await cluster.serviceAsk('v2/apps/kept', 'PUT', { cpus: 32 });
   await link('Deployments').click();
   const one = page.getByRole('article', { name: 'Deployment of /kept' });
-  await one.getByText('Replace all instances of').waitFor();
+  await one.getByText('Restart /kept').waitFor();
   await one.getByText('1 waiting').waitFor();
   await one.getByRole('button', { name: 'Roll back' }).click();
   await confirm('Roll back');
   await until('what was before', async () => (await app('/kept')).cpus === 0.1);
   await one.waitFor({ state: 'detached' });
-  await heading('Ended').waitFor();
+  await heading('Recent deployments').waitFor();
 
   await cluster.serviceAsk('v2/apps/kept', 'PUT', { cpus: 32 });
   await one.getByRole('button', { name: 'Cancel' }).click();
@@ -211,7 +211,7 @@ test('a group as a whole', async () => {
   await dialog().getByLabel(/Name/).fill('team');
   await confirm('Create group');
   await link('/team').click();
-  await text('There is no app in this group').waitFor();
+  await text('No apps in this group').waitFor();
   await define({ id: '/team/one', cmd: 'sleep 1000' });
   await define({ id: '/team/two', cmd: 'sleep 1000', instances: 2 });
   // Without a reload.
@@ -220,9 +220,9 @@ test('a group as a whole', async () => {
   await dialog().getByText('2 → 4').waitFor();
   await confirm('Scale');
   await text('6 of 6 instances running').waitFor();
-  await button('Destroy').click();
-  await dialog().getByText('6 instances end').waitFor();
-  await confirm('Destroy');
+  await button('Delete').click();
+  await dialog().getByText('6 instances will be stopped').waitFor();
+  await confirm('Delete');
   await heading('Apps').waitFor();
   await until('none of it is shown', async () => (await page.getByRole('link', { name: '/team' }).count()) === 0);
   assert.ok((await cluster.serviceAsk('v2/apps')).apps.every((it) => !it.id.startsWith('/team')));
@@ -230,11 +230,11 @@ test('a group as a whole', async () => {
 
 test('what is destroyed is named before', async () => {
   await link('/broken').click();
-  await button('Destroy').click();
-  await dialog().getByRole('heading', { name: 'Destroy /broken?' }).waitFor();
+  await button('Delete').click();
+  await dialog().getByRole('heading', { name: 'Delete /broken?' }).waitFor();
   await dialog().getByRole('button', { name: 'Cancel' }).click();
-  await button('Destroy').click();
-  await confirm('Destroy');
+  await button('Delete').click();
+  await confirm('Delete');
   await heading('Apps').waitFor();
   await link('/broken').waitFor({ state: 'detached' });
 });

@@ -51,9 +51,9 @@ export default function Page({ id }: { id: string }) {
   if (!list.rows.value) return <Loading />;
   if (!agent) {
     return (
-      <Notice isPage title="There is no such agent">
+      <Notice isPage title="Agent not found">
         <p>
-          <code>{id}</code> is not known here. <a href={to(['agents'])}>All agents</a>
+          No agent has the ID <code>{id}</code>. <a href={to(['agents'])}>All agents</a>
         </p>
       </Notice>
     );
@@ -77,8 +77,8 @@ export default function Page({ id }: { id: string }) {
           ['Memory', <Amount unit="megabytes" share={share('mem')} />],
           ['Disk', <Amount unit="megabytes" share={share('disk')} />],
           ['GPUs', agent.gpus_total && `${agent.gpus_used ?? 0} of ${agent.gpus_total}`],
-          ['Measured', agent.cpus_measured !== undefined && `${count(agent.cpus_measured)} CPUs, ${megabytes(agent.mem_measured ?? 0)}`],
-          ['State since', <Ago at={agent.since} />],
+          ['Host usage', agent.cpus_measured !== undefined && `${count(agent.cpus_measured)} CPUs, ${megabytes(agent.mem_measured ?? 0)}`],
+          ['Time in state', <Ago at={agent.since} />],
           ['Attributes', agent.attributes && <Pairs of={agent.attributes} />],
           ['Zone', [agent.region, agent.zone].filter(Boolean).join(' / ')],
           ['Address', agent.address && <code>{agent.address}</code>],
@@ -102,15 +102,15 @@ export default function Page({ id }: { id: string }) {
                 always={['id', 'framework', 'state']}
                 sort="over,-since"
                 quick={[['failed', 'state=failed,lost,error']]}
-                nothing={<Notice title="No task runs here, or did lately" />}
+                nothing={<Notice title="No running or recent tasks on this agent" />}
               />
             ),
           ],
           ['events', 'Events', () => <Events within={`agent=${id}`} />],
           [
             'log',
-            'Log',
-            () => <Tail label={`Log of ${agent.host}`} address={(offset, length) => afar(id, 'files/read', { path: '/slave/log', offset, length })} />,
+            'Logs',
+            () => <Tail label={`Logs of ${agent.host}`} address={(offset, length) => afar(id, 'files/read', { path: '/slave/log', offset, length })} />,
           ],
         ]}
       />

@@ -67,7 +67,7 @@ function Agents({ ids, all }: { ids: Id[]; all: number }) {
   const rows = hosts.value.value?.rows ?? named.map((id) => ({ id, host: undefined }));
   return (
     <details class="agents" onToggle={(event) => setOpen(event.currentTarget.open)}>
-      <summary>{all === 1 ? 'Which agent' : 'Which agents'}</summary>
+      <summary>{all === 1 ? 'Show agent' : 'Show agents'}</summary>
       <p>
         {rows.map((it, at) => (
           <span key={it.id}>
@@ -103,7 +103,7 @@ function Reasons({ of, names }: { of: Reason[]; names: Names }) {
         return (
           <li key={it.reason + it.message}>
             <strong>{counted(agents, 'agent')}</strong>: <Message of={it} names={names} />
-            {it.last_ends_in_seconds !== undefined && `, for ${duration(it.last_ends_in_seconds)} more`}
+            {it.last_ends_in_seconds !== undefined && `, expires in ${duration(it.last_ends_in_seconds)}`}
             <Agents ids={it.agent_ids?.length ? it.agent_ids : [it.example]} all={agents} />
           </li>
         );
@@ -122,28 +122,28 @@ function Role({ client, framework, names }: { client: Client; framework: Framewo
   const hasOffers = coming > 0 || framework.offers > 0 || declined.length > 0;
   return (
     <section class="block" aria-label={`Role ${client.role}`}>
-      <h3>In role {client.role}</h3>
+      <h3>Role {client.role}</h3>
       <ol class="steps">
-        <Step mark="running" title="It is connected" />
+        <Step mark="running" title="Framework is connected" />
         {client.silent ? (
-          <Step mark="failed" title="It does not ask for offers">
-            <p>It gets nothing: {client.silent}.</p>
+          <Step mark="failed" title="Not requesting offers">
+            <p>No offers are sent: {client.silent}.</p>
           </Step>
         ) : (
           <>
-            <Step mark="running" title="It asks for offers">
-              {client.place !== undefined && <p class="muted">It is served as number {client.place}{client.dormant && ', after all others: it let offers lie that others could use'}.</p>}
+            <Step mark="running" title="Requesting offers">
+              {client.place !== undefined && <p class="muted">Position {client.place} in the allocation order{client.dormant && ' (deprioritized: it left offers unused that other frameworks could use)'}.</p>}
             </Step>
-            <Step mark={hasOffers ? 'running' : 'failed'} title={hasOffers ? 'It gets offers' : 'It gets no offers'}>
-              {framework.offers > 0 && <p>It holds {counted(framework.offers, 'offer')} now, and has not answered them yet.</p>}
+            <Step mark={hasOffers ? 'running' : 'failed'} title={hasOffers ? 'Receiving offers' : 'Not receiving offers'}>
+              {framework.offers > 0 && <p>{counted(framework.offers, 'outstanding offer')}, not yet accepted or declined.</p>}
               {coming > 0 && <p>{counted(coming, 'agent')} will be offered next.</p>}
               {others.length > 0 && <Reasons of={others} names={names} />}
             </Step>
             {declined.length > 0 && (
-              <Step mark="failed" title="It declines offers">
+              <Step mark="failed" title="Declining offers">
                 <p>
-                  What it was offered is too little for it, or not what it wants; it gets the same again after a while. Its own log may say why. Whether
-                  there is room at all can be tried below.
+                  The offers were too small or did not meet the framework's requirements. They are sent again when the decline filter expires. See the
+                  framework's logs for the reason, or run the capacity check below.
                 </p>
                 <Reasons of={declined} names={names} />
               </Step>
@@ -166,13 +166,13 @@ function Why({ id, names }: { id: string; names: Names }) {
   }, [list.value.value]);
   if (list.problem.value && !framework) return <Problem of={list.problem.value} />;
   if (!list.value.value) return <Loading />;
-  if (!framework) return <Notice title="There is no such framework" />;
+  if (!framework) return <Notice title="Framework not found" />;
   if (!isHere) {
     return (
       <ol class="steps">
-        <Step mark="failed" title="It is not connected">
+        <Step mark="failed" title="Framework is not connected">
           <p>
-            {framework.name} is {framework.state}: it gets offers again when it subscribes. Look at its own log on {framework.host ?? 'its host'}.
+            {framework.name} is {framework.state}. It will receive offers again when it resubscribes. Check its logs on {framework.host ?? 'its host'}.
           </p>
         </Step>
       </ol>
@@ -184,15 +184,15 @@ function Why({ id, names }: { id: string; names: Names }) {
       {answer.problem.value && <Problem of={answer.problem.value} />}
       {framework.starting > 0 && (
         <p>
-          <a href={to(['tasks'], { where: `framework=${id} state=staging,starting` })}>{counted(framework.starting, 'task')}</a> of it {framework.starting === 1 ? 'is' : 'are'} being
-          started: those have their offers, and wait for their agents.
+          <a href={to(['tasks'], { where: `framework=${id} state=staging,starting` })}>{counted(framework.starting, 'task')}</a> {framework.starting === 1 ? 'is' : 'are'} already
+          placed and waiting for an agent to finish the launch.
         </p>
       )}
       {explanation?.clients?.map((it) => <Role key={it.role} client={it} framework={framework} names={names} />)}
-      {explanation && !explanation.clients?.length && <Notice title="It is subscribed in no role" />}
+      {explanation && !explanation.clients?.length && <Notice title="The framework is not subscribed to any role" />}
       {explanation && Number(explanation.agents_looked_at) < Number(explanation.agents) && (
         <p class="muted">
-          {explanation.agents_looked_at} of {explanation.agents} agents were looked at.
+          Evaluated {explanation.agents_looked_at} of {explanation.agents} agents.
         </p>
       )}
     </>
@@ -211,11 +211,11 @@ type Fitting = Record<'now' | 'offered' | 'empty' | 'never' | 'closed', Group>;
 
 /** Each with its sentence for one agent and for several. */
 const GROUPS: [keyof Fitting, Mark, string, string][] = [
-  ['now', 'running', 'has that free now', 'have that free now'],
-  ['offered', 'changing', 'has room, but at present it is offered to', 'have room, but at present it is offered to'],
-  ['empty', 'changing', 'would have it if nothing else ran there', 'would have it if nothing else ran there'],
-  ['closed', 'ended', 'is large enough, but takes no tasks at the moment', 'are large enough, but take no tasks at the moment'],
-  ['never', 'failed', 'is too small for it', 'are too small for it'],
+  ['now', 'running', 'has enough free resources', 'have enough free resources'],
+  ['offered', 'changing', 'has capacity that is currently offered to', 'have capacity that is currently offered to'],
+  ['empty', 'changing', 'is large enough but in use by other tasks', 'are large enough but in use by other tasks'],
+  ['closed', 'ended', 'is large enough but not accepting tasks', 'are large enough but not accepting tasks'],
+  ['never', 'failed', 'is too small', 'are too small'],
 ];
 
 const KINDS = ['cpus', 'mem', 'disk', 'gpus'] as const;
@@ -250,7 +250,7 @@ function Holders({ of }: { of: Agent[] }) {
     call('tepui/v1/list/offers', { where, columns: 'framework,framework_name', limit: 1000 }),
   );
   const names = new Map(offers.value.value?.rows.map((it) => [it.framework, it.framework_name]));
-  if (names.size === 0) return <>others</>;
+  if (names.size === 0) return <>other frameworks</>;
   return (
     <>
       {[...names].slice(0, 3).map(([id, name], at) => (
@@ -293,22 +293,22 @@ function Fit() {
   );
   return (
     <section class="block" aria-labelledby="fit">
-      <h2 id="fit">Would it fit anywhere?</h2>
+      <h2 id="fit">Capacity check</h2>
       <form class="row" onSubmit={send}>
         {field('cpus', 'CPUs', '16')}
         {field('mem', 'Memory', '64G')}
         {field('disk', 'Disk', '10G')}
         {field('gpus', 'GPUs', '0')}
-        {field('on', 'Only agents with', 'attributes.rack=b')}
+        {field('on', 'Agent filter', 'attributes.rack=b')}
         <button type="submit" class="main">
-          Look
+          Check
         </button>
       </form>
       {isAsked && answer.problem.value && <Problem of={answer.problem.value} />}
       {fitting && (
         <div class="block">
           <p class="large" role="status">
-            {fitting.now.count > 0 ? `Yes: on ${counted(fitting.now.count, 'agent')} now` : fitting.offered.count + fitting.empty.count > 0 ? 'Not now' : 'No, nowhere'}
+            {fitting.now.count > 0 ? `Fits on ${counted(fitting.now.count, 'agent')} now` : fitting.offered.count + fitting.empty.count > 0 ? 'Not enough free capacity right now' : 'Does not fit on any available agent'}
           </p>
           <ul class="steps">
             {GROUPS.filter(([name]) => fitting[name].count > 0).map(([name, mark, one, several]) => (
@@ -322,7 +322,7 @@ function Fit() {
                 }
               >
                 <details class="agents" open={name === 'now'}>
-                  <summary>Which</summary>
+                  <summary>Show agents</summary>
                   <ul>
                     {fitting[name].agents.slice(0, 20).map((it) => (
                       <li key={it.key}>
@@ -356,11 +356,11 @@ export default function Page() {
     <div class="page explain">
       <h1 class="unseen">Explain</h1>
       <section class="block" aria-labelledby="why">
-        <h2 id="why">Why does my task not start?</h2>
+        <h2 id="why">Diagnose pending tasks</h2>
         <label class="field">
-          <span>Framework that should start it</span>
+          <span>Framework</span>
           <select value={chosen ?? ''} onChange={(event) => change({ framework: event.currentTarget.value || undefined }, true)}>
-            <option value="">Choose one</option>
+            <option value="">Select a framework</option>
             {chosen && !frameworks.some((it) => it.id === chosen) && <option value={chosen}>{chosen}</option>}
             {frameworks.map((it) => (
               <option key={it.id} value={it.id}>
@@ -369,7 +369,7 @@ export default function Page() {
             ))}
           </select>
         </label>
-        {list.value.value && frameworks.length === 0 && <Notice title="No framework is there that could start one" />}
+        {list.value.value && frameworks.length === 0 && <Notice title="No frameworks" />}
         {chosen && <Why key={chosen} id={chosen} names={names} />}
       </section>
       <Fit />

@@ -44,7 +44,7 @@ export default function Page({ id }: { id: string }) {
   if (!list.rows.value) return <Loading />;
   if (!framework) {
     return (
-      <Notice isPage title="There is no such framework">
+      <Notice isPage title="Framework not found">
         <p>
           <a href={to(['frameworks'])}>All frameworks</a>
         </p>
@@ -58,9 +58,9 @@ export default function Page({ id }: { id: string }) {
         {framework.state !== 'completed' && (
           <>
             <a class="button" data-key="e" href={to(['explain'], { framework: id })}>
-              Explain its offers
+              Explain offers
             </a>
-            <Act needs="teardown_frameworks" deed={`tear down ${framework.name || 'it'}`} to={framework} question={() => tearDown(framework)}>
+            <Act needs="teardown_frameworks" deed={`tear down ${framework.name || 'this framework'}`} to={framework} question={() => tearDown(framework)}>
               Tear down
             </Act>
           </>
@@ -68,20 +68,20 @@ export default function Page({ id }: { id: string }) {
       </Head>
       {framework.ends_at && (
         <p class="outcome changing">
-          <strong>It is disconnected; its tasks end in {duration(framework.ends_at - now.value)}</strong> if it does not come back.
+          <strong>The framework is disconnected. Its tasks will be killed in {duration(framework.ends_at - now.value)}</strong> unless it reconnects.
         </p>
       )}
       <Facts
         of={[
-          ['CPUs', `${count(framework.cpus_used)} used, ${count(framework.cpus_offered)} offered`],
-          ['Memory', `${megabytes(framework.mem_used)} used, ${megabytes(framework.mem_offered)} offered`],
-          ['Offers held', count(framework.offers)],
+          ['CPUs', `${count(framework.cpus_used)} allocated, ${count(framework.cpus_offered)} offered`],
+          ['Memory', `${megabytes(framework.mem_used)} allocated, ${megabytes(framework.mem_offered)} offered`],
+          ['Outstanding offers', count(framework.offers)],
           ['Roles', framework.roles?.join(', ')],
-          ['Its interface', framework.url && <Own url={framework.url} />],
+          ['Web UI', framework.url && <Own url={framework.url} />],
           ['User', framework.user],
-          ['Account', framework.principal],
+          ['Principal', framework.principal],
           ['Host', framework.host],
-          ['State since', <Ago at={framework.since} />],
+          ['Time in state', <Ago at={framework.since} />],
           ['ID', <code>{id}</code>],
         ]}
       />
@@ -104,7 +104,7 @@ export default function Page({ id }: { id: string }) {
                   ['running', 'state=running'],
                   ['failed', FAILED],
                 ]}
-                nothing={<Notice title="It has started no task" />}
+                nothing={<Notice title="No tasks" />}
               />
             ),
           ],
@@ -125,7 +125,7 @@ export default function Page({ id }: { id: string }) {
                   { name: 'cpus', title: 'CPUs', sort: '-cpus', isNumber: true, line: 2, show: (it) => count(it.cpus) },
                   { name: 'mem', title: 'Memory', sort: '-mem', isNumber: true, line: 2, show: (it) => megabytes(it.mem) },
                 ]}
-                nothing={<Notice title="It holds no offer" />}
+                nothing={<Notice title="No outstanding offers" />}
               />
             ),
           ],

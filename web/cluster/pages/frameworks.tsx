@@ -25,8 +25,8 @@ export default function Page() {
         ]}
         keys={{ e: (it) => to(['explain'], { framework: it.id }) }}
         nothing={
-          <Notice title="No framework has subscribed">
-            <p>A framework asks for offers and starts tasks. The shortest one is</p>
+          <Notice title="No frameworks">
+            <p>A framework receives resource offers and launches tasks. To start a minimal one, run:</p>
             <Command text="tepui run -- echo hello" />
           </Notice>
         }

@@ -29,22 +29,22 @@ function Windows() {
   const isDown = (machine: Machine) => down.some((it) => nameOf(it) === nameOf(machine));
   if (schedule.value.value && windows.length === 0) {
     return (
-      <Notice title="No maintenance is planned">
-        <p class="muted">To empty a single agent now, drain it on its page.</p>
+      <Notice title="No maintenance scheduled">
+        <p class="muted">To drain a single agent now, open its page and select Drain.</p>
       </Notice>
     );
   }
   const rows = windows.map((it, at) => ({ ...it, key: `${seconds(it.unavailability.start)} ${at}` }));
   return (
     <Short
-      label="Planned maintenance"
+      label="Scheduled maintenance"
       rows={rows}
       columns={[
-        { name: 'start', title: `Begins, ${offset()}`, width: 130, line: 1, show: (it) => <Clock at={seconds(it.unavailability.start)} /> },
-        { name: 'duration', title: 'Lasts', width: 130, line: 1, show: (it) => (it.unavailability.duration ? duration(seconds(it.unavailability.duration)) : 'until it is ended') },
+        { name: 'start', title: `Start (${offset()})`, width: 130, line: 1, show: (it) => <Clock at={seconds(it.unavailability.start)} /> },
+        { name: 'duration', title: 'Duration', width: 130, line: 1, show: (it) => (it.unavailability.duration ? duration(seconds(it.unavailability.duration)) : 'indefinite') },
         {
           name: 'machines',
-          title: 'Machines',
+          title: 'Hosts',
           line: 2,
           isWide: true,
           show: (it) =>
@@ -57,7 +57,7 @@ function Windows() {
                   {all.length > 0 && (
                     <span class="muted">
                       {' '}
-                      {agreed} of {all.length} frameworks agree
+                      {agreed} of {all.length} frameworks accepted
                     </span>
                   )}
                 </span>
@@ -100,7 +100,7 @@ function Windows() {
 function Drains() {
   const list = useList<Agent>('list/agents', { where: 'state=draining,drained', limit: 100 });
   const rows = list.rows.value ?? [];
-  if (rows.length === 0) return <p class="muted">No agent is being drained.</p>;
+  if (rows.length === 0) return <p class="muted">No agents are draining.</p>;
   return (
     <ul class="drains">
       {rows.map((it) => (
@@ -118,15 +118,15 @@ export default function Page() {
     <div class="page">
       <Head title="Maintenance">
         <Act needs="update_maintenance_schedules" question={plan}>
-          Plan maintenance
+          Schedule maintenance
         </Act>
       </Head>
       <section class="block" aria-labelledby="planned">
-        <h2 id="planned">Planned</h2>
+        <h2 id="planned">Scheduled</h2>
         <Windows />
       </section>
       <section class="block" aria-labelledby="drains">
-        <h2 id="drains">Agents being drained</h2>
+        <h2 id="drains">Draining agents</h2>
         <Drains />
       </section>
     </div>

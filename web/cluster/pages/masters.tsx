@@ -25,9 +25,9 @@ function Members() {
     <>
       <p>
         {there < needed ? (
-          <State of={`No quorum: ${there} of ${voters.length} voters answer, ${needed} are needed`} mark="failed" />
+          <State of={`No quorum: ${there} of ${voters.length} voters reachable, ${needed} required`} mark="failed" />
         ) : (
-          <State of={`${there} of ${voters.length} voters answer; ${there - needed || 'none'} more may fail`} mark={there - needed > 0 || voters.length === 1 ? 'running' : 'changing'} />
+          <State of={`${there} of ${voters.length} voters reachable; failure tolerance: ${there - needed}`} mark={there - needed > 0 || voters.length === 1 ? 'running' : 'changing'} />
         )}
       </p>
       <Short
@@ -36,7 +36,7 @@ function Members() {
         columns={[
           { name: 'role', title: 'Role', width: 100, line: 1, show: (it) => <State of={it.connected ? it.role : 'down'} /> },
           { name: 'address', title: 'Address', line: 1, isWide: true, show: (it) => <a href={`${location.protocol}//${it.address}/ui/masters`}>{it.address}</a> },
-          { name: 'behind', title: 'Behind', width: 130, isNumber: true, line: 2, show: (it) => (it.role === 'leader' ? '' : it.entries_behind === undefined || it.entries_behind === null ? 'unknown' : counted(it.entries_behind, 'entry', 'entries')) },
+          { name: 'behind', title: 'Replication lag', width: 130, isNumber: true, line: 2, show: (it) => (it.role === 'leader' ? '' : it.entries_behind === undefined || it.entries_behind === null ? 'unknown' : counted(it.entries_behind, 'entry', 'entries')) },
           { name: 'version', title: 'Version', line: 2, show: (it) => it.version },
           {
             name: 'act',
@@ -46,10 +46,10 @@ function Members() {
             show: (it) =>
               it.role === 'voter' && it.connected ? (
                 <Act needs="manage_masters" question={() => handOver(it)}>
-                  Hand over<span class="unseen"> to {it.address}</span>
+                  Transfer<span class="unseen"> leadership to {it.address}</span>
                 </Act>
               ) : (
-                it.role === 'leader' && 'has it'
+                it.role === 'leader' && 'current'
               ),
           },
         ]}
@@ -57,7 +57,7 @@ function Members() {
       <Facts
         of={[
           ['Term', String(now.term)],
-          ['Entries applied', count(now.applied)],
+          ['Applied index', count(now.applied)],
           ['Cluster ID', <code>{now.cluster_id}</code>],
         ]}
       />
@@ -72,7 +72,7 @@ function Flags() {
   const rows = Object.entries(flags).map(([name, value]): Row & { value: string } => ({ key: name, value }));
   return (
     <Short
-      label="Flags of the leader"
+      label="Leader flags"
       rows={rows}
       columns={[
         { name: 'name', title: 'Flag', width: 320, line: 1, show: (it) => <code>--{it.key}</code> },
@@ -91,7 +91,7 @@ export default function Page() {
         all={[
           ['members', 'Members', () => <Members />],
           ['flags', 'Flags', () => <Flags />],
-          ['log', 'Log', () => <Tail label="Log of the leader" address={(offset, length) => call('files/read', { path: '/master/log', offset, length })} />],
+          ['log', 'Logs', () => <Tail label="Leader logs" address={(offset, length) => call('files/read', { path: '/master/log', offset, length })} />],
         ]}
       />
     </div>

@@ -21,7 +21,7 @@ export default function Page() {
   const page = answer.value.value;
   return (
     <div class="page full">
-      <Head title="Output of tasks" />
+      <Head title="Task logs" />
       <div class="tools">
         <Filter value={where} label="Filter tasks" example="name=web state=running" onChange={(next) => change({ where: next || undefined })} />
         <span class="quick" role="group" aria-label="Stream">
@@ -31,7 +31,7 @@ export default function Page() {
             </button>
           ))}
         </span>
-        {page && page.matched > MOST && <span class="muted">the first {MOST} of {page.matched}</span>}
+        {page && page.matched > MOST && <span class="muted">Showing the first {MOST} of {page.matched}</span>}
       </div>
       {answer.problem.value && <Problem of={answer.problem.value} />}
       {!page && !answer.problem.value && <Loading />}

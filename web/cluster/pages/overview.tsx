@@ -45,10 +45,10 @@ interface Overview {
 function Attention({ of }: { of: Concern[] }) {
   return (
     <section class="block" aria-labelledby="attention">
-      <h2 id="attention">What needs attention</h2>
+      <h2 id="attention">Needs attention</h2>
       {of.length === 0 ? (
         <p class="calm">
-          <Shape mark="running" /> Nothing: all agents answer, and no task keeps failing.
+          <Shape mark="running" /> No issues: all agents are reachable and no tasks are failing repeatedly.
         </p>
       ) : (
         <ul class="concerns">
@@ -76,21 +76,21 @@ function Resource({ name, of, write }: { name: string; of: Sum; write: (value: n
     <div class="resource">
       <h3>{name}</h3>
       <p class="large">
-        {part} %<span class="muted"> of {write(of.total)} used</span>
+        {part}%<span class="muted"> of {write(of.total)} allocated</span>
       </p>
       <Bar {...of} />
       <dl>
         {(
           [
-            ['Used', of.used, 'used'],
+            ['Allocated', of.used, 'used'],
             ['Offered', of.offered, 'offered'],
             ['Reserved', of.reserved, 'reserved'],
             ['Free', free, ''],
-            ['Measured', of.measured, 'measured'],
+            ['Host usage', of.measured, 'measured'],
           ] as const
         ).map(([title, value, kind]) => value !== undefined && (
           <div key={title}>
-            <dt title={kind === 'measured' ? 'What the machines really use, whoever uses it' : undefined}>
+            <dt title={kind === 'measured' ? 'Actual usage on the hosts, including processes outside Tepui' : undefined}>
               <i class={kind} /> {title}
             </dt>
             <dd>{write(value)}</dd>
@@ -134,7 +134,7 @@ function Versions({ of }: { of: Record<string, number> }) {
   if (all.length < 2) return null;
   return (
     <p>
-      Agents are of {all.length} releases of Tepui:{' '}
+      Agents are running {all.length} Tepui versions:{' '}
       {all.map(([version, number], at) => (
         <span key={version}>
           {at > 0 && ', '}
@@ -154,10 +154,10 @@ function Latest() {
   return (
     <section class="block" aria-labelledby="latest">
       <div class="title">
-        <h2 id="latest">Latest events</h2>
+        <h2 id="latest">Recent events</h2>
         <a href={to(['events'])}>All events</a>
       </div>
-      {rows.length === 0 && <p class="muted">Nothing has happened yet.</p>}
+      {rows.length === 0 && <p class="muted">No events yet.</p>}
       <ul class="events">
         {rows.map((it) => (
           <li key={it.key}>
@@ -189,9 +189,9 @@ const whole = (value: number) => count(Math.round(value));
 
 /** What is drawn: title, how amounts are written, each figure with its colour, and the unit. */
 const CHARTS: [string, (value: number) => string, [string, string, string][], ('whole' | 'megabytes')?][] = [
-  ['CPUs', count, [['cpus_used', 'used', '--running'], ['cpus_total', 'total', '--ended']]],
-  ['Memory', megabytes, [['mem_used', 'used', '--running'], ['mem_total', 'total', '--ended']], 'megabytes'],
-  ['Tasks', whole, [['tasks_running', 'running', '--running'], ['tasks_failed', 'failed each minute', '--failed']], 'whole'],
+  ['CPUs', count, [['cpus_used', 'allocated', '--running'], ['cpus_total', 'total', '--ended']]],
+  ['Memory', megabytes, [['mem_used', 'allocated', '--running'], ['mem_total', 'total', '--ended']], 'megabytes'],
+  ['Tasks', whole, [['tasks_running', 'running', '--running'], ['tasks_failed', 'failures per minute', '--failed']], 'whole'],
 ];
 
 /** The same figures at this moment, as far as the rest of the page has them: points are averages of minutes. */
@@ -234,7 +234,7 @@ function Day({ now }: { now: Overview | undefined }) {
   const newest = now ? present(now) : {};
   return (
     <section class="block" aria-labelledby="day">
-      <h2 id="day">{isYoung ? 'Since this master was started' : 'Last 24 hours'}</h2>
+      <h2 id="day">{isYoung ? 'Since master start' : 'Last 24 hours'}</h2>
       <div class="charts">
         {charts.map((it) => (
           <Chart key={it.title} {...it} newest={it.names.map((name) => newest[name])} />
@@ -266,7 +266,7 @@ export default function Page() {
             </div>
           </section>
           <section class="block" aria-labelledby="running">
-            <h2 id="running">What runs</h2>
+            <h2 id="running">Cluster status</h2>
             <div class="resources">
               <States about="agents" title="agent" of={now.agents} />
               <States about="tasks" title="task" of={now.tasks} />

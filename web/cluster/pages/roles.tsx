@@ -39,8 +39,8 @@ const quota = (kind: 'cpus' | 'mem' | 'disk', title: string): Choice<Role> => {
           {limit !== undefined && <Bar used={used} total={limit} />}
           <span>
             {write(used)}
-            {limit !== undefined && <span class={isFull ? 'full-up' : 'muted'}> of {write(limit)}{isFull && ': full'}</span>}
-            {guarantee !== undefined && <span class="muted">, {write(guarantee)} sure</span>}
+            {limit !== undefined && <span class={isFull ? 'full-up' : 'muted'}> of {write(limit)}{isFull && ' (at limit)'}</span>}
+            {guarantee !== undefined && <span class="muted">, {write(guarantee)} guaranteed</span>}
           </span>
         </span>
       );
@@ -50,9 +50,9 @@ const quota = (kind: 'cpus' | 'mem' | 'disk', title: string): Choice<Role> => {
 
 const columns: Choice<Role>[] = [
   { name: 'name', title: 'Role', sort: 'name', line: 1, isWide: true, width: 130, show: (it) => <Name of={it.name} /> },
-  quota('cpus', 'CPUs of quota'),
-  { ...quota('mem', 'Memory of quota'), isSpare: true },
-  { ...quota('disk', 'Disk of quota'), isExtra: true },
+  quota('cpus', 'CPU quota usage'),
+  { ...quota('mem', 'Memory quota usage'), isSpare: true },
+  { ...quota('disk', 'Disk quota usage'), isExtra: true },
   { name: 'waiting', title: 'Waiting', width: 70, sort: '-waiting', isNumber: true, show: (it) => count(it.waiting) },
   { name: 'frameworks', isSpare: true, title: 'Frameworks', width: 90, sort: '-frameworks', isNumber: true, show: (it) => count(it.frameworks) },
   { name: 'tasks', isSpare: true, title: 'Tasks', sort: '-tasks', isNumber: true, show: (it) => count(it.tasks) },
@@ -64,7 +64,7 @@ const columns: Choice<Role>[] = [
     line: 1,
     width: 66,
     show: (it) => (
-      <Act needs="update_quotas" deed={`change quotas of ${it.name}`} to={it} question={() => edit(it)}>
+      <Act needs="update_quotas" deed={`update the quota of ${it.name}`} to={it} question={() => edit(it)}>
         Edit<span class="unseen"> {it.name}</span>
       </Act>
     ),
@@ -83,7 +83,7 @@ export default function Page() {
         always={['name']}
         sort="name"
         quick={[['waiting', 'waiting>0']]}
-        nothing={<Notice title="No role is in use" />}
+        nothing={<Notice title="No roles in use" />}
       />
     </div>
   );

@@ -32,12 +32,12 @@ interface Known {
 function Outcome({ task }: { task: Task }) {
   const status = /(exited with status|terminated (?:with|by) signal) .*/.exec(task.message ?? '')?.[0];
   if (!task.message && task.state === 'staging') {
-    return <p class="outcome changing">Its agent prepares it: images and files are fetched.</p>;
+    return <p class="outcome changing">The agent is fetching images and files for this task.</p>;
   }
   if (!task.message) return null;
   return (
     <p class={`outcome ${markOf(task.state)}`}>
-      <strong>{status ? `It ${status}` : task.message}</strong>
+      <strong>{status ? `Task ${status}` : task.message}</strong>
       {task.reason && <span class="muted"> {task.reason.replaceAll('_', ' ')}</span>}
     </p>
   );
@@ -72,7 +72,7 @@ function Runs({ all, shown }: { all: Task[]; shown: Task }) {
   if (all.length < 2) return null;
   return (
     <section aria-labelledby="runs">
-      <h2 id="runs">Runs of this name</h2>
+      <h2 id="runs">Runs with this task ID</h2>
       <ul class="history">
         {all.map((it) => (
           <li key={it.key}>
@@ -98,7 +98,7 @@ function Siblings({ task }: { task: Task }) {
   return (
     <section aria-labelledby="siblings">
       <h2 id="siblings">
-        <a href={to(['tasks'], { where: `framework=${task.framework} name=${quoted(task.name)}` })}>Others called {task.name}</a>
+        <a href={to(['tasks'], { where: `framework=${task.framework} name=${quoted(task.name)}` })}>Other tasks named {task.name}</a>
       </h2>
       <ul class="history">
         {rows.map((it) => (
@@ -123,9 +123,9 @@ export default function Page({ framework, id }: { framework: string; id: string 
   const task = runs.find((it) => it.container === query.run) ?? runs[0];
   if (!task) {
     return (
-      <Notice isPage title="This task is not known any more">
+      <Notice isPage title="Task not found">
         <p>
-          Masters remember a framework&apos;s last tasks only. <a href={to(['events'], { where: `task=${quoted(id)}` })}>What happened to it</a>
+          The master retains only a framework&apos;s most recent tasks. <a href={to(['events'], { where: `task=${quoted(id)}` })}>View task events</a>
         </p>
       </Notice>
     );
@@ -151,26 +151,26 @@ export default function Page({ framework, id }: { framework: string; id: string 
           <Tabs
             page={page}
             all={[
-              ['output', 'Output', () => (hasRun ? <Logs source={source} /> : <NoLogs />)],
+              ['output', 'Logs', () => (hasRun ? <Logs source={source} /> : <NoLogs />)],
               ['files', 'Files', () => (hasRun ? <Files agent={task.agent} top={`/frameworks/${framework}/executors/${executor}/runs/latest`} page={page} /> : <NoLogs />)],
               ['events', 'Events', () => <Events within={`task=${quoted(id)}`} />],
             ]}
           />
         </div>
-        <aside aria-label="About this task">
+        <aside aria-label="Task details">
           <Facts
             of={[
               ['Agent', <AgentLink id={task.agent} host={task.host} />],
               ['Framework', <FrameworkLink id={framework} name={task.framework_name} />],
               ['Role', task.role],
               ['User', task.user],
-              ['CPUs', `${count(task.cpus)}${task.cpus_measured !== undefined ? `, ${count(task.cpus_measured)} measured` : ''}`],
-              ['Memory', `${megabytes(task.mem)}${task.mem_measured !== undefined ? `, ${megabytes(task.mem_measured)} measured` : ''}`],
+              ['CPUs', `${count(task.cpus)}${task.cpus_measured !== undefined ? `, ${count(task.cpus_measured)} in use` : ''}`],
+              ['Memory', `${megabytes(task.mem)}${task.mem_measured !== undefined ? `, ${megabytes(task.mem_measured)} in use` : ''}`],
               ['Disk', task.disk && megabytes(task.disk)],
               ['GPUs', task.gpus && count(task.gpus)],
               ['Ports', task.ports?.join(', ')],
               ['Healthy', task.healthy !== undefined && <State of={String(task.healthy)} />],
-              ['State since', <Ago at={task.since} />],
+              ['Time in state', <Ago at={task.since} />],
               ['Labels', Object.keys(task.labels ?? {}).some((it) => !it.startsWith('tepui.')) && <Pairs of={task.labels} />],
               ['ID', <code>{task.id}</code>],
             ]}

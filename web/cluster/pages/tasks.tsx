@@ -26,8 +26,8 @@ const groupColumns: Choice<Group>[] = [
   { name: 'name', title: 'Name', line: 1, isWide: true, show: (it) => <a class="name" href={to(['tasks'], { where: members(it) })}>{it.name}</a> },
   { name: 'count', title: 'Tasks', sort: '-count', isNumber: true, line: 1, show: (it) => count(it.count) },
   { name: 'reason', isSpare: true, title: 'Reason', width: 220, line: 2, show: (it) => it.reason?.replaceAll('_', ' ') },
-  { name: 'since', title: 'Newest', sort: '-since', isNumber: true, line: 2, show: (it) => <Ago at={it.since} /> },
-  { name: 'message', title: 'Its message', isWide: true, show: (it) => <TaskLink of={it.newest}>{it.newest.message || it.newest.id}</TaskLink> },
+  { name: 'since', title: 'Last seen', sort: '-since', isNumber: true, line: 2, show: (it) => <Ago at={it.since} /> },
+  { name: 'message', title: 'Last message', isWide: true, show: (it) => <TaskLink of={it.newest}>{it.newest.message || it.newest.id}</TaskLink> },
 ];
 
 export default function Page() {
@@ -41,7 +41,7 @@ export default function Page() {
     <span class="quick">
       {!isGrouped && (
         <a class="button" href={to(['tasks', 'output'], { where: query.where, sort: query.sort })}>
-          Output side by side
+          Logs side by side
         </a>
       )}
       <button type="button" aria-pressed={isGrouped} onClick={group}>
@@ -55,13 +55,13 @@ export default function Page() {
     example: 'web, state=running, mem>1G',
     quick: [
       ['running', 'state=running'],
-      ['waiting', 'state=staging,starting'],
+      ['pending', 'state=staging,starting'],
       ['failed', FAILED],
     ] as [string, string][],
     more,
     nothing: (
-      <Notice title="No task has run yet">
-        <p>Frameworks start them, or you:</p>
+      <Notice title="No tasks">
+        <p>Frameworks launch tasks. To launch one yourself, run:</p>
         <Command text="tepui run -- echo hello" />
       </Notice>
     ),

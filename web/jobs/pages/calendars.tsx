@@ -36,8 +36,8 @@ export default function Page() {
         </Act>
       </Head>
       {rows.length === 0 ? (
-        <Notice title="There is no calendar yet">
-          <p class="muted">A calendar has days on which jobs do not run: holidays, or a week of maintenance. A job keeps it when its form says so.</p>
+        <Notice title="No calendars">
+          <p class="muted">A calendar lists days on which jobs do not run, such as holidays or a maintenance week. Select it in a job's schedule to apply it.</p>
         </Notice>
       ) : (
         <section class="block" aria-label="Calendars">
@@ -46,8 +46,8 @@ export default function Page() {
             rows={rows}
             columns={[
               { name: 'name', title: 'Name', width: 160, line: 1, show: (it) => <strong>{it.name}</strong> },
-              { name: 'days', title: 'Days without runs', isWide: true, isLong: true, line: 2, show: (it) => it.days.join(', ') || <span class="muted">none</span> },
-              { name: 'jobs', title: 'Jobs that keep it', isWide: true, isLong: true, line: 2, show: (it) => <Keepers of={it.name} /> },
+              { name: 'days', title: 'Excluded days', isWide: true, isLong: true, line: 2, show: (it) => it.days.join(', ') || <span class="muted">none</span> },
+              { name: 'jobs', title: 'Used by', isWide: true, isLong: true, line: 2, show: (it) => <Keepers of={it.name} /> },
               {
                 name: 'act',
                 title: 'Actions',

@@ -30,14 +30,14 @@ async function create(definition: Definition): Promise<void> {
     await order(call('tepui/v1/job'), definition);
   } catch (reason) {
     // There is one of this name.
-    if (reason instanceof Refused && reason.status === 409) throw new Refused(409, reason.message, [{ path: '/name', errors: ['another job is called so'] }]);
+    if (reason instanceof Refused && reason.status === 409) throw new Refused(409, reason.message, [{ path: '/name', errors: ['a job with this name already exists'] }]);
     throw reason;
   }
 }
 
 async function replace(name: string, first: Definition, definition: Definition): Promise<void> {
   const now = await ask<Definition>(definitionOf(name));
-  if (constant(now) !== constant(first)) throw new Error('Somebody else has changed this job meanwhile. Load the page again to see it; what is written here is lost then.');
+  if (constant(now) !== constant(first)) throw new Error('This job was modified while you were editing it. Reload the page to see the latest version; your unsaved changes will be lost.');
   await order(call(`tepui/v1/job/${encodeURIComponent(name)}`), definition, 'PUT');
 }
 
@@ -63,7 +63,7 @@ function One({ name, first, back }: { name?: string; first: Definition; back: st
         await check(definition);
         await (name ? replace(name, first, definition) : create(definition));
         const now = name ?? String(definition.name);
-        say(name ? `${now} is changed.` : `${now} is there.`);
+        say(name ? `Updated ${now}.` : `Created ${now}.`);
         route(to(jobPage(now)));
       }}
     />

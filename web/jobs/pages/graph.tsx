@@ -31,14 +31,14 @@ export default function Page() {
     <div class="page">
       <Head title="Dependencies" />
       {found.length === 0 ? (
-        <Notice title="No job runs after another one">
+        <Notice title="No job dependencies">
           <p class="muted">
-            A job that <em>runs after other jobs</em> starts when they have succeeded.
+            A job with the schedule type <em>After other jobs</em> starts when its parent jobs succeed.
           </p>
         </Notice>
       ) : (
         <div class="tools">
-          <Filter value={query.where ?? ''} label="Filter jobs" example="a part of a name" onChange={(next) => change({ where: next || undefined })} />
+          <Filter value={query.where ?? ''} label="Filter jobs" example="job name" onChange={(next) => change({ where: next || undefined })} />
           {shown.length < wanted.length && (
             <span class="muted">
               {count(shown.length)} of {count(wanted.length)} groups
@@ -46,7 +46,7 @@ export default function Page() {
           )}
         </div>
       )}
-      {found.length > 0 && wanted.length === 0 && <Notice title="No job with dependencies is called so" />}
+      {found.length > 0 && wanted.length === 0 && <Notice title="No jobs with dependencies match this filter" />}
       {shown.map((it) => (
         <Drawn key={it[0]!.name} jobs={it} />
       ))}

@@ -56,14 +56,14 @@ function Concerns({ job, runs }: { job: Job; runs: Run[] }) {
       {job.disabled && (
         <li>
           <Shape mark="ended" />
-          <span>It is disabled: it runs only when somebody starts it.</span>
+          <span>This job is disabled and runs only when started manually.</span>
         </li>
       )}
       {waiting.slice(0, 1).map((it) => (
         <li key={it.id}>
           <Shape mark="changing" />
           <span>
-            {waiting.length === 1 ? 'A run waits' : `${count(waiting.length)} runs wait`}: <Why of={it.waitsFor!} />.
+            {waiting.length === 1 ? '1 run is waiting' : `${count(waiting.length)} runs are waiting`}: <Why of={it.waitsFor!} />.
           </span>
         </li>
       ))}
@@ -71,7 +71,7 @@ function Concerns({ job, runs }: { job: Job; runs: Run[] }) {
         <li>
           <Shape mark="failed" />
           <span>
-            The last run has failed <Ago at={endOf(failed)} /> ago: <strong>{outcomeOf(failed)}</strong> <a href={to(runPage(job.name, partsOf(failed.id).at))}>Its logs</a>
+            The last run failed <Ago at={endOf(failed)} /> ago: <strong>{outcomeOf(failed)}</strong> <a href={to(runPage(job.name, partsOf(failed.id).at))}>View logs</a>
           </span>
         </li>
       )}
@@ -89,12 +89,12 @@ function Configuration({ name }: { name: string }) {
     <section class="block configuration" aria-label="Definition">
       <Facts
         of={[
-          ['For', text('description')],
+          ['Description', text('description')],
           ['Command', job.command && <code>{String(job.command)}</code>],
           ['Arguments', Array.isArray(job.arguments) && job.arguments.length > 0 && <code>{job.arguments.join(' ')}</code>],
           ['Image', image],
-          ['Mail to', text('owner')],
-          ['Further tries', text('retries')],
+          ['Notification email', text('owner')],
+          ['Retries', text('retries')],
           ['CPUs', text('cpus')],
           ['Memory', megabytes(Number(job.mem))],
           ['User', text('runAsUser')],
@@ -102,8 +102,8 @@ function Configuration({ name }: { name: string }) {
           ['Failed', counted(Number(job.errorCount), 'time')],
         ]}
       />
-      <h2>As JSON</h2>
-      <pre class="log definition" tabIndex={0} aria-label="Definition as JSON" role="region">
+      <h2>JSON</h2>
+      <pre class="log definition" tabIndex={0} aria-label="JSON definition" role="region">
         {written(plain(job))}
       </pre>
     </section>
@@ -112,7 +112,7 @@ function Configuration({ name }: { name: string }) {
 
 function Dependencies({ job }: { job: Job }) {
   const near = around(job.name, jobs.value ?? []);
-  if (near.length === 1) return <Notice title="It runs after no other job, and none runs after it" />;
+  if (near.length === 1) return <Notice title="No parent or dependent jobs" />;
   return <Drawn jobs={near} chosen={job.name} />;
 }
 
@@ -128,7 +128,7 @@ function One({ name }: { name: string }) {
   if (!job) {
     if (!jobs.value) return problem.value ? <Problem of={problem.value} /> : <Loading />;
     return (
-      <Notice isPage title={`There is no job ${name}`}>
+      <Notice isPage title={`Job ${name} not found`}>
         <a href={to([])}>All jobs</a>
       </Notice>
     );
@@ -148,7 +148,7 @@ function One({ name }: { name: string }) {
         )}
         {children.length > 0 && (
           <span>
-            After it: <JobLinks names={children} />
+            Dependent jobs: <JobLinks names={children} />
           </span>
         )}
       </p>

@@ -13,7 +13,7 @@ import { JobLink, JobState, Next, Recent, RunState, Timing } from '../small';
 const columns: Choice<Job>[] = [
   { name: 'name', title: 'Name', sort: 'name', line: 1, isWide: true, width: 200, show: (it) => <JobLink name={it.name} /> },
   { name: 'state', title: 'State', width: 110, sort: 'state', line: 1, show: (it) => <JobState of={it} /> },
-  { name: 'schedule', title: 'Runs', isWide: true, width: 220, line: 2, show: (it) => <Timing of={it} /> },
+  { name: 'schedule', title: 'Schedule', isWide: true, width: 220, line: 2, show: (it) => <Timing of={it} /> },
   { name: 'next', title: 'Next run', width: 90, sort: 'next', line: 2, show: (it) => <Next of={it} /> },
   {
     name: 'last',
@@ -28,7 +28,7 @@ const columns: Choice<Job>[] = [
         </>
       ),
   },
-  { name: 'recent', title: 'Last runs', width: 150, isSpare: true, show: (it) => <Recent of={it.recent} /> },
+  { name: 'recent', title: 'Recent runs', width: 150, isSpare: true, show: (it) => <Recent of={it.recent} /> },
   { name: 'owner', title: 'Owner', width: 140, sort: 'owner', isExtra: true, show: (it) => it.owner },
 ];
 
@@ -70,9 +70,9 @@ export default function Page() {
           ['disabled', 'disabled=true'],
         ]}
         nothing={
-          <Notice title="There is no job yet">
+          <Notice title="No jobs">
             <p class="muted">
-              <em>Create job</em> makes one: a command, when it runs, and who gets mail when it fails. So does, in a terminal:
+              Select <em>Create job</em> to define a command, a schedule and failure notifications, or use the CLI:
             </p>
             <Command text="tepui job create -f jobs.yaml" />
           </Notice>

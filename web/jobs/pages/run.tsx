@@ -18,10 +18,10 @@ function Attempts({ all, chosen }: { all: Attempt[]; chosen: Attempt }) {
   if (all.length < 2) return null;
   const last = all.at(-1);
   return (
-    <span class="quick" role="group" aria-label="Tries">
+    <span class="quick" role="group" aria-label="Attempts">
       {all.map((it) => (
         <button key={it.taskId} type="button" aria-pressed={it === chosen} onClick={() => change({ try: it === last ? undefined : it.number, at: undefined })}>
-          try {it.number + 1}
+          Attempt {it.number + 1}
         </button>
       ))}
     </span>
@@ -52,8 +52,8 @@ function One({ job, at }: { job: string; at: string }) {
   const run = runs?.find((it) => partsOf(it.id).at === at);
   if (!run) {
     return (
-      <Notice isPage title="This run is not known any more">
-        <a href={to(runs ? jobPage(job) : [])}>{runs ? `The last runs of ${job}` : 'All jobs'}</a>
+      <Notice isPage title="Run not found">
+        <a href={to(runs ? jobPage(job) : [])}>{runs ? `Recent runs of ${job}` : 'All jobs'}</a>
       </Notice>
     );
   }
@@ -73,7 +73,7 @@ function One({ job, at }: { job: string; at: string }) {
       )}
       {run.waitsFor && (
         <p class="outcome changing">
-          It waits: <Why of={run.waitsFor} />
+          Waiting: <Why of={run.waitsFor} />
         </p>
       )}
       <div class="beside">
@@ -81,22 +81,22 @@ function One({ job, at }: { job: string; at: string }) {
           {attempt && <Attempts all={attempts} chosen={attempt} />}
           {attempt ? <Output job={job} at={at} attempt={attempt} /> : <NoLogs />}
         </div>
-        <aside aria-label="About this run">
+        <aside aria-label="Run details">
           <Facts
             of={[
               ['Job', <JobLink name={job} />],
-              ['Reason', <CauseOf run={run} />],
+              ['Trigger', <CauseOf run={run} />],
               ['Workflow', run.flow !== run.id && <RunLink id={run.flow} isWhole />],
               ['Arguments', run.arguments && <code>{run.arguments}</code>],
-              ['Variables', run.environmentVariables && <code>{run.environmentVariables.map((it) => `${it.name}=${it.value}`).join(' ')}</code>],
-              ['Began', <Clock at={startOf(run)} />],
-              ['Ended', endOf(run) && <Clock at={endOf(run)} />],
-              ['Took', tookOf(run)],
-              ['Exit status', run.exitStatus !== undefined && String(run.exitStatus)],
-              ['Failed tries', run.failures && String(run.failures)],
+              ['Environment', run.environmentVariables && <code>{run.environmentVariables.map((it) => `${it.name}=${it.value}`).join(' ')}</code>],
+              ['Started', <Clock at={startOf(run)} />],
+              ['Finished', endOf(run) && <Clock at={endOf(run)} />],
+              ['Duration', tookOf(run)],
+              ['Exit code', run.exitStatus !== undefined && String(run.exitStatus)],
+              ['Failed attempts', run.failures && String(run.failures)],
               ['Host', attempt?.hostname],
-              ['This try', attempt && attempts.length > 1 && <Clock at={timeOf(attempt.launchedAt)} />],
-              ['Its end', attempt && attempt !== attempts.at(-1) && attempt.last?.message],
+              ['Attempt started', attempt && attempts.length > 1 && <Clock at={timeOf(attempt.launchedAt)} />],
+              ['Attempt result', attempt && attempt !== attempts.at(-1) && attempt.last?.message],
               ['Task', attempt && <code>{attempt.taskId}</code>],
               ['Agent', attempt && <code>{attempt.agentId}</code>],
             ]}

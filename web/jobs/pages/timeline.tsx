@@ -33,12 +33,12 @@ export default function Page() {
         <Filter value={query.where ?? ''} label="Filter jobs" example="backup, next<1h, state=failed" onChange={(where) => change({ where: where || undefined })} />
         {Array.isArray(found) && found.length > LANES && (
           <span class="muted">
-            the first {LANES} of {count(found.length)} jobs
+            Showing the first {LANES} of {count(found.length)} jobs
           </span>
         )}
       </div>
       {found instanceof Refused && <Problem of={found} />}
-      {Array.isArray(found) && (found.length > 0 ? <Lanes names={found.slice(0, LANES).map((it) => it.name)} /> : <Notice title={all.length > 0 ? 'No job matches this filter' : 'There is no job yet'} />)}
+      {Array.isArray(found) && (found.length > 0 ? <Lanes names={found.slice(0, LANES).map((it) => it.name)} /> : <Notice title={all.length > 0 ? 'No jobs match this filter' : 'No jobs'} />)}
     </div>
   );
 }

@@ -24,8 +24,8 @@ function LastFailure({ of }: { of: Failure }) {
     <li>
       <Shape mark="failed" />
       <span>
-        The last failure, <Ago at={timeOf(of.timestamp)} /> ago on {of.host}: <strong>{of.message || of.state}</strong>{' '}
-        <a href={to(instancePage(of.taskId), { agent: of.slaveId })}>Its logs</a>
+        Last failure <Ago at={timeOf(of.timestamp)} /> ago on {of.host}: <strong>{of.message || of.state}</strong>{' '}
+        <a href={to(instancePage(of.taskId), { agent: of.slaveId })}>View logs</a>
       </span>
     </li>
   );
@@ -41,7 +41,7 @@ function Concerns({ app, row, queued }: { app: Whole; row: App | undefined; queu
         <li>
           <Shape mark="changing" />
           <span>
-            {count(queued.count)} {queued.count === 1 ? 'instance waits' : 'instances wait'}: {reasonOf(queued)}. <a href={to(page, { tab: 'explain' })}>Why?</a>
+            {count(queued.count)} {queued.count === 1 ? 'instance is waiting' : 'instances are waiting'}: {reasonOf(queued)}. <a href={to(page, { tab: 'explain' })}>View details</a>
           </span>
         </li>
       )}
@@ -49,7 +49,7 @@ function Concerns({ app, row, queued }: { app: Whole; row: App | undefined; queu
         <li>
           <Shape mark="changing" />
           <span>
-            A deployment is under way{row.old > 0 && `: ${counted(row.old, 'old instance')} still to be replaced`}. <a href={to(['deployments'])}>Its steps</a>
+            Deployment in progress{row.old > 0 && `: ${counted(row.old, 'outdated instance')} left to replace`}. <a href={to(['deployments'])}>View progress</a>
           </span>
         </li>
       )}
@@ -75,7 +75,7 @@ function Buttons({ row }: { row: App }) {
         {isSuspended ? 'Resume' : 'Suspend'}
       </Act>
       <Act needs="change" question={() => destroy(row, leave)}>
-        Destroy
+        Delete
       </Act>
     </>
   );
@@ -89,7 +89,7 @@ function One({ id }: { id: string }) {
   const app = answer.value.value?.app;
   if (answer.problem.value?.status === 404) {
     return (
-      <Notice isPage title={`There is no app ${id}`}>
+      <Notice isPage title={`App ${id} not found`}>
         <a href={to([])}>All apps</a>
       </Notice>
     );
@@ -104,13 +104,13 @@ function One({ id }: { id: string }) {
       <p class="sum">
         {parentOf(id) !== '/' && (
           <span>
-            In <GroupLink id={parentOf(id)} />
+            Group: <GroupLink id={parentOf(id)} />
           </span>
         )}
         {row && (
           <>
             <State
-              of={row.daemon ? `${count(row.running)} running, one on each agent` : `${count(row.running)} of ${count(row.instances)} instances running`}
+              of={row.daemon ? `${count(row.running)} running, one per agent` : `${count(row.running)} of ${count(row.instances)} instances running`}
               mark={row.running >= row.instances ? (row.instances === 0 ? 'ended' : 'running') : 'changing'}
             />
             <Health of={row} />

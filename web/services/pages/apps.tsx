@@ -24,7 +24,7 @@ function Name({ of }: { of: Line }) {
     <span class="branch" style={{ paddingLeft: `${of.depth * 14}px` }}>
       {of.totals ? (
         <>
-          <button type="button" class="toggle" aria-expanded={of.isOpen} aria-label={`${of.isOpen ? 'Close' : 'Open'} ${of.id}`} onClick={toggle}>
+          <button type="button" class="toggle" aria-expanded={of.isOpen} aria-label={`${of.isOpen ? 'Collapse' : 'Expand'} ${of.id}`} onClick={toggle}>
             <span aria-hidden="true">{of.isOpen ? '▾' : '▸'}</span>
           </button>
           <strong>
@@ -46,16 +46,16 @@ const columns: Choice<Line>[] = [
   { name: 'health', title: 'Health', sort: '-unhealthy,-healthy', line: 2, width: 130, show: (it) => <Health of={it} /> },
   { name: 'cpus', title: 'CPUs', sort: '-cpus', isNumber: true, isSpare: true, show: (it) => count(it.totals ? it.cpus : it.cpus * it.instances) },
   { name: 'mem', title: 'Memory', width: 90, sort: '-mem', isNumber: true, isSpare: true, show: (it) => megabytes(it.totals ? it.mem : it.mem * it.instances) },
-  { name: 'changed', title: 'Changed', width: 90, sort: '-changed', isSpare: true, show: (it) => !it.totals && <><Ago at={it.changed} /> ago</> },
+  { name: 'changed', title: 'Updated', width: 90, sort: '-changed', isSpare: true, show: (it) => !it.totals && <><Ago at={it.changed} /> ago</> },
   { name: 'failed_at', title: 'Last failure', width: 100, sort: '-failed_at', isExtra: true, show: (it) => it.failed_at && <><Ago at={it.failed_at} /> ago</> },
   { name: 'labels', title: 'Labels', width: 200, isExtra: true, show: (it) => <Pairs of={it.labels} /> },
 ];
 
 function Nothing({ group }: { group: string }) {
   return (
-    <Notice title={group === '/' ? 'There is no app yet' : 'There is no app in this group'}>
+    <Notice title={group === '/' ? 'No apps' : 'No apps in this group'}>
       <p class="muted">
-        <em>Create app</em> makes one here, and so does, in a terminal:
+        Select <em>Create app</em>, or use the CLI:
       </p>
       <Command text="tepui service create -f app.json" />
     </Notice>
@@ -75,7 +75,7 @@ export default function Page({ id }: { id?: string }) {
   if (!all || !within) return problem.value ? <Problem of={problem.value} /> : <Loading />;
   if (!isRoot && !groups.value.includes(group)) {
     return (
-      <Notice isPage title={`There is no group ${group}`}>
+      <Notice isPage title={`Group ${group} not found`}>
         <a href={to([])}>Apps</a>
       </Notice>
     );
@@ -96,7 +96,7 @@ export default function Page({ id }: { id?: string }) {
               Scale
             </Act>
             <Act needs="change" question={() => destroyGroup(group, within, () => route(to(groupPage(parentOf(group)))))}>
-              Destroy
+              Delete
             </Act>
           </>
         )}
@@ -105,7 +105,7 @@ export default function Page({ id }: { id?: string }) {
         <p class="sum">
           {!isRoot && parentOf(group) !== '/' && (
             <span>
-              In <GroupLink id={parentOf(group)} />
+              Parent group: <GroupLink id={parentOf(group)} />
             </span>
           )}
           <span>{counted(totals.apps, 'app')}</span>

@@ -34,11 +34,11 @@ function Progress({ of, app }: { of: Action; app: App | undefined }) {
   const fresh = app.running - app.old;
   const parts =
     of.action === 'StopApplication'
-      ? [`${count(app.running + app.staged)} left`]
+      ? [`${count(app.running + app.staged)} remaining`]
       : [
           `${count(Math.max(0, fresh))} of ${count(app.instances)} running`,
           app.checked && `${count(app.healthy)} healthy`,
-          app.old > 0 && `${count(app.old)} old ones left`,
+          app.old > 0 && `${count(app.old)} outdated`,
           app.waiting > 0 && `${count(app.waiting)} waiting`,
         ];
   return <span class="muted">: {parts.filter(Boolean).join(', ')}</span>;
@@ -49,7 +49,7 @@ function Steps({ of, known }: { of: Deployment; known: Map<string, App> }) {
     <ol class="steps">
       {of.steps.map((step, index) => {
         const at = index + 1;
-        const state = at < of.currentStep ? 'done' : at === of.currentStep ? 'under way' : 'to come';
+        const state = at < of.currentStep ? 'complete' : at === of.currentStep ? 'in progress' : 'pending';
         return (
           <li key={at} aria-current={at === of.currentStep ? 'step' : undefined}>
             <Shape mark={at < of.currentStep ? 'running' : at === of.currentStep ? 'changing' : 'ended'} />
@@ -73,13 +73,13 @@ function One({ of, known }: { of: Deployment; known: Map<string, App> }) {
   return (
     <article class="deployment" aria-label={`Deployment of ${name}`}>
       <div class="head">
-        <h2>{name || 'Nothing is started or ended'}</h2>
-        <State of={waits ? 'waits for others' : `step ${of.currentStep} of ${of.totalSteps}`} mark="changing" />
+        <h2>{name || 'No instance changes'}</h2>
+        <State of={waits ? 'queued' : `step ${of.currentStep} of ${of.totalSteps}`} mark="changing" />
         <span class="muted">
           for <Ago at={timeOf(of.version)} />
           {more?.deadline && (
             <>
-              , goes back at <Clock at={more.deadline} /> if it is not done
+              , rolls back at <Clock at={more.deadline} /> if not complete
             </>
           )}
         </span>
@@ -108,7 +108,7 @@ function Ended() {
   if (events.length === 0) return null;
   return (
     <section class="block" aria-labelledby="ended">
-      <h2 id="ended">Ended</h2>
+      <h2 id="ended">Recent deployments</h2>
       <ul class="events">
         {events.slice(0, SHOWN).map((it) => {
           const ids = [...new Set((it.plan?.steps ?? []).flatMap((step) => step.actions.map((action) => action.app)))];
@@ -116,13 +116,13 @@ function Ended() {
           return (
             <li key={it.key}>
               <Clock at={timeOf(it.timestamp)} />
-              <State of={isDone ? 'done' : 'stopped'} mark={isDone ? 'running' : 'failed'} />
+              <State of={isDone ? 'succeeded' : 'failed'} mark={isDone ? 'running' : 'failed'} />
               <span class="apps-of">
                 {ids.slice(0, NAMED).map((id) => (
                   <AppLink key={id} id={id} />
                 ))}
                 {ids.length > NAMED && <span class="muted">and {count(ids.length - NAMED)} more</span>}
-                {ids.length === 0 && <span class="muted">nothing to start or end</span>}
+                {ids.length === 0 && <span class="muted">no instance changes</span>}
                 {it.reason && <span class="muted">{it.reason}</span>}
               </span>
             </li>
@@ -142,8 +142,8 @@ export default function Page() {
     <div class="page deployments">
       <Head title="Deployments" />
       {all.length === 0 ? (
-        <Notice title="No deployment is under way">
-          <p class="muted">Every change of an app is one, until all of its instances are as they should be.</p>
+        <Notice title="No active deployments">
+          <p class="muted">Every change to an app starts a deployment, which runs until all instances reach the desired state.</p>
         </Notice>
       ) : (
         all.map((it) => <One key={it.id} of={it} known={known} />)

@@ -53,7 +53,7 @@ function One({ id, version, first, back }: OneProps) {
   const checkVersion = async () => {
     if (!id) return;
     const { app } = await ask<{ app: { version: string } }>(call(`v2/apps${id}`));
-    if (app.version !== version) throw new Error('Somebody else has changed this app meanwhile. Load the page again to see it; what is written here is lost then.');
+    if (app.version !== version) throw new Error('This app was modified while you were editing it. Reload the page to see the latest version; your unsaved changes will be lost.');
   };
   return (
     <Editor
@@ -78,7 +78,7 @@ function One({ id, version, first, back }: OneProps) {
         await checkVersion();
         await send(definition, false);
         const place = id ?? idOf(definition);
-        say(`${place} is being deployed.`);
+        say(`Deploying ${place}.`);
         route(to(isGroup(definition) ? groupPage(place) : appPage(place)));
       }}
     />

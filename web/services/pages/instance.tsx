@@ -25,7 +25,7 @@ function One({ id }: { id: string }) {
   const agent = task?.slaveId ?? failure?.slaveId ?? query.agent;
   if (!agent) {
     return (
-      <Notice isPage title="This instance is not known any more">
+      <Notice isPage title="Instance not found">
         <AppLink id={path} />
       </Notice>
     );
@@ -58,17 +58,17 @@ function One({ id }: { id: string }) {
             ]}
           />
         </div>
-        <aside aria-label="About this instance">
+        <aside aria-label="Instance details">
           <Facts
             of={[
               ['App', <AppLink id={path} />],
               ['Host', task?.host ?? failure?.host],
               ['Ports', task && task.ports.length > 0 && <Ports host={task.host} ports={task.ports} names={app ? portNames(app) : []} />],
               ['Health', isAlive && <HealthOf health={healthOf(task)} />],
-              ['Last check', task?.healthCheckResults.find((it) => !it.alive)?.lastFailureCause],
-              ['Address', task?.ipAddresses.map((it) => it.ipAddress).join(', ')],
-              ['Running for', task?.startedAt && <Ago at={timeOf(task.startedAt)} />],
-              ['Ended', failure && <><Ago at={timeOf(failure.timestamp)} /> ago</>],
+              ['Last check failure', task?.healthCheckResults.find((it) => !it.alive)?.lastFailureCause],
+              ['IP address', task?.ipAddresses.map((it) => it.ipAddress).join(', ')],
+              ['Uptime', task?.startedAt && <Ago at={timeOf(task.startedAt)} />],
+              ['Finished', failure && <><Ago at={timeOf(failure.timestamp)} /> ago</>],
               ['Volumes', task?.localVolumes.map((it) => it.containerPath).join(', ')],
               ['Instance', <code title={id}>{shortOf(id)}</code>],
               ['Agent', <code>{agent}</code>],
