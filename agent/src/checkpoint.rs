@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tepui_agent_machine::model::link::Record;
-use tepui_beneath::ensure_private_dir;
+use tepui_safe_fs::ensure_private_dir;
 
 /// Magic bytes at the start of the file, including the format version.
 pub(crate) const MAGIC: &[u8; 8] = b"TEPUIAG1";

@@ -23,9 +23,7 @@ use tepui_containerizer::{
     self as containerizer,
     cgroups::devices::{DeviceAccess, DeviceRule},
 };
-use tepui_server::{
-    accounts::AuthConfig,
-    acl_file,
+use tepui_service::{
     auth::{
         BasicAuthenticator, Realm,
         acls::{Authorizer, OperatorSet},
@@ -33,12 +31,14 @@ use tepui_server::{
     },
     flags::{ParsedFlags, StartupInfo, value::SecretJson},
     named,
+    observability::system::{default_hostname, detect_own_ip, is_local},
+    observability::version,
     proto::mesos::v1::DeviceWhitelist,
     reload::{Reloadable, Reloader},
+    security::accounts::AuthConfig,
+    security::acl_file,
+    security::tls::{self, ListenerTls},
     startup_errors::StartupErrors,
-    system::{default_hostname, detect_own_ip, is_local},
-    tls::{self, ListenerTls},
-    version,
 };
 
 /// The agent's capabilities, as names of `mesos.v1.AgentInfo.Capability.Type`.
@@ -137,7 +137,7 @@ fn resolve_work_dir(flag_value: Option<&Path>, check_only: bool) -> Result<PathB
         return std::path::absolute(dir).with_context(|| format!("--work_dir: {display_path}"));
     }
     // Tasks must be able to traverse it to reach their sandboxes.
-    tepui_beneath::create_shared_dir(&dir)
+    tepui_safe_fs::create_shared_dir(&dir)
         .with_context(|| format!("--work_dir: cannot create {display_path}"))?;
     dir.canonicalize()
         .with_context(|| format!("--work_dir: {display_path}"))

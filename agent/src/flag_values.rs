@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use serde_json::Value as Json;
 use tepui_agent_machine::model::attribute;
-use tepui_server::flags::{FlagValue, FlagValueError, ValueKind, value::split_list};
+use tepui_service::flags::{FlagValue, FlagValueError, ValueKind, value::split_list};
 
 /// The value of `--attributes`, such as `rack:r1;zone:z2`.
 #[derive(Debug, Clone, Default)]

@@ -8,11 +8,11 @@ use crate::{
     shell::estimator::ResourceEstimator,
 };
 use std::{net::IpAddr, path::PathBuf, time::Duration};
-use tepui_server::{
-    acl_file::AclSource,
+use tepui_service::{
     flags,
     flags::{FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram, value::SecretJson},
     proto::mesos::v1::{DeviceWhitelist, DomainInfo},
+    security::acl_file::AclSource,
 };
 
 flags! {

@@ -56,12 +56,14 @@ use std::{
 };
 use tepui_agent_machine::{Machine, checkpoint_barrier::CheckpointBarrier, input::AgentInput};
 use tepui_containerizer::{Containerizer, ContainerizerKind};
-use tepui_server::{
-    files::AttachedFiles,
-    listener::{Listener, ShutdownSignal},
-    logging, named, startup,
+use tepui_service::{
+    http::files::AttachedFiles,
+    http::listener::{Listener, ShutdownSignal},
+    named,
+    observability::logging,
+    security::tls,
+    startup,
     startup_errors::StartupErrors,
-    tls,
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -98,7 +100,7 @@ pub async fn run() -> ExitCode {
     let to_string = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let arguments = std::env::args_os().skip(1).map(to_string);
     let environment = std::env::vars_os().map(|(name, value)| (to_string(name), to_string(value)));
-    tepui_beneath::set_private_umask();
+    tepui_safe_fs::set_private_umask();
     let parsed = match FLAG_TABLE.parse(arguments, environment, Some(Path::new(FLAGS_DIR))) {
         Ok(parsed) => parsed,
         Err(to_string) => {

@@ -31,7 +31,7 @@ use tepui_proto::{
         log::v1::{RunTask, command},
     },
 };
-use tepui_server::{body::MAX_BODY, links::UpgradedLink};
+use tepui_service::{http::body::MAX_BODY, links::UpgradedLink};
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::transport::{Channel, Endpoint};

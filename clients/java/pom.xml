@@ -10,7 +10,7 @@
 
   <modules>
     <module>driver</module>
-    <module>trials</module>
+    <module>integration-tests</module>
   </modules>
 
   <properties>

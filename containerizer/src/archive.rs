@@ -27,8 +27,8 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, SystemTime},
 };
-use tepui_beneath::SafeDir;
 use tepui_model::truncate::{MAX_NAME, truncate_str};
+use tepui_safe_fs::SafeDir;
 
 /// The kind of file to extract, determined by its name. The compression method is detected from the
 /// content.

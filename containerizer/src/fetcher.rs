@@ -23,11 +23,11 @@ use std::{
     },
     time::Duration,
 };
-use tepui_beneath::{CredentialsGuard, SafeDir};
 use tepui_model::{
     truncate::{MAX_NAME, truncate_str},
     wire::command_info::Uri,
 };
+use tepui_safe_fs::{CredentialsGuard, SafeDir};
 use tokio::sync::Semaphore;
 
 /// Size and time limits of the fetcher.

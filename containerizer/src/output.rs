@@ -20,7 +20,7 @@ use std::{
     os::unix::fs::{FileExt, MetadataExt},
     path::Path,
 };
-use tepui_beneath::SafeDir;
+use tepui_safe_fs::SafeDir;
 
 /// Attempts to open a set of files that matches the position record. A rotation takes microseconds.
 const MAX_OPEN_ATTEMPTS: usize = 5;

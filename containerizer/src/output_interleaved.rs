@@ -16,7 +16,7 @@ use std::{
     io::{self, Read},
     path::Path,
 };
-use tepui_beneath::SafeDir;
+use tepui_safe_fs::SafeDir;
 
 /// Maximum number of bytes read from `output.order`. The writer keeps less, but the task can
 /// enlarge the file.

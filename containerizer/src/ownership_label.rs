@@ -21,7 +21,7 @@ use std::{fs, io, path::Path};
 /// # Errors
 /// The directory cannot be created, or its path cannot be resolved.
 pub fn for_work_dir(directory: &Path) -> Result<String, ContainerizerError> {
-    tepui_beneath::create_shared_dir(directory)
+    tepui_safe_fs::create_shared_dir(directory)
         .map_err(ContainerizerError::file("create", directory))?;
     let path = directory
         .canonicalize()

@@ -15,7 +15,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
-use tepui_beneath::ensure_private_dir;
+use tepui_safe_fs::ensure_private_dir;
 
 /// Free tmpfs space required to add a container. Each takes about 16 KiB.
 const MIN_FREE_BYTES: u64 = 1 << 20;

@@ -12,7 +12,7 @@ use std::{
     os::unix::fs::{PermissionsExt, chown, symlink},
     path::{Path, PathBuf},
 };
-use tepui_beneath::{SafeDir, create_shared_dir};
+use tepui_safe_fs::{SafeDir, create_shared_dir};
 
 /// Returns the path of a container's sandbox. The IDs must be valid Mesos IDs (no `/`, and neither
 /// `.` nor `..`), which the master's validation ensures.
@@ -150,7 +150,7 @@ impl SandboxRemover {
             );
             return Err(io::Error::other(message));
         }
-        match tepui_beneath::remove_all(sandbox) {
+        match tepui_safe_fs::remove_all(sandbox) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }

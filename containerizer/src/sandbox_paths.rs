@@ -11,7 +11,7 @@ use std::{
     ffi::OsString,
     path::{Component, Path, PathBuf},
 };
-use tepui_beneath::{SafeDir, SafeFsError};
+use tepui_safe_fs::{SafeDir, SafeFsError};
 
 /// Maximum number of symlinks followed in one path; the same as the kernel's limit.
 const MAX_SYMLINKS: usize = 40;

@@ -21,11 +21,11 @@ use std::{
     },
     thread::JoinHandle,
 };
-use tepui_beneath::CredentialsGuard;
 use tepui_containerizer::{
     ContainerEvent, ContainerSpec, ContainerizerKind, Exit, fetcher, sandbox, users,
 };
 use tepui_model::wire::{self, command_info::Uri};
+use tepui_safe_fs::CredentialsGuard;
 
 const NOBODY: u32 = 65_534;
 

@@ -1,4 +1,4 @@
 //! Fuzzes the frame decoder of the agent link.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_server::fuzzing::frames(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_service::fuzzing::frames(data));

@@ -1,4 +1,4 @@
 //! Fuzzes the decoder for ZooKeeper server responses.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_server::fuzzing::zookeeper(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_service::fuzzing::zookeeper(data));

@@ -10,20 +10,21 @@ use std::{
 };
 use tepui_master_machine::{MachineConfig, model::wire};
 use tepui_replication::RaftStore;
-use tepui_server::{
-    accounts::AuthConfig,
-    acl_file,
+use tepui_service::{
     auth::{
         BasicAuthenticator, Realm,
         acls::{Authorizer, OperatorSet},
     },
     flags::{ParsedFlags, StartupInfo},
     named,
+    observability::system::{default_hostname, detect_own_ip},
+    observability::version,
     reload::{Reloadable, Reloader},
+    security::accounts::AuthConfig,
+    security::acl_file,
+    security::tls::{self, ListenerTls},
     startup_errors::StartupErrors,
-    system::{default_hostname, detect_own_ip},
-    tls::{self, ListenerTls},
-    version, zookeeper,
+    zookeeper,
 };
 
 /// Returns the highest cluster version (the format of the log and the records) that this master

@@ -6,7 +6,7 @@ use tepui_master_machine::{
     config::{MachineConfig, PreemptionConfig, RolePriority, StateQuota},
     model::{Quantities, Scalar, role},
 };
-use tepui_server::flags::{
+use tepui_service::flags::{
     FlagValue, FlagValueError, ValueKind,
     value::{ByteSize, split_list},
 };

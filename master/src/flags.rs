@@ -6,11 +6,11 @@ use crate::flag_values::{
     RaftAddress, RoleWeights, StateQuotas,
 };
 use std::{net::IpAddr, path::PathBuf, time::Duration};
-use tepui_server::{
-    acl_file::AclSource,
+use tepui_service::{
     flags,
     flags::{FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram, value::ByteSize},
     proto::mesos::v1::DomainInfo,
+    security::acl_file::AclSource,
     zookeeper::ZkUrl,
 };
 

@@ -69,14 +69,17 @@ use std::{
 };
 use tepui_master_machine::input::{MasterInput, OperatorRequest};
 use tepui_replication::{RaftStore, Replica, SalvagedStore, StoreIdentity, StoreOpenError};
-use tepui_server::{
-    files::AttachedFiles,
-    listener::{Listener, ShutdownSignal},
-    logging, port_owner,
+use tepui_service::{
+    http::files::AttachedFiles,
+    http::listener::{Listener, ShutdownSignal},
+    http::port_owner,
+    observability::logging,
+    observability::system,
+    observability::version,
     proto::tepui::raft::v1::Member,
+    security::tls,
     startup,
     startup_errors::StartupErrors,
-    system, tls, version,
     web_ui::SessionCookies,
 };
 use tokio::{
@@ -85,7 +88,7 @@ use tokio::{
 };
 
 /// Finds the process that listens on a port. For callers that start masters in their own process.
-pub use tepui_server::port_owner::find_listening_process as port_holder;
+pub use tepui_service::http::port_owner::find_listening_process as port_holder;
 
 /// The configuration directory, which holds one file per flag.
 const CONFIG_DIR: &str = "/etc/tepui-master";
@@ -190,8 +193,8 @@ pub async fn start(flags: &[String]) -> Result<MasterHandle> {
 /// # Errors
 /// The URL is invalid, or no leader is published within `timeout`.
 pub async fn leader_from_zookeeper(url: &str, timeout: Duration) -> Result<String> {
-    let url = tepui_server::zookeeper::ZkUrl::parse(url)?;
-    let mut detector = tepui_server::zookeeper::LeaderDetector::start(url.clone(), timeout);
+    let url = tepui_service::zookeeper::ZkUrl::parse(url)?;
+    let mut detector = tepui_service::zookeeper::LeaderDetector::start(url.clone(), timeout);
     let leader_lookup = async {
         loop {
             if let Some(leader) = detector.leader() {
@@ -385,7 +388,7 @@ async fn start_peer_service(
     mpsc::Receiver<PeerConnection>,
 )> {
     let store = settings.store_dir();
-    tepui_beneath::create_shared_dir(&settings.work_dir)
+    tepui_safe_fs::create_shared_dir(&settings.work_dir)
         .with_context(|| format!("--work_dir: cannot create {}", settings.work_dir.display()))?;
     let mut listener = TcpListener::bind(settings.raft_listen).await;
     if listener.is_err() && settings.allow_raft_port_fallback {
@@ -644,7 +647,7 @@ pub async fn run() -> ExitCode {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let arguments = std::env::args_os().skip(1).map(text);
-    tepui_beneath::set_private_umask();
+    tepui_safe_fs::set_private_umask();
     let parsed = match FLAG_TABLE.parse(arguments, environment, Some(Path::new(CONFIG_DIR))) {
         Ok(parsed) => parsed,
         Err(text) => {

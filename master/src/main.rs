@@ -5,6 +5,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
-    tepui_server::system::disable_transparent_huge_pages();
+    tepui_service::observability::system::disable_transparent_huge_pages();
     tepui_master::run().await
 }

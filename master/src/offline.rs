@@ -19,7 +19,7 @@ use tepui_replication::{
     FetchedSnapshot, RaftMembership, RaftStore, ReplicaOptions, SnapshotOrigin, SnapshotWriter,
     StoreIdentity,
 };
-use tepui_server::proto::tepui::raft::v1::{RowsFrame, rows_frame::Kind};
+use tepui_service::proto::tepui::raft::v1::{RowsFrame, rows_frame::Kind};
 use tepui_state::ClusterState;
 
 /// Maximum frame size in a backup. A larger length is treated as corruption.

@@ -8,7 +8,7 @@ use crate::{
 };
 use std::net::{SocketAddr, TcpListener};
 use tepui_replication::RaftStore;
-use tepui_server::{startup, startup_errors::StartupErrors};
+use tepui_service::{startup, startup_errors::StartupErrors};
 
 /// Records in `errors` every problem that would prevent a master with these settings from starting.
 pub(crate) async fn run_checks(settings: &MasterSettings, errors: &mut StartupErrors) {

@@ -4,8 +4,8 @@ use bytes::{Buf, BufMut};
 use prost::Message;
 use std::time::Duration;
 use tepui_master::MasterHandle;
-use tepui_server::body::MAX_BODY;
-use tepui_server::proto::{
+use tepui_service::http::body::MAX_BODY;
+use tepui_service::proto::{
     mesos::v1::{self, scheduler},
     tepui::{
         agent::v1::{

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use tepui_beneath::ensure_private_dir;
 use tepui_replication_node::{
     LogBatch, NodeId, RaftMembership, RaftNode, SnapshotOrigin, StoredLog,
 };
+use tepui_safe_fs::ensure_private_dir;
 
 use crate::{
     options::ReplicaOptions,

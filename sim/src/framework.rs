@@ -32,7 +32,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_driver_machine::SchedulerInput;
+use tepui_framework_machine::SchedulerInput;
 use tepui_model::wire::{
     self, TaskState,
     framework_info::capability::Type as Capability,

@@ -12,22 +12,25 @@ const REPARENTING: &str =
 const ASYNC: &str =
     "frameworks/chronos/machine/tests/api.rs an_async_job_has_ended_when_somebody_says_so";
 const DEFINITIONS: &str = "frameworks/chronos/machine/tests/definitions/recorded.rs definitions_are_taken_and_shown_as_chronos_does";
-const VALIDATION: &str = "frameworks/chronos/machine/tests/definitions/own.rs every_problem_is_told_with_its_field_and_what_would_be_right";
-const VALUES: &str = "frameworks/chronos/machine/src/job/read/value.rs values_of_other_kinds_are_taken_as_jackson_takes_them";
-const GRAPH: &str = "frameworks/chronos/machine/src/graph/text.rs lines_are_those_of_the_original";
+const VALIDATION: &str = "frameworks/chronos/machine/tests/definitions/extensions.rs every_problem_is_told_with_its_field_and_what_would_be_right";
+const VALUES: &str = "frameworks/chronos/machine/src/job/parse/coerce.rs values_of_other_kinds_are_taken_as_jackson_takes_them";
+const GRAPH: &str =
+    "frameworks/chronos/machine/src/graph/export.rs lines_are_those_of_the_original";
 const KILLED: &str = "frameworks/chronos/machine/tests/runs.rs who_is_killed_is_not_tried_again";
 const SOFT_ERRORS: &str =
     "frameworks/chronos/machine/tests/runs.rs children_run_after_soft_errors_and_not_after_others";
 const RUN_TIMEOUT: &str =
     "frameworks/chronos/machine/tests/runs.rs a_run_that_takes_too_long_has_failed";
 const MAIL: &str = "tests/tests/jobs.rs owners_hear_of_runs_that_fail";
-const LIBRARY: &str = "tests/tests/job_clients.rs programs_for_chronos_run_unmodified";
-const SALT: &str = "tests/tests/job_clients.rs salt_keeps_a_job_as_it_is_configured";
-const INDIGO: &str = "tests/tests/job_clients.rs the_orchestrator_of_indigo_runs_a_template";
-const CLUES: &str = "tests/tests/job_clients.rs clues_sees_what_waits_for_machines";
-const RESPONSES: &str = "tests/tests/job_clients.rs answers_and_tasks_have_what_chronos_has";
-const CUSTOM_EXECUTOR: &str = "tests/tests/job_clients.rs runs_may_bring_an_executor_of_their_own";
-const MANUAL_OPERATIONS: &str = "tests/tests/job_clients.rs what_is_done_by_hand_has_its_effect";
+const LIBRARY: &str = "tests/tests/chronos_clients.rs programs_for_chronos_run_unmodified";
+const SALT: &str = "tests/tests/chronos_clients.rs salt_keeps_a_job_as_it_is_configured";
+const INDIGO: &str = "tests/tests/chronos_clients.rs the_orchestrator_of_indigo_runs_a_template";
+const CLUES: &str = "tests/tests/chronos_clients.rs clues_sees_what_waits_for_machines";
+const RESPONSES: &str = "tests/tests/chronos_clients.rs answers_and_tasks_have_what_chronos_has";
+const CUSTOM_EXECUTOR: &str =
+    "tests/tests/chronos_clients.rs runs_may_bring_an_executor_of_their_own";
+const MANUAL_OPERATIONS: &str =
+    "tests/tests/chronos_clients.rs what_is_done_by_hand_has_its_effect";
 const FLAGS: &str = "frameworks/chronos/src/config.rs what_does_not_go_together_is_said";
 
 const RULES: &[SupportRule] = &[

@@ -15,7 +15,7 @@ use std::{
 /// `bench` and `tests` may depend on everything, and nothing depends on them.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-errors", &[]),
-    ("tepui-beneath", &[]),
+    ("tepui-safe-fs", &[]),
     // A dev-dependency only.
     ("tepui-format-test", &[]),
     ("tepui-proto", &[]),
@@ -26,13 +26,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-replication-node", &[]),
     (
         "tepui-replication",
-        &["tepui-beneath", "tepui-errors", "tepui-replication-node"],
+        &["tepui-safe-fs", "tepui-errors", "tepui-replication-node"],
     ),
     ("tepui-tls", &[]),
     (
-        "tepui-server",
+        "tepui-service",
         &[
-            "tepui-beneath",
+            "tepui-safe-fs",
             "tepui-errors",
             "tepui-proto",
             "tepui-auth",
@@ -65,71 +65,71 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-agent-machine", &["tepui-model", "tepui-auth"]),
     (
         "tepui-containerizer",
-        &["tepui-beneath", "tepui-errors", "tepui-model", "tepui-tls"],
+        &["tepui-safe-fs", "tepui-errors", "tepui-model", "tepui-tls"],
     ),
     ("tepui-shim", &[]),
     (
         "tepui-master",
         &[
-            "tepui-beneath",
+            "tepui-safe-fs",
             "tepui-errors",
             "tepui-master-machine",
             "tepui-state",
             "tepui-replication",
-            "tepui-server",
+            "tepui-service",
             "tepui-tls",
         ],
     ),
     (
         "tepui-agent",
         &[
-            "tepui-beneath",
+            "tepui-safe-fs",
             "tepui-errors",
             "tepui-agent-machine",
             "tepui-containerizer",
-            "tepui-server",
+            "tepui-service",
             "tepui-tls",
         ],
     ),
     (
-        "tepui-driver-machine",
+        "tepui-framework-machine",
         &["tepui-model", "tepui-scheduler-machine"],
     ),
     (
-        "tepui-driver",
+        "tepui-framework-runtime",
         &[
-            "tepui-driver-machine",
+            "tepui-framework-machine",
             "tepui-operator-api",
             "tepui-scheduler-api",
-            "tepui-server",
+            "tepui-service",
             "tepui-tls",
         ],
     ),
     (
         "tepui-marathon-machine",
-        &["tepui-model", "tepui-driver-machine"],
+        &["tepui-model", "tepui-framework-machine"],
     ),
     (
         "tepui-marathon",
         &[
-            "tepui-driver",
+            "tepui-framework-runtime",
             "tepui-marathon-machine",
             "tepui-operator-api",
-            "tepui-server",
+            "tepui-service",
         ],
     ),
     (
         "tepui-chronos-machine",
-        &["tepui-model", "tepui-driver-machine"],
+        &["tepui-model", "tepui-framework-machine"],
     ),
     (
         "tepui-chronos",
         &[
             "tepui-chronos-machine",
-            "tepui-driver",
+            "tepui-framework-runtime",
             "tepui-errors",
             "tepui-operator-api",
-            "tepui-server",
+            "tepui-service",
         ],
     ),
     (
@@ -142,7 +142,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-master-machine",
             "tepui-agent-machine",
             "tepui-scheduler-machine",
-            "tepui-driver-machine",
+            "tepui-framework-machine",
             "tepui-marathon-machine",
             "tepui-chronos-machine",
             "tepui-tls",
@@ -151,7 +151,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "tepui-cli",
         &[
-            "tepui-beneath",
+            "tepui-safe-fs",
             "tepui-model",
             "tepui-proto",
             "tepui-scheduler-api",
@@ -178,7 +178,7 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-master-machine", "master/machine"),
     ("tepui-agent-machine", "agent/machine"),
     ("tepui-scheduler-machine", "scheduler-api/machine"),
-    ("tepui-driver-machine", "frameworks/driver/machine"),
+    ("tepui-framework-machine", "frameworks/runtime/machine"),
     ("tepui-marathon-machine", "frameworks/marathon/machine"),
     ("tepui-chronos-machine", "frameworks/chronos/machine"),
     // The simulator's runner (arguments, threads, clock) is outside `src`.
@@ -229,20 +229,20 @@ const IMPURE_PATTERNS: &[&str] = &[
 ];
 
 /// Agent source files that may access files by path, with the paths they access. Anything that a
-/// task can write to must be accessed through `tepui_beneath`.
+/// task can write to must be accessed through `tepui_safe_fs`.
 const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/checkpoint.rs", "the checkpoints"),
     ("agent/src/config.rs", "paths given in flags"),
     (
-        "agent/src/doors/search.rs",
+        "agent/src/api/search.rs",
         "lists an executor's runs, in a directory owned by the agent",
     ),
     (
-        "agent/src/shell/meter.rs",
+        "agent/src/shell/usage_reporter.rs",
         "disk usage of the work directory",
     ),
-    ("agent/src/doors/output.rs", "checks that a sandbox exists"),
-    ("agent/src/doors/sight.rs", "the owner of a sandbox"),
+    ("agent/src/api/output.rs", "checks that a sandbox exists"),
+    ("agent/src/api/authorization.rs", "the owner of a sandbox"),
     ("agent/src/resources.rs", "kernel interfaces"),
     ("agent/src/shell/containers.rs", "the root of a volume"),
     (
@@ -251,13 +251,13 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("agent/src/shell/gc.rs", "parent directories of sandboxes"),
     ("agent/src/shell/volumes.rs", "volume roots"),
-    ("containerizer/src/attic.rs", "the runtime directory"),
+    ("containerizer/src/trash.rs", "the runtime directory"),
     ("containerizer/src/cgroups/devices.rs", "cgroups, devices"),
     ("containerizer/src/cgroups/mod.rs", "cgroups"),
     ("containerizer/src/cgroups/v1.rs", "cgroups"),
     ("containerizer/src/cgroups/v2.rs", "cgroups"),
     ("containerizer/src/checks/mod.rs", "kernel interfaces"),
-    ("containerizer/src/checks/target.rs", "kernel interfaces"),
+    ("containerizer/src/checks/network.rs", "kernel interfaces"),
     (
         "containerizer/src/containerizer/recovery.rs",
         "the runtime directory",
@@ -266,13 +266,16 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "containerizer/src/docker/mod.rs",
         "the agent's registry login, the runtime directory",
     ),
-    ("containerizer/src/docker/pins.rs", "kernel interfaces"),
+    (
+        "containerizer/src/docker/volume_pins.rs",
+        "kernel interfaces",
+    ),
     ("containerizer/src/docker/relay.rs", "the runtime directory"),
     ("containerizer/src/docker/volumes.rs", "host directories"),
     ("containerizer/src/fuzzing.rs", "a private directory"),
-    ("containerizer/src/owner.rs", "the work directory"),
-    ("containerizer/src/memory.rs", "private directories"),
-    ("containerizer/src/places.rs", "the runtime directory"),
+    ("containerizer/src/ownership_label.rs", "the work directory"),
+    ("containerizer/src/tmpfs.rs", "private directories"),
+    ("containerizer/src/runtime_dirs.rs", "the runtime directory"),
     ("containerizer/src/process/command.rs", "the host's shell"),
     (
         "containerizer/src/process/mod.rs",
@@ -283,14 +286,14 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "the runtime directory",
     ),
     ("containerizer/src/process/shim.rs", "the runtime directory"),
-    ("containerizer/src/process/strays.rs", "kernel interfaces"),
+    ("containerizer/src/process/orphans.rs", "kernel interfaces"),
     ("containerizer/src/process/volumes.rs", "host directories"),
     ("containerizer/src/readers.rs", "the runtime directory"),
     ("containerizer/src/runtime.rs", "the runtime directory"),
     ("containerizer/src/sandbox.rs", "sandbox roots"),
     ("containerizer/src/secrets.rs", "a private directory"),
     (
-        "server/src/files.rs",
+        "service/src/http/files.rs",
         "an attached log file, the host's user database",
     ),
 ];
@@ -456,7 +459,7 @@ fn accesses_by_path(line: &str) -> bool {
 #[test]
 fn task_writable_files_are_not_opened_by_path() {
     let mut actual = BTreeSet::new();
-    let mut files = vec![workspace_root().join("server/src/files.rs")];
+    let mut files = vec![workspace_root().join("service/src/http/files.rs")];
     for dir in ["agent/src", "containerizer/src"] {
         collect_sources(&workspace_root().join(dir), &mut files);
     }
@@ -480,7 +483,7 @@ fn task_writable_files_are_not_opened_by_path() {
         .collect();
     assert_eq!(
         actual, allowed,
-        "access files through `tepui_beneath`, or list the source file in PATH_ACCESS_ALLOWLIST \
+        "access files through `tepui_safe_fs`, or list the source file in PATH_ACCESS_ALLOWLIST \
          with a reason"
     );
 }

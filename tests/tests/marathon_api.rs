@@ -15,27 +15,27 @@ const LOCK_TEST: &str =
 const EMBED_TEST: &str = "frameworks/marathon/machine/src/api/embed.rs words_have_any_prefix";
 const LABEL_SELECTOR_TEST: &str =
     "frameworks/marathon/machine/src/api/selector.rs selectors_are_read_as_marathon_reads_them";
-const METRICS_TEST: &str = "frameworks/marathon/src/doors/metrics.rs metrics_have_marathons_names";
+const METRICS_TEST: &str = "frameworks/marathon/src/api/metrics.rs metrics_have_marathons_names";
 const GOLDEN_TEST: &str = "tests/tests/marathon_golden.rs with_tasks_answers_are_marathons";
-const CLIENT_TEST: &str = "tests/tests/clients.rs programs_for_marathon_run_unmodified";
+const CLIENT_TEST: &str = "tests/tests/third_party_clients.rs programs_for_marathon_run_unmodified";
 const DEFINITIONS_TEST: &str =
     "frameworks/marathon/machine/tests/definitions/recorded.rs definitions_of_all_kinds";
 const VERSIONS_TEST: &str =
     "frameworks/marathon/machine/tests/definitions/recorded.rs apps_and_their_versions";
 const GROUP_ROLLBACK_TEST: &str =
-    "frameworks/marathon/machine/tests/definitions/changes.rs groups_go_back_to_what_they_were";
-const ROLES_TEST: &str = "frameworks/marathon/machine/tests/definitions/changes.rs roles_are_those_of_the_group_or_as_before_1_9";
+    "frameworks/marathon/machine/tests/definitions/updates.rs groups_go_back_to_what_they_were";
+const ROLES_TEST: &str = "frameworks/marathon/machine/tests/definitions/updates.rs roles_are_those_of_the_group_or_as_before_1_9";
 const SYSTEM_ENDPOINTS_TEST: &str =
     "frameworks/marathon/machine/tests/api.rs what_is_about_the_process_has_its_answers";
 const SCENARIOS_TEST: &str = "frameworks/marathon/machine/tests/scenarios.rs scenarios";
 const LEADER_PROXY_TEST: &str =
-    "frameworks/driver/src/doors/tests.rs the_leader_answers_wherever_one_asks";
+    "frameworks/runtime/src/api/tests.rs the_leader_answers_wherever_one_asks";
 const NO_LEADER_TEST: &str =
-    "frameworks/driver/src/doors/tests.rs without_a_leader_what_was_seen_last_can_be_read";
+    "frameworks/runtime/src/api/tests.rs without_a_leader_what_was_seen_last_can_be_read";
 const AUTH_TEST: &str =
-    "frameworks/driver/src/doors/tests.rs accounts_are_asked_for_where_the_answer_is_made";
-const WEB_UI_TEST: &str = "frameworks/driver/src/doors/face.rs pages_are_served_by_every_process";
-const MIGRATION_TEST: &str = "tests/tests/moving.rs a_living_marathon_is_taken_over";
+    "frameworks/runtime/src/api/tests.rs accounts_are_asked_for_where_the_answer_is_made";
+const WEB_UI_TEST: &str = "frameworks/runtime/src/api/web_ui.rs pages_are_served_by_every_process";
+const MIGRATION_TEST: &str = "tests/tests/import.rs a_living_marathon_is_taken_over";
 const OVERLOAD_TEST: &str = "tests/tests/marathon_golden.rs too_many_requests_are_refused";
 const PODS_STATUS: &str = "lists are empty, changes are refused";
 const GONE_STATUS: &str = "410";

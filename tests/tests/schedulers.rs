@@ -1,5 +1,5 @@
 //! Tests the runtime shared by all built-in schedulers, using `count`, the minimal example of
-//! `tepui-driver`.
+//! `tepui-framework-runtime`.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -8,7 +8,7 @@ use std::{
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
-use tepui_driver::{
+use tepui_framework_runtime::{
     RuntimeOptions,
     machine::{
         InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
@@ -182,7 +182,7 @@ impl Scheduler for BurstScheduler {
         output
     }
 
-    fn next_deadline(&self) -> Option<tepui_driver::machine::Instant> {
+    fn next_deadline(&self) -> Option<tepui_framework_runtime::machine::Instant> {
         None
     }
 
@@ -204,7 +204,7 @@ impl Scheduler for BurstScheduler {
 #[tokio::test(flavor = "multi_thread")]
 async fn call_burst_does_not_stall_scheduler() -> Result<()> {
     let masters = tokio::task::spawn_blocking(|| MultiMasterCluster::start(1, &[])).await??;
-    let handle = tepui_driver::start::<BurstScheduler>(RuntimeOptions {
+    let handle = tepui_framework_runtime::start::<BurstScheduler>(RuntimeOptions {
         masters: vec![masters.addresses()],
         credentials: None,
         tls: None,

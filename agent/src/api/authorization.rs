@@ -16,13 +16,13 @@ use tepui_agent_machine::{
     output::{AgentView, FrameworkView, TaskView},
 };
 use tepui_containerizer::{sandbox, users};
-use tepui_server::{
-    access::{Authenticator, ClientIdentity, authorize, authorize_all, deny},
-    api_error::ApiError,
+use tepui_service::{
     auth::{
         acls::{Action, Forbidden},
         users::effective_user,
     },
+    http::api_error::ApiError,
+    security::access::{Authenticator, ClientIdentity, authorize, authorize_all, deny},
 };
 
 /// Returns the user that a task runs as, or `None` if its executor is no longer known.

@@ -24,18 +24,20 @@ use tepui_agent_machine::{
     output::{AgentView, TaskView},
 };
 use tepui_containerizer::Containerizer;
-use tepui_server::{
-    access::{Authenticator, ClientIdentity},
-    accounts,
-    api_error::ApiError,
+use tepui_service::{
     auth::{
         Principal, Realm,
         acls::{Action, Authorizer, Forbidden},
     },
-    body::HttpRejection,
-    common_endpoints::CommonEndpoints,
-    files::AttachedFiles,
-    respond, system, version,
+    http::api_error::ApiError,
+    http::body::HttpRejection,
+    http::common_endpoints::CommonEndpoints,
+    http::files::AttachedFiles,
+    http::respond,
+    observability::system,
+    observability::version,
+    security::access::{Authenticator, ClientIdentity},
+    security::accounts,
 };
 
 /// Maximum number of containers queried for statistics concurrently. More would only compete for

@@ -20,12 +20,12 @@ use tepui_agent_machine::{
         },
     },
 };
-use tepui_server::{
-    api_error::ApiError,
-    body::{self, HttpRejection},
+use tepui_service::{
+    http::api_error::ApiError,
+    http::body::{self, HttpRejection},
+    http::respond,
+    http::routing::RoutedRequest,
     proto::{json, media::ContentType, recordio},
-    respond,
-    routing::RoutedRequest,
 };
 use tokio::time::MissedTickBehavior;
 

@@ -5,12 +5,12 @@ use crate::render::{containers::ContainerFilter, state};
 use axum::response::Response;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tepui_server::{
+use tepui_service::{
     auth::acls::Action,
-    body::HttpRejection,
-    common_endpoints::run_blocking,
-    respond::{self, ResponseOptions},
-    routing::{self, RoutedRequest},
+    http::body::HttpRejection,
+    http::common_endpoints::run_blocking,
+    http::respond::{self, ResponseOptions},
+    http::routing::{self, RoutedRequest},
 };
 
 /// Serves `/containerizer/debug`. The list of pending operations is always empty.

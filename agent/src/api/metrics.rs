@@ -19,7 +19,7 @@ use tepui_agent_machine::{
     model::{Resources, link, link::record::Kind, task::is_terminal, wire, wire::TaskState},
     output::AgentView,
 };
-use tepui_server::system;
+use tepui_service::observability::system;
 
 /// Terminal task states that have their own counter, with the metric name.
 const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[

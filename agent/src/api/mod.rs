@@ -17,19 +17,19 @@ use axum::{Router, extract, response::Response};
 use context::ApiContext;
 use http::StatusCode;
 use std::sync::Arc;
-use tepui_server::{
-    access::{
-        RequiredPermission::{self, Endpoint, PerObject},
-        RouteAccess::{Public, Restricted},
-    },
+use tepui_service::{
     auth::{
         Realm::{ReadOnly, ReadWrite},
         acls::Action::*,
     },
-    body::HttpRejection,
-    common_endpoints::{self, STATE_VIEW_ACTIONS},
-    respond,
-    routing::{Route, RouteTable, RoutedRequest},
+    http::body::HttpRejection,
+    http::common_endpoints::{self, STATE_VIEW_ACTIONS},
+    http::respond,
+    http::routing::{Route, RouteTable, RoutedRequest},
+    security::access::{
+        RequiredPermission::{self, Endpoint, PerObject},
+        RouteAccess::{Public, Restricted},
+    },
 };
 
 /// Virtual path of the agent's log under `/files`.

@@ -9,21 +9,21 @@ use tepui_agent_machine::model::wire::{
     self,
     agent::{Call, Response as Answer, call::Type, response},
 };
-use tepui_server::{
-    access::ClientIdentity,
-    acl_file::resource_roles,
-    api_error::ApiError,
+use tepui_service::{
     auth::acls::Action,
-    body::{self, HttpRejection},
-    common_endpoints::{self, run_blocking},
-    logging,
+    http::api_error::ApiError,
+    http::body::{self, HttpRejection},
+    http::common_endpoints::{self, run_blocking},
+    http::respond::{self, ResponseOptions},
+    http::routing::RoutedRequest,
+    observability::logging,
+    observability::version,
     proto::{
         json,
         media::{self, ContentType},
     },
-    respond::{self, ResponseOptions},
-    routing::RoutedRequest,
-    version,
+    security::access::ClientIdentity,
+    security::acl_file::resource_roles,
 };
 
 /// Handles one operator call. The checks run in the same order as in Mesos.

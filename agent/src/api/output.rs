@@ -28,12 +28,13 @@ use futures_util::stream;
 use http::{HeaderValue, StatusCode, header};
 use std::{io, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 use tepui_containerizer::output::{OutputStream, StreamFiles};
-use tepui_server::{
-    access::{ClientIdentity, deny},
-    body::HttpRejection,
-    common_endpoints::run_blocking,
-    csrf, respond,
-    routing::{self, RoutedRequest},
+use tepui_service::{
+    http::body::HttpRejection,
+    http::common_endpoints::run_blocking,
+    http::respond,
+    http::routing::{self, RoutedRequest},
+    security::access::{ClientIdentity, deny},
+    security::csrf,
 };
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use tepui_agent_machine::{
     model::wire,
     output::{AgentView, TaskView},
 };
-use tepui_server::proto::json::to_value;
+use tepui_service::proto::json::to_value;
 
 /// A running container with its status and resource usage.
 #[derive(Debug, Clone)]

@@ -12,7 +12,7 @@ use tepui_agent_machine::{
     model::{FrameworkId, Resources, framework::FrameworkInfo, wire},
     output::{AgentView, FrameworkView},
 };
-use tepui_server::proto::json::to_value;
+use tepui_service::proto::json::to_value;
 use wire::agent::response::{
     GetAgent, GetExecutors, GetFrameworks, GetOperations, GetState, GetTasks, get_executors,
     get_frameworks,
@@ -359,7 +359,7 @@ mod tests {
 
     fn sample_metadata(info: &wire::AgentInfo) -> AgentMetadata<'_> {
         AgentMetadata {
-            version: tepui_server::version::fields(),
+            version: tepui_service::observability::version::fields(),
             start_time: 1.0,
             info,
             address: "127.0.0.1:5051".into(),
@@ -398,7 +398,10 @@ mod tests {
         assert_eq!(state["unreserved_resources_allocated"]["cpus"], 1.0);
         assert_eq!(state["reserved_resources"]["web"]["cpus"], 1.0);
         assert_eq!(state["resources"]["cpus"], 5.0);
-        assert_eq!(state["version"], tepui_server::version::MESOS);
+        assert_eq!(
+            state["version"],
+            tepui_service::observability::version::MESOS
+        );
 
         let tasks = get_tasks(&sample_view());
         assert_eq!(tasks.queued_tasks.len(), 1);

@@ -9,7 +9,7 @@ use tepui_agent_machine::{
     model::{secrets, task::is_terminal, wire},
     output::TaskView,
 };
-use tepui_server::proto::json::to_value;
+use tepui_service::proto::json::to_value;
 
 /// Lifecycle stage of a task, by which the operator API groups tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

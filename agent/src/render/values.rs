@@ -6,7 +6,7 @@ use tepui_agent_machine::model::{
     resources::{ResourceFormat, Summary, Value as Amount},
     wire,
 };
-use tepui_server::proto::json::to_value;
+use tepui_service::proto::json::to_value;
 
 /// Converts protobuf resources. Invalid ones yield an empty set, but validation on the master rules
 /// them out.

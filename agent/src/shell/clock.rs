@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 use tepui_agent_machine::model::time::{Instant, WallTime};
-use tepui_server::system;
+use tepui_service::observability::system;
 
 /// Monotonic clock that counts nanoseconds since the agent started.
 #[derive(Debug, Clone, Copy)]

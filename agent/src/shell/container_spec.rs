@@ -23,15 +23,15 @@ use tepui_agent_machine::{
 use tepui_containerizer::{
     ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit, sandbox,
 };
-use tepui_server::{
-    access::ClientIdentity,
-    audit,
+use tepui_service::{
     auth::{
         acls::{Action, Authorizer},
         users::effective_user,
     },
     flags::value::format_duration,
     reload::Reloadable,
+    security::access::ClientIdentity,
+    security::audit,
 };
 
 /// Settings shared by all launches.

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_server::zookeeper::{self, ZkUrl};
+use tepui_service::zookeeper::{self, ZkUrl};
 
 /// Port used when a master is given without one.
 const DEFAULT_MASTER_PORT: u16 = 5050;

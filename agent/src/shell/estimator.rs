@@ -22,7 +22,7 @@ use tepui_agent_machine::{
     output::AgentView,
 };
 use tepui_containerizer::Containerizer;
-use tepui_server::flags::{FlagValue, FlagValueError};
+use tepui_service::flags::{FlagValue, FlagValueError};
 
 /// Number of intervals in the usage history: two minutes at the default interval.
 const WINDOW_INTERVALS: usize = 8;

@@ -14,7 +14,7 @@ use std::{
 };
 use tepui_agent_machine::{gc::SandboxGcSchedule, model::time::WallTime};
 use tepui_containerizer::{sandbox, sandbox_paths::SandboxView};
-use tepui_server::files::AttachedFiles;
+use tepui_service::http::files::AttachedFiles;
 
 #[derive(Debug)]
 struct GcState {

@@ -236,7 +236,7 @@ mod tests {
     use crate::shell::task_field_support;
     use serde_json::{Value, json};
     use tepui_containerizer::ContainerizerKind;
-    use tepui_server::proto::json::decode;
+    use tepui_service::proto::json::decode;
 
     fn process() -> Value {
         json!({ "type": "MESOS" })

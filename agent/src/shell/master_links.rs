@@ -23,14 +23,14 @@ use tepui_agent_machine::{
     input::{AgentInput, LinkId},
     model::link::{AgentMessage, Leader, MasterMessage, agent_message, master_message},
 };
-use tepui_server::{
-    body::MAX_BODY,
-    chunking,
+use tepui_service::{
+    http::body::MAX_BODY,
+    links::chunking,
     links::{LinkOpenError, UpgradedLink},
-    log_throttle::LogThrottle,
+    observability::log_throttle::LogThrottle,
+    observability::version,
     proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
     reload::Reloadable,
-    version,
 };
 use tepui_tls::Client as Tls;
 use tokio::{

@@ -12,14 +12,14 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
-use tepui_server::{
-    access::ForwardedPrincipal,
+use tepui_service::{
     auth::Principal,
+    http::respond,
     proto::tepui::agent::v1::{
         AnswerHead, AnswerPart, Fetch, Header, agent_link_client::AgentLinkClient,
         answer_part::Kind,
     },
-    respond,
+    security::access::ForwardedPrincipal,
 };
 use tokio::sync::Semaphore;
 use tonic::transport::Channel;

@@ -9,7 +9,7 @@ use TaskFieldSupport::{Ignored, OnlyValue, Rejected, Supported};
 use serde_json::Value;
 use tepui_agent_machine::model::wire;
 use tepui_containerizer::ContainerizerKind;
-use tepui_server::proto::json::to_value;
+use tepui_service::proto::json::to_value;
 
 /// How the agent handles a field that a task sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -543,7 +543,7 @@ mod tests {
     use crate::shell::ignored_fields::RULES;
     use serde_json::json;
     use std::collections::BTreeSet;
-    use tepui_server::proto::{
+    use tepui_service::proto::{
         descriptor::{Kind as FieldKind, Label, registry},
         json::decode,
     };

@@ -16,9 +16,9 @@ use std::{
 };
 use tepui_agent_machine::model::wire::ResourceStatistics;
 use tepui_containerizer::Containerizer;
-use tepui_server::{
+use tepui_service::{
+    observability::system::{self, CpuTimes},
     proto::tepui::agent::v1::{AgentMessage, ContainerUsage, Measured, Usage, agent_message::Kind},
-    system::{self, CpuTimes},
 };
 use tokio::time::sleep_until;
 

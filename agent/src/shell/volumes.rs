@@ -22,7 +22,7 @@ use tepui_agent_machine::{
     model::{Resource, hash, resources::DiskKind, wire},
     output::VolumeCommand,
 };
-use tepui_beneath::create_shared_dir;
+use tepui_safe_fs::create_shared_dir;
 
 /// Directory under `volumes` in which destroyed volumes await deletion.
 const TRASH_DIR: &str = ".destroyed";
@@ -80,7 +80,7 @@ fn remove_contents(disk: &Path) -> io::Result<()> {
     for entry in fs::read_dir(disk)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
-            true => tepui_beneath::remove_all(&entry.path())?,
+            true => tepui_safe_fs::remove_all(&entry.path())?,
             false => fs::remove_file(entry.path())?,
         }
     }
@@ -214,7 +214,7 @@ impl VolumeManager {
 
 fn delete_in_background(path: PathBuf) {
     let delete = move || {
-        if let Err(error) = tepui_beneath::remove_all(&path) {
+        if let Err(error) = tepui_safe_fs::remove_all(&path) {
             tracing::warn!(path = %path.display(), %error, "cannot delete a destroyed volume");
         }
     };
@@ -248,7 +248,7 @@ mod tests {
             "reservations":[{"type":"DYNAMIC","role":"a/b"}],
             "disk":{"persistence":{"id":"v"},
                 "volume":{"mode":"RW","container_path":"data"}}}"#;
-        Box::new(tepui_server::proto::json::decode(text.as_bytes()).unwrap())
+        Box::new(tepui_service::proto::json::decode(text.as_bytes()).unwrap())
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tepui_agent_machine::model::{
     link::{self, AgentMessage, MasterMessage, agent_message, master_message},
     log, wire,
 };
-use tepui_server::proto::tepui::agent::v1::agent_link_server::{AgentLink, AgentLinkServer};
+use tepui_service::proto::tepui::agent::v1::agent_link_server::{AgentLink, AgentLinkServer};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};

@@ -83,7 +83,7 @@ struct LocalCluster {
 
 /// Starts the cluster, runs the demo if requested, and keeps running until Ctrl-C.
 pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<ExitCode> {
-    tepui_beneath::set_private_umask();
+    tepui_safe_fs::set_private_umask();
     use std::io::IsTerminal;
     let has_docker = is_docker_available();
     let containerizers = match (&options.containerizers, has_docker) {

@@ -224,7 +224,7 @@ impl DeviceFilter {
                 hierarchy.display()
             ));
         }
-        tepui_beneath::create_shared_dir(&dir)
+        tepui_safe_fs::create_shared_dir(&dir)
             .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
         sync_v1_allowlist(&dir, &allowed)?;
         Ok(DeviceFilter::V1(dir.join("tasks")))

@@ -39,7 +39,7 @@ impl CgroupTreeV1 {
             // `cpu` and `cpuacct` are often symlinks to the same hierarchy.
             let mount = mount.canonicalize().unwrap_or(mount);
             let dir = mount.join(root);
-            tepui_beneath::create_shared_dir(&dir)
+            tepui_safe_fs::create_shared_dir(&dir)
                 .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
             if controller == "memory" {
                 // Charge child cgroups to their parents, or a task could hide memory in a cgroup of
@@ -124,7 +124,7 @@ impl CgroupV1 {
 
     pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
         for dir in self.dirs() {
-            tepui_beneath::create_shared_dir(&dir)
+            tepui_safe_fs::create_shared_dir(&dir)
                 .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
         }
         if let Some(cpu) = self.controller_dir("cpu") {

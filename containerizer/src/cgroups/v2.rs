@@ -52,7 +52,7 @@ impl CgroupTreeV2 {
         for component in Path::new(root) {
             dir.push(component);
             if !dir.is_dir() {
-                tepui_beneath::create_shared_dir(&dir)
+                tepui_safe_fs::create_shared_dir(&dir)
                     .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
             }
             enable_controllers(&dir, &controllers)?;
@@ -115,7 +115,7 @@ impl CgroupV2 {
 
     pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
         let file = |name: &str| self.dir.join(name);
-        tepui_beneath::create_shared_dir(&self.dir)
+        tepui_safe_fs::create_shared_dir(&self.dir)
             .map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
         if self.has_controller("cpu") {
             if let Some(shares) = limits.cpu_shares {

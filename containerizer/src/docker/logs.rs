@@ -24,7 +24,7 @@ use std::{
     pin::pin,
     time::Duration,
 };
-use tepui_beneath::SafeDir;
+use tepui_safe_fs::SafeDir;
 use tokio::sync::watch;
 
 /// Delay before the log is requested again after the stream ended or failed.

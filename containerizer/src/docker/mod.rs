@@ -50,8 +50,8 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tepui_beneath::SafeDir;
 use tepui_model::wire;
+use tepui_safe_fs::SafeDir;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,

@@ -13,7 +13,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use tepui_beneath::{PinnedPath, SafeDir};
+use tepui_safe_fs::{PinnedPath, SafeDir};
 use tokio::net::UnixStream;
 
 /// Subdirectory of the runtime directory. Container IDs cannot start with a dot, so it cannot

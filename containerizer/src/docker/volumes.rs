@@ -16,7 +16,6 @@ use bollard::models::{
     MountVolumeOptions, MountVolumeOptionsDriverConfig,
 };
 use std::{fs, path::Path};
-use tepui_beneath::create_shared_dir;
 use tepui_model::wire::{
     self, MountPropagation,
     volume::{
@@ -24,6 +23,7 @@ use tepui_model::wire::{
         source::{Type, sandbox_path},
     },
 };
+use tepui_safe_fs::create_shared_dir;
 
 /// Adds all mounts of a task, the sandbox first. Blocks on disk I/O to resolve symlinks in the
 /// sandbox.

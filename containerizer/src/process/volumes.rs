@@ -11,8 +11,8 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use tepui_beneath::SafeDir;
 use tepui_model::wire;
+use tepui_safe_fs::SafeDir;
 
 /// A bind mount of a directory or file.
 struct BindMount {

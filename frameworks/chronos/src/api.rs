@@ -17,7 +17,7 @@ use tepui_chronos_machine::{
     command::ChronosCommand,
     state::ChronosView,
 };
-use tepui_driver::{
+use tepui_framework_runtime::{
     SchedulerHandle,
     api::{
         SchedulerApi,
@@ -31,12 +31,12 @@ use tepui_driver::{
     process::{SchedulerProgram as _, ServerContext},
 };
 use tepui_operator_api::Api;
-use tepui_server::{
-    body,
-    common_endpoints::run_blocking,
-    listener::ShutdownSignal,
-    respond::{self, ResponseOptions},
-    system,
+use tepui_service::{
+    http::body,
+    http::common_endpoints::run_blocking,
+    http::listener::ShutdownSignal,
+    http::respond::{self, ResponseOptions},
+    observability::system,
     web_ui::EmbeddedAssets,
 };
 

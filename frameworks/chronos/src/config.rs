@@ -9,8 +9,10 @@ use anyhow::Result;
 use axum::Router;
 use http::HeaderName;
 use tepui_chronos_machine::{ChronosScheduler, ChronosSettings, job::JobDefaults};
-use tepui_driver::process::{ProcessConfig, ProcessFlags, SchedulerProgram, ServerContext};
-use tepui_server::{
+use tepui_framework_runtime::process::{
+    ProcessConfig, ProcessFlags, SchedulerProgram, ServerContext,
+};
+use tepui_service::{
     flags::{FlagTable, ParsedFlags, StartupInfo},
     startup_errors::StartupErrors,
 };

@@ -2,10 +2,10 @@
 //! they apply.
 
 use std::{net::IpAddr, path::PathBuf};
-use tepui_driver::process::flag_values::{
+use tepui_framework_runtime::process::flag_values::{
     BasicCredentials, MasterSource, Millis, Password, Seconds,
 };
-use tepui_server::{
+use tepui_service::{
     flags,
     flags::{
         FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram,

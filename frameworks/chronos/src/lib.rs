@@ -20,7 +20,7 @@ mod notifications;
 use config::ChronosConfig;
 use std::process::ExitCode;
 use tepui_chronos_machine::ChronosScheduler;
-use tepui_driver::process::{self, RunningScheduler};
+use tepui_framework_runtime::process::{self, RunningScheduler};
 
 /// A handle to a Chronos scheduler running in this process.
 pub type ChronosHandle = RunningScheduler<ChronosScheduler>;

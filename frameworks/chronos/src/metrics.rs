@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use tepui_chronos_machine::{Job, runs::DurationStats, state::ChronosView};
-use tepui_driver::metrics::{HttpMetrics, MetricsSnapshot};
+use tepui_framework_runtime::metrics::{HttpMetrics, MetricsSnapshot};
 
 /// Returns the gauges that aggregate over all jobs, with their names.
 fn gauges(view: &ChronosView) -> [(&'static str, f64); 4] {
@@ -90,7 +90,7 @@ pub(crate) fn prometheus_text(http_metrics: &HttpMetrics, view: &ChronosView) ->
     metrics.gauges.extend(gauges(view));
     let mut text = metrics.to_prometheus("chronos.");
     let seconds = |text: &str| -> Option<f64> {
-        let at: tepui_driver::machine::Timestamp = text.parse().ok()?;
+        let at: tepui_framework_runtime::machine::Timestamp = text.parse().ok()?;
         Some(at.0 as f64 / 1000.0)
     };
     type JobMetricFn<'a> = &'a dyn Fn(&Job) -> Option<f64>;

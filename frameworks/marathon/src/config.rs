@@ -12,15 +12,15 @@ use axum::Router;
 use http::HeaderName;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use tepui_driver::process::{
+use tepui_framework_runtime::process::{
     ProcessConfig, ProcessFlags, SchedulerProgram, ServerContext,
     flag_values::{Millis, Seconds},
 };
 use tepui_marathon_machine::{MarathonScheduler, Settings, api::ServerInfo};
-use tepui_server::{
+use tepui_service::{
     flags::{FlagTable, ParsedFlags, StartupInfo},
+    observability::version,
     startup_errors::StartupErrors,
-    version,
 };
 
 /// The validated configuration of `tepui-marathon`.

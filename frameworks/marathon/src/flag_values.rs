@@ -1,6 +1,6 @@
 //! Flag value types that only `tepui-marathon` uses.
 
-use tepui_server::flags::value::{FlagValue, FlagValueError, split_list};
+use tepui_service::flags::value::{FlagValue, FlagValueError, split_list};
 
 /// Declares an enum that is parsed from case-insensitive keywords.
 macro_rules! words {

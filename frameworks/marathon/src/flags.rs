@@ -5,10 +5,10 @@ use crate::flag_values::{
     AcceptedRolesDefault, Compatibility, DeprecatedFeatures, EnforceRole, GpuScheduling,
 };
 use std::{net::IpAddr, path::PathBuf};
-use tepui_driver::process::flag_values::{
+use tepui_framework_runtime::process::flag_values::{
     BasicCredentials, MasterSource, Millis, Password, Seconds,
 };
-use tepui_server::{
+use tepui_service::{
     flags,
     flags::{FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram, value::ByteSize},
 };

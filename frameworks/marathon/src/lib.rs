@@ -20,7 +20,7 @@ mod import;
 
 use config::MarathonConfig;
 use std::process::ExitCode;
-use tepui_driver::process::{self, RunningScheduler};
+use tepui_framework_runtime::process::{self, RunningScheduler};
 use tepui_marathon_machine::MarathonScheduler;
 
 /// Handle to a scheduler that runs in this process.

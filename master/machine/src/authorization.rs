@@ -18,7 +18,7 @@ use tepui_model::wire::resource::disk_info::source::Type as Disk;
 use crate::input::OperatorRequest;
 use crate::machine::Machine;
 use crate::output::AuditDenial;
-use crate::privileged::find_privileged_setting;
+use crate::tasks::privileged::find_privileged_setting;
 
 /// An ACL action to authorize, and the object that it applies to, if any.
 #[derive(Clone, PartialEq, Eq, Debug)]

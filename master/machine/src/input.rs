@@ -156,7 +156,7 @@ pub struct SchedulerCall {
     /// The call. `Call::Subscribe` is rejected here with 400.
     pub call: Call,
     /// The position within a large ACCEPT that was split (see
-    /// [`accept_batches`](crate::accept_batches)); the default for any other call.
+    /// [`accept_batches`](crate::flow_control::accept_batches)); the default for any other call.
     pub batch: AcceptBatch,
 }
 

@@ -18,28 +18,28 @@ use tepui_model::time::{ClusterTime, Instant, WallTime};
 use tepui_model::{link, log, wire};
 use tepui_state::{ClusterState, TaskRecord, is_being_removed};
 
-use crate::agent_gc;
-use crate::agent_table::{AgentAddr, AgentFeatures, AgentTable, AgentTableEntry};
-use crate::allocation::{AllocationSchedule, ResourceParseCache};
-use crate::cluster_time;
+use crate::agents::agent_gc;
+use crate::agents::agent_table::{AgentAddr, AgentFeatures, AgentTable, AgentTableEntry};
 use crate::config::MachineConfig;
 use crate::counters::MasterCounters;
-use crate::framework_table::FrameworkTable;
+use crate::frameworks::framework_table::FrameworkTable;
 use crate::id_generator::IdGenerator;
-use crate::idle_offers::IdleOffers;
 use crate::input::{ConnectionId, MasterInput, RequestId};
-use crate::inverse_offer_table::InverseOfferTable;
-use crate::lease_timers::LeaseTimers;
-use crate::offer_table::OfferTable;
+use crate::leader::cluster_time;
+use crate::leader::recovery_state::IdGeneratorState;
+use crate::offers::allocation::{AllocationSchedule, ResourceParseCache};
+use crate::offers::idle_offers::IdleOffers;
+use crate::offers::inverse_offer_table::InverseOfferTable;
+use crate::offers::offer_table::OfferTable;
+use crate::offers::preemption::PreemptionState;
 use crate::output::{
     Destination, MasterOutput, MessageBody, OperationAuthor, OutboxMessage, ResponseStatus,
     SendCondition, ViewChange,
 };
-use crate::preemption::PreemptionState;
-use crate::recovery_state::IdGeneratorState;
-use crate::statuses::is_terminal;
-use crate::update_buffer::UpdateBuffer;
-use crate::watches::Watches;
+use crate::state_service::lease_timers::LeaseTimers;
+use crate::state_service::watches::Watches;
+use crate::tasks::statuses::is_terminal;
+use crate::tasks::update_buffer::UpdateBuffer;
 
 /// The master's state machine for one leader term; see the crate documentation.
 #[derive(Debug)]

@@ -7,10 +7,10 @@ use tepui_model::log::operation::Kind;
 use tepui_model::wire::DrainState;
 use tepui_state::AgentRecord;
 
+use crate::agents::unreachable::AgentRemovalReason;
 use crate::input::{OperatorInput, OperatorRequest};
 use crate::machine::Machine;
 use crate::output::{ResponseStatus, SendCondition};
-use crate::unreachable::AgentRemovalReason;
 
 /// The status and error message of a rejected operator call.
 pub(crate) struct OperatorRejection {

@@ -9,7 +9,7 @@ use tepui_model::offer::{FrameworkFormat, Offer};
 use tepui_model::resources::Resources;
 use tepui_model::{link, log, operator, wire};
 
-use crate::framework_metrics::FrameworkMetrics;
+use crate::frameworks::framework_metrics::FrameworkMetrics;
 
 pub use crate::input::{ConnectionId, RequestId, SchedulerTransport};
 
@@ -22,7 +22,7 @@ pub struct MasterOutput {
     pub operations: Vec<log::Operation>,
     /// The operations, encoded as fields of a [`operations::Entry`].
     pub encoded_operations: Vec<u8>,
-    /// Messages for the [`Outbox`](crate::outbox::Outbox), in order.
+    /// Messages for the [`Outbox`](crate::leader::outbox::Outbox), in order.
     pub messages: Vec<OutboxMessage>,
     /// Changes to the read view that are not in the log, in order. They must not become visible
     /// before the entry that holds `operations`.

@@ -4,7 +4,7 @@ mod support;
 
 use std::time::Duration;
 use support::{MasterHarness, command};
-use tepui_master_machine::fair_queue::{ConnectionClass, FairQueue};
+use tepui_master_machine::flow_control::fair_queue::{ConnectionClass, FairQueue};
 use tepui_master_machine::input::{ConnectionId, MasterInput};
 use tepui_master_machine::output::MasterOutput;
 

@@ -4,8 +4,8 @@ mod support;
 
 use std::time::Duration;
 use support::{MasterHarness, command};
-use tepui_master_machine::group_commit::{LeaderTerm, LeaderTermLimits, TermStart};
 use tepui_master_machine::input::MasterInput;
+use tepui_master_machine::leader::group_commit::{LeaderTerm, LeaderTermLimits, TermStart};
 use tepui_state::{ClusterState, decode_entry};
 
 /// Starts a leader term and commits its first entry.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use support::{MasterHarness, command};
 use tepui_master_machine::counters::Counter;
-use tepui_master_machine::framework_metrics::{FrameworkMetrics, OfferOutcome};
+use tepui_master_machine::frameworks::framework_metrics::{FrameworkMetrics, OfferOutcome};
 use tepui_master_machine::output::{MasterOutput, ViewChange};
 use tepui_model::wire::{TaskState, offer::operation, scheduler::call, scheduler::event};
 

@@ -16,15 +16,15 @@ use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::Arc;
 use tepui_master_machine::model::{AgentId, FrameworkId};
-use tepui_server::{
-    access::{ClientIdentity, authorize, authorize_all, deny},
-    accounts,
-    api_error::ApiError,
+use tepui_service::{
     auth::{Realm, acls::Action, users::effective_user},
-    body::HttpRejection,
+    http::api_error::ApiError,
+    http::body::HttpRejection,
+    http::respond,
+    http::routing::{RoutedRequest, query_param},
     proto::tepui::agent::v1::{Fetch, Header},
-    respond,
-    routing::{RoutedRequest, query_param},
+    security::access::{ClientIdentity, authorize, authorize_all, deny},
+    security::accounts,
 };
 
 /// The request headers that are forwarded to the agent.

@@ -7,7 +7,7 @@ use crate::{
     shell::peers::{PeerContext, member_metadata},
 };
 use std::{collections::BTreeMap, sync::PoisonError};
-use tepui_server::system;
+use tepui_service::observability::system;
 
 /// Agent disconnections within this many seconds count toward an alert.
 const FLAPPING_WINDOW_SECS: f64 = 600.0;

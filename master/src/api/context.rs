@@ -47,20 +47,22 @@ use tepui_master_machine::{
     model::{FrameworkId, Principal, Role, call::Call, operator::Explanation, wire},
     output::ResponseStatus,
 };
-use tepui_server::{
-    access::{Authenticator, ClientIdentity, authorize},
-    accounts,
-    api_error::ApiError,
-    audit::PendingAuditRecord,
+use tepui_service::{
     auth::{
         Realm,
         acls::{Action, Authorizer, Forbidden},
     },
-    body::HttpRejection,
-    common_endpoints::CommonEndpoints,
-    files::AttachedFiles,
-    listener::ShutdownSignal,
-    respond, routing, version,
+    http::api_error::ApiError,
+    http::body::HttpRejection,
+    http::common_endpoints::CommonEndpoints,
+    http::files::AttachedFiles,
+    http::listener::ShutdownSignal,
+    http::respond,
+    http::routing,
+    observability::version,
+    security::access::{Authenticator, ClientIdentity, authorize},
+    security::accounts,
+    security::audit::PendingAuditRecord,
     web_ui::SessionCookies,
 };
 use tokio::sync::watch;

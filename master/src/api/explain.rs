@@ -11,13 +11,13 @@ use tepui_master_machine::model::{
     FrameworkId, Role, id,
     operator::{Explain, Explanation},
 };
-use tepui_server::{
-    access::ClientIdentity,
-    api_error::ApiError,
-    body::HttpRejection,
+use tepui_service::{
+    http::api_error::ApiError,
+    http::body::HttpRejection,
+    http::respond::{self, ResponseOptions},
+    http::routing::{self, RoutedRequest},
     proto::json,
-    respond::{self, ResponseOptions},
-    routing::{self, RoutedRequest},
+    security::access::ClientIdentity,
 };
 
 /// The names of the request fields at one endpoint, for error messages.

@@ -31,10 +31,10 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
-use tepui_server::{
-    accounts::{VERIFIED_PRINCIPAL, identify, set_verified_principal},
-    respond,
-    routing::{AdmittedRequest, RoutedRequest, query_param},
+use tepui_service::{
+    http::respond,
+    http::routing::{AdmittedRequest, RoutedRequest, query_param},
+    security::accounts::{VERIFIED_PRINCIPAL, identify, set_verified_principal},
     web_ui::is_ui_request,
 };
 use tokio::sync::mpsc;

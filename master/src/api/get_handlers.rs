@@ -11,13 +11,13 @@ use crate::{
 use axum::response::Response;
 use http::request::Parts;
 use std::sync::Arc;
-use tepui_server::{
-    access::ClientIdentity,
-    body::HttpRejection,
-    common_endpoints::run_blocking,
+use tepui_service::{
+    http::body::HttpRejection,
+    http::common_endpoints::run_blocking,
+    http::respond::{self, ResponseOptions},
+    http::routing::{self, RoutedRequest},
     proto::json,
-    respond::{self, ResponseOptions},
-    routing::{self, RoutedRequest},
+    security::access::ClientIdentity,
 };
 
 /// The state from which a read is served.

@@ -14,10 +14,9 @@ use futures_util::{Stream, StreamExt};
 use http::StatusCode;
 use std::{pin::Pin, sync::Arc};
 use tepui_master_machine::{model::wire, output};
-use tepui_server::{
-    access::ClientIdentity,
-    api_error::ApiError,
+use tepui_service::{
     auth::Realm,
+    http::api_error::ApiError,
     proto::{
         FILE_DESCRIPTOR_SET,
         tepui::{
@@ -25,6 +24,7 @@ use tepui_server::{
             state::v1::state_server::StateServer,
         },
     },
+    security::access::ClientIdentity,
 };
 use tonic::{
     Code, Request, Response, Status,
@@ -32,7 +32,7 @@ use tonic::{
 };
 
 /// Maximum size of a request message. Equal to the limit for HTTP bodies.
-pub(crate) const MAX_MESSAGE_BYTES: usize = tepui_server::body::MAX_BODY;
+pub(crate) const MAX_MESSAGE_BYTES: usize = tepui_service::http::body::MAX_BODY;
 /// Maximum size of a request message for the unauthenticated services (health and reflection).
 const MAX_UNAUTHENTICATED_MESSAGE_BYTES: usize = 4 << 10;
 /// The metadata key under which a follower's rejection carries the leader's address.

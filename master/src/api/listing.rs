@@ -29,16 +29,17 @@ use axum::{body::Body, response::Response};
 use futures_util::Stream;
 use http::{HeaderValue, header, request::Parts};
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
-use tepui_server::{
-    access::{Authenticator, ClientIdentity},
-    accounts,
-    api_error::ApiError,
+use tepui_service::{
     auth::{Principal, Realm},
-    body::HttpRejection,
-    common_endpoints::run_blocking,
-    respond::{self, ResponseOptions},
-    routing::{RoutedRequest, query_param},
-    system, version,
+    http::api_error::ApiError,
+    http::body::HttpRejection,
+    http::common_endpoints::run_blocking,
+    http::respond::{self, ResponseOptions},
+    http::routing::{RoutedRequest, query_param},
+    observability::system,
+    observability::version,
+    security::access::{Authenticator, ClientIdentity},
+    security::accounts,
 };
 
 /// Minimum interval between two polls for changes.

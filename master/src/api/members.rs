@@ -22,14 +22,14 @@ use std::{
 };
 use tepui_master_machine::input::OperatorRequest;
 use tepui_replication::{MemberChange, NodeId, RaftRole, ReplicaStatus};
-use tepui_server::{
-    access::ClientIdentity,
-    api_error::ApiError,
-    audit::record,
-    body::{self, HttpRejection},
+use tepui_service::{
+    http::api_error::ApiError,
+    http::body::{self, HttpRejection},
+    http::respond::{self, ResponseOptions},
+    http::routing::RoutedRequest,
     proto::tepui::raft::v1::{Invitation, Member, peer_client::PeerClient},
-    respond::{self, ResponseOptions},
-    routing::RoutedRequest,
+    security::access::ClientIdentity,
+    security::audit::record,
 };
 
 /// The magic bytes at the start of a backup. They are followed by the records, as length-delimited

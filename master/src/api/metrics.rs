@@ -20,7 +20,7 @@ use std::{
 };
 use tepui_master_machine::{
     counters::{Counter, MasterCounters},
-    framework_metrics::{FrameworkMetrics, OfferOutcome},
+    frameworks::framework_metrics::{FrameworkMetrics, OfferOutcome},
     model::{
         Quantities, Role,
         id::FrameworkId,
@@ -33,7 +33,9 @@ use tepui_master_machine::{
         },
     },
 };
-use tepui_server::{common_endpoints::run_blocking, metrics::escape, system};
+use tepui_service::{
+    http::common_endpoints::run_blocking, observability::metrics::escape, observability::system,
+};
 use tepui_state::TaskRecord;
 
 /// Gauge values and settings that come from the I/O shell rather than the view.

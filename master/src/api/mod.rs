@@ -29,17 +29,17 @@ use axum::{Router, extract::Request, response::Response};
 use context::AppContext;
 use http::header;
 use std::sync::Arc;
-use tepui_server::{
-    access::{
-        RequiredPermission::{self, Global, Nothing, PerObject},
-        RouteAccess::{self, Public, Restricted},
-    },
+use tepui_service::{
     auth::{
         Realm::{Frameworks, ReadOnly, ReadWrite},
         acls::Action::*,
     },
-    common_endpoints::{self, STATE_VIEW_ACTIONS},
-    routing::{Route, RouteTable},
+    http::common_endpoints::{self, STATE_VIEW_ACTIONS},
+    http::routing::{Route, RouteTable},
+    security::access::{
+        RequiredPermission::{self, Global, Nothing, PerObject},
+        RouteAccess::{self, Public, Restricted},
+    },
 };
 use tower::ServiceExt;
 
@@ -68,7 +68,7 @@ const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMa
 /// Returns the route table: the Mesos endpoints and the Tepui-specific ones.
 fn routes() -> RouteTable<AppContext> {
     let mut routes = common_endpoints::routes();
-    routes.extend(tepui_server::web_ui::routes());
+    routes.extend(tepui_service::web_ui::routes());
     routes.extend([
         Route::read(
             "agents",
@@ -289,7 +289,7 @@ pub(crate) fn router(app: Arc<AppContext>, grpc: Router) -> Router {
                     .unwrap_or_else(|never| match never {});
             }
             let next = |request| handle_http_request(app.clone(), &routes, request);
-            tepui_server::web_ui::handle_with_session(&*app, request, next).await
+            tepui_service::web_ui::handle_with_session(&*app, request, next).await
         }
     })
 }

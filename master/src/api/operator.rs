@@ -17,17 +17,17 @@ use tepui_master_machine::{
         },
     },
 };
-use tepui_server::{
-    access::{ClientIdentity, authorize, deny},
-    api_error::ApiError,
+use tepui_service::{
     auth::acls::Action,
-    body,
-    common_endpoints::{self, run_blocking},
-    logging,
+    http::api_error::ApiError,
+    http::body,
+    http::common_endpoints::{self, run_blocking},
+    http::respond::{self, ResponseOptions},
+    http::routing::RoutedRequest,
+    observability::logging,
+    observability::version,
     proto::media::ContentType,
-    respond::{self, ResponseOptions},
-    routing::RoutedRequest,
-    version,
+    security::access::{ClientIdentity, authorize, deny},
 };
 
 /// The result of a successful operator call.

@@ -18,9 +18,9 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::model::wire::master::event;
-use tepui_server::{
-    access::ClientIdentity, api_error::ApiError, common_endpoints::run_blocking,
-    proto::media::ContentType,
+use tepui_service::{
+    http::api_error::ApiError, http::common_endpoints::run_blocking, proto::media::ContentType,
+    security::access::ClientIdentity,
 };
 use tokio::{
     sync::mpsc,

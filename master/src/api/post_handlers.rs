@@ -20,12 +20,12 @@ use tepui_master_machine::{
         },
     },
 };
-use tepui_server::{
-    api_error::ApiError,
-    body::{self, HttpRejection},
+use tepui_service::{
+    http::api_error::ApiError,
+    http::body::{self, HttpRejection},
+    http::respond,
+    http::routing::{self, RoutedRequest},
     proto::json,
-    respond,
-    routing::{self, RoutedRequest},
 };
 
 /// Handles a POST: builds a request from the body with `parse`, applies it, and responds with the

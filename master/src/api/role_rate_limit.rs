@@ -11,9 +11,9 @@ use std::{
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
-use tepui_server::{
-    access::{AccountingKey, ClientIdentity},
-    api_error::ApiError,
+use tepui_service::{
+    http::api_error::ApiError,
+    security::access::{AccountingKey, ClientIdentity},
 };
 
 /// Number of roles per framework that are exempt from the rate limit.

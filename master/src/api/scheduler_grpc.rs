@@ -31,9 +31,9 @@ use tepui_master_machine::{
     model::{FrameworkId, Principal, call::Call, wire},
     output::MessageBody,
 };
-use tepui_server::{
-    access::ClientIdentity, audit::record, auth::Realm, body, proto,
-    proto::tepui::scheduler::v1::CallResponse,
+use tepui_service::{
+    auth::Realm, http::body, proto, proto::tepui::scheduler::v1::CallResponse,
+    security::access::ClientIdentity, security::audit::record,
 };
 use tokio::sync::oneshot;
 use tonic::{

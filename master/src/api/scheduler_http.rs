@@ -26,14 +26,14 @@ use tepui_master_machine::{
     },
     output::MessageBody,
 };
-use tepui_server::{
-    access::ClientIdentity,
-    api_error::ApiError,
-    audit::record,
-    body::{self, DecodedCall},
+use tepui_service::{
+    http::api_error::ApiError,
+    http::body::{self, DecodedCall},
+    http::respond,
+    http::routing::RoutedRequest,
     proto::{json, media::ContentType, recordio},
-    respond,
-    routing::RoutedRequest,
+    security::access::ClientIdentity,
+    security::audit::record,
 };
 
 /// Header that carries the subscription's stream ID.

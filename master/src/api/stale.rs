@@ -11,7 +11,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
 };
-use tepui_server::common_endpoints::run_blocking;
+use tepui_service::http::common_endpoints::run_blocking;
 use tokio::sync::OnceCell;
 
 /// How long a snapshot is reused after it was built.

@@ -28,12 +28,12 @@ use tepui_master_machine::{
     },
     model::{Principal, log},
     output::{StateEvent, StateRejection, StateResponse},
-    variables::MAX_PAGE_SIZE,
+    state_service::variables::MAX_PAGE_SIZE,
 };
-use tepui_server::{
-    access::{self, authorize},
+use tepui_service::{
     auth::{Realm, acls::Action},
     proto::tepui::state::v1::{self as wire, state_server::State},
+    security::access::{self, authorize},
 };
 use tepui_state::{RECORD_OVERHEAD, variable_bytes};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};

@@ -6,7 +6,7 @@
 
 use std::{iter::Peekable, sync::Arc, time::Duration, vec};
 use tepui_master_machine::model::log;
-use tepui_server::proto::tepui::state::v1::SnapshotPart;
+use tepui_service::proto::tepui::state::v1::SnapshotPart;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 /// Approximate size of the names and values in one part.

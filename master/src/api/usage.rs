@@ -15,13 +15,13 @@ use crate::{
 use axum::response::Response;
 use http::StatusCode;
 use std::{sync::Arc, time::Duration};
-use tepui_server::{
-    api_error::ApiError,
-    body::HttpRejection,
-    common_endpoints::run_blocking,
-    respond::{self, ResponseOptions},
-    routing::{RoutedRequest, query_param},
-    system,
+use tepui_service::{
+    http::api_error::ApiError,
+    http::body::HttpRejection,
+    http::common_endpoints::run_blocking,
+    http::respond::{self, ResponseOptions},
+    http::routing::{RoutedRequest, query_param},
+    observability::system,
 };
 
 /// Retry interval until the first sample can be taken.

@@ -6,13 +6,13 @@ use include_dir::{Dir, include_dir};
 use serde_json::{Map, Value};
 use std::sync::{Arc, LazyLock};
 use tepui_master_machine::model::wire::master::call::Type;
-use tepui_server::{
-    accounts,
-    api_error::ApiError,
+use tepui_service::{
     auth::{
         BasicAuthenticator, Realm,
         acls::{Action, EnforcedBy},
     },
+    http::api_error::ApiError,
+    security::accounts,
     web_ui::{
         EmbeddedAssets, SessionCookies, WebUiInfo, WebUiService, check_writable, is_mutating,
     },

@@ -11,7 +11,7 @@ use tepui_master_machine::model::{
     log::{self, command, operation::Kind},
     wire::{DrainState, TaskState, task_status::Reason},
 };
-use tepui_server::system;
+use tepui_service::observability::system;
 use tepui_state::{
     AgentRecord, ClusterState, REMOVAL_IN_PROGRESS, TaskRecord, is_being_removed, is_terminal,
 };

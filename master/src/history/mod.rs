@@ -33,8 +33,8 @@ use std::{
     thread::JoinHandle,
     time::{Duration, SystemTime},
 };
-use tepui_beneath::ensure_private_dir;
-use tepui_server::{log_throttle::LogThrottle, system};
+use tepui_safe_fs::ensure_private_dir;
+use tepui_service::{observability::log_throttle::LogThrottle, observability::system};
 use tokio::sync::watch;
 
 /// Number of recent events cached in memory (about 5 MB). Most result pages are served from the

@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tepui_beneath::ensure_private_dir;
+use tepui_safe_fs::ensure_private_dir;
 
 /// File name suffix that follows the segment number.
 const SEGMENT_SUFFIX: &str = ".jsonl";

@@ -3,7 +3,7 @@
 use super::*;
 use prost::Message as _;
 use tepui_master_machine::{
-    committed_state::CommittedState,
+    leader::committed_state::CommittedState,
     model::{
         log::{self, operation::Kind},
         wire::{self, TaskState},

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::render::json::JsonWriter;
 use tepui_master_machine::model::Scalar;
-use tepui_server::routing::query_param;
+use tepui_service::http::routing::query_param;
 
 /// Maximum number of agents listed in each group.
 const MAX_AGENTS_PER_GROUP: usize = 100;

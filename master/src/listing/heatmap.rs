@@ -7,7 +7,7 @@ use super::{
     tables::{ListRow, ListingTables},
     top_k::TopK,
 };
-use tepui_server::routing::query_param;
+use tepui_service::http::routing::query_param;
 
 /// Byte values up to this one encode an agent's utilization in steps of 0.5%.
 const FULL_UTILIZATION: f64 = 200.0;

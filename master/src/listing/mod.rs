@@ -32,7 +32,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tables::ListingTables;
-use tepui_server::common_endpoints::run_blocking;
+use tepui_service::http::common_endpoints::run_blocking;
 use tokio::sync::OnceCell;
 
 /// Ratio of idle time to work time. Limits a reader to 1/50 of one CPU.

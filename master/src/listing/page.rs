@@ -10,7 +10,7 @@ use super::{
 use crate::{render::json::JsonWriter, view::authorization::Approver};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::model::offer::Offer;
-use tepui_server::routing::query_param;
+use tepui_service::http::routing::query_param;
 
 /// Rows per page if `limit` is not given.
 const DEFAULT_LIMIT: usize = 100;

@@ -26,7 +26,7 @@ use tepui_master_machine::{
     auth::acls::Action,
     model::{Role, id::FrameworkId, log, offer::Offer},
 };
-use tepui_server::system;
+use tepui_service::observability::system;
 use tepui_state::ClusterState;
 
 /// Resources summed over agents.

@@ -8,7 +8,7 @@ use crate::view::{
 };
 use prost::Message;
 use tepui_master_machine::model::{Resources, id::AgentId, log, resources::ResourceFormat, wire};
-use tepui_server::proto::json;
+use tepui_service::proto::json;
 use tepui_state::AgentRecord;
 
 /// Selects which agent fields are written.

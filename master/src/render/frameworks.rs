@@ -11,7 +11,7 @@ use tepui_master_machine::model::{
     secrets,
     wire::{self, framework_info::capability},
 };
-use tepui_server::proto::json;
+use tepui_service::proto::json;
 
 /// Renders `/frameworks`, restricted to one framework if `framework_id_filter` is set.
 pub(crate) fn render_frameworks(

@@ -1,7 +1,7 @@
 //! A streaming JSON writer. Responses can reach hundreds of megabytes, and building a tree of
 //! values first would take several times as much memory.
 
-use tepui_server::proto::json;
+use tepui_service::proto::json;
 
 /// Appends `value` as a quoted, escaped JSON string.
 fn write_string(value: &str, out: &mut String) {

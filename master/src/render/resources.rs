@@ -9,7 +9,7 @@ use tepui_master_machine::model::{
     resources::{ResourceFormat, Summary, Value},
     wire,
 };
-use tepui_server::proto::json;
+use tepui_service::proto::json;
 
 /// The format in which offers are shown to operators.
 pub(crate) const OPERATOR_OFFER_FORMAT: FrameworkFormat = FrameworkFormat {

@@ -4,7 +4,7 @@ use super::{json::JsonWriter, resources};
 use crate::view::{authorization::AuthorizedView, totals};
 use std::collections::BTreeMap;
 use tepui_master_machine::model::{FrameworkId, Quantities, Role, Scalar, wire};
-use tepui_server::proto::json;
+use tepui_service::proto::json;
 
 /// Converts a stored weight from millionths to a float. An unset weight is 1.
 fn weight_from_millionths(millionths: Option<u64>) -> f64 {

@@ -12,7 +12,7 @@ use tepui_master_machine::{
         wire::{self, TaskState},
     },
 };
-use tepui_server::proto::json;
+use tepui_service::proto::json;
 use tepui_state::TaskRecord;
 
 /// Describes this master in responses. It is constant within a leader term.

@@ -4,7 +4,7 @@ use super::{json::JsonWriter, resources};
 use crate::view::authorization::AuthorizedView;
 use prost::Message;
 use tepui_master_machine::model::{log, secrets, wire};
-use tepui_server::proto::{json, wire as raw};
+use tepui_service::proto::{json, wire as raw};
 use tepui_state::TaskRecord;
 
 /// Field numbers in `mesos.v1.TaskInfo`, used to extract single fields from the framework's message

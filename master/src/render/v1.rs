@@ -3,7 +3,7 @@
 
 use super::json::JsonWriter;
 use tepui_master_machine::model::wire::master::{Event, Response, event, response};
-use tepui_server::proto::json;
+use tepui_service::proto::json;
 
 /// Serializes a response to JSON.
 pub(crate) fn render_response(message: &Response) -> String {

@@ -1,10 +1,10 @@
 //! Reads complete messages from an agent link, reassembling large ones from
-//! [chunks](tepui_server::chunking).
+//! [chunks](tepui_service::links::chunking).
 
 use std::time::Duration;
-use tepui_server::{
-    chunking::ChunkAssembler,
-    grpc_framing::MessageReader,
+use tepui_service::{
+    links::chunking::ChunkAssembler,
+    links::grpc_framing::MessageReader,
     proto::{
         codec,
         tepui::agent::v1::{AgentMessage, Piece, agent_message::Kind},

@@ -42,10 +42,11 @@ use tepui_master_machine::{
     model::{AgentId, Principal, link, link::master_message::Kind},
     output::MessageBody,
 };
-use tepui_server::{
+use tepui_service::{
     auth::Realm,
-    grpc_framing, links,
-    log_throttle::LogThrottle,
+    links,
+    links::grpc_framing,
+    observability::log_throttle::LogThrottle,
     proto::{
         codec::SmallBuffers,
         tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},

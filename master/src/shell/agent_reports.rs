@@ -10,7 +10,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 use tepui_master_machine::{input::ConnectionId, model::AgentId};
-use tepui_server::proto::tepui::agent::v1::{Measured, Usage};
+use tepui_service::proto::tepui::agent::v1::{Measured, Usage};
 
 /// Maximum number of containers stored per agent; more than any agent runs in practice.
 const MAX_CONTAINERS: usize = 10_000;
@@ -179,7 +179,7 @@ impl AgentReports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_server::proto::tepui::agent::v1::ContainerUsage;
+    use tepui_service::proto::tepui::agent::v1::ContainerUsage;
 
     fn usage(containers: &[(&str, f32)]) -> Usage {
         let containers = containers.iter().map(|(id, cpus)| ContainerUsage {

@@ -10,12 +10,12 @@ use std::{
     time::Instant,
 };
 use tepui_master_machine::{
-    fair_queue::{FairQueue, QueueTurn},
+    flow_control::fair_queue::{FairQueue, QueueTurn},
     input::{ConnectionId, MasterInput},
 };
 use tokio::sync::Semaphore;
 
-pub(crate) use tepui_master_machine::fair_queue::ConnectionClass;
+pub(crate) use tepui_master_machine::flow_control::fair_queue::ConnectionClass;
 
 /// Maximum number of queued inputs per connection. A client that pipelines more is blocked at its
 /// socket. Agents send status updates in bursts of one ACCEPT's worth of tasks.
@@ -269,7 +269,7 @@ impl<C> Drop for InputSender<C> {
 mod tests {
     use super::*;
     use std::{future::Future, task::Poll, time::Duration};
-    use tepui_master_machine::fair_queue::QUANTUM;
+    use tepui_master_machine::flow_control::fair_queue::QUANTUM;
 
     /// Returns the connection ID and the number of inputs of a turn.
     fn source_and_count(dequeued: Dequeued<u32>) -> (u64, usize) {

@@ -23,25 +23,25 @@ use std::{
     },
     time::{Duration, Instant as SystemInstant},
 };
-use tepui_beneath::ensure_private_dir;
 use tepui_master_machine::{
     config::MachineConfig,
     counters::{Counter, MasterCounters},
-    group_commit::{
+    input::{ConnectionId, MasterInput},
+    leader::group_commit::{
         EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart, ViewUpdate,
     },
-    input::{ConnectionId, MasterInput},
+    leader::outbox::ReadIndexRound,
     model::{
         Role, link,
         time::{Instant, WallTime},
         wire,
     },
-    outbox::ReadIndexRound,
     output::{AuditDenial, Destination, OutboxMessage},
 };
-use tepui_server::{
-    access::ClientIdentity, audit, auth::acls::Authorizer, metrics::Timer, reload::Reloadable,
-    system,
+use tepui_safe_fs::ensure_private_dir;
+use tepui_service::{
+    auth::acls::Authorizer, observability::metrics::Timer, observability::system,
+    reload::Reloadable, security::access::ClientIdentity, security::audit,
 };
 use tepui_state::ClusterState;
 use tokio::sync::watch;

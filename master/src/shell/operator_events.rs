@@ -25,7 +25,7 @@ use tepui_master_machine::{
     },
     output::ViewChange,
 };
-use tepui_server::proto::{media::ContentType, recordio};
+use tepui_service::proto::{media::ContentType, recordio};
 use tepui_state::TaskRecord;
 use tokio::sync::mpsc;
 

@@ -17,8 +17,8 @@ use tepui_master_machine::{
     model::AgentId,
     output::{Destination, MessageBody, OutboxMessage, SendCondition},
 };
-use tepui_server::{
-    api_error::ApiError,
+use tepui_service::{
+    http::api_error::ApiError,
     proto::tepui::agent::v1::{
         AnswerHead, AnswerPart, Fetch, MasterMessage, answer_part::Kind, master_message,
     },

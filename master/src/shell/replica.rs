@@ -25,14 +25,15 @@ use std::{
     thread::JoinHandle,
 };
 use tepui_master_machine::{
-    committed_state::CommittedState, model::log::operation::Kind, outbox::ReadIndexRound,
+    leader::committed_state::CommittedState, leader::outbox::ReadIndexRound,
+    model::log::operation::Kind,
 };
 use tepui_replication::{
     BoxError, CommittedEntry, DirtyRecords, NodeId, OutgoingMessage, PreparedState, RaftHandle,
     RaftMembership, RaftStore, Replica, ReplicaListener, ReplicaOptions, SnapshotOrigin,
     StoreIdentity,
 };
-use tepui_server::proto::tepui::raft::v1::Member;
+use tepui_service::proto::tepui::raft::v1::Member;
 use tepui_state::{ClusterState, EncodedEntry};
 
 /// Minimum free disk space for starting: what opening a store writes, plus a margin.

@@ -14,7 +14,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{sync::Arc, thread::JoinHandle};
-use tepui_master_machine::{group_commit::ViewUpdate, output::ViewChange};
+use tepui_master_machine::{leader::group_commit::ViewUpdate, output::ViewChange};
 use tepui_state::{ClusterState, decode_entry};
 use tokio::sync::oneshot;
 

@@ -4,7 +4,7 @@
 use crate::{api::context::AppContext, config::ZooKeeperSettings};
 use anyhow::{Result, anyhow};
 use std::{net::IpAddr, sync::Arc, time::Duration};
-use tepui_server::{
+use tepui_service::{
     proto::{json, tepui::raft::v1::Member},
     zookeeper::{self, MasterAnnouncement, PathClaim, PathClaimedError},
 };

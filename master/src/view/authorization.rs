@@ -14,7 +14,7 @@ use tepui_master_machine::{
     },
     model::{Principal, id::FrameworkId, log, wire},
 };
-use tepui_server::{acl_file::resource_roles, proto::wire as raw};
+use tepui_service::{proto::wire as raw, security::acl_file::resource_roles};
 use tepui_state::TaskRecord;
 
 /// The permissions of one client, like `ObjectApprovers` in Mesos.

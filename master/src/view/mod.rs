@@ -11,7 +11,7 @@ pub(crate) mod totals;
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::{
-    framework_metrics::FrameworkMetrics,
+    frameworks::framework_metrics::FrameworkMetrics,
     model::{
         Resources,
         id::{AgentId, FrameworkId, OfferId},

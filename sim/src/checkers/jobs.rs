@@ -9,7 +9,7 @@ use tepui_chronos_machine::{
     runs::{Attempt, DueTimes, Run, RunCause, RunId, RunOutcome, SkipReason},
     state::ChronosView,
 };
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Scheduled jobs and their periods, in milliseconds.
 pub const SCHEDULED_JOBS: [(&str, i64); 2] = [("tick", 6_000), ("each", 4_000)];

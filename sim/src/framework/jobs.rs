@@ -18,7 +18,7 @@ use tepui_chronos_machine::{
     runs::{Run, RunCause},
     state::ChronosView,
 };
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Maximum delay between a run's due time and its launch when nothing blocks it.
 const MAX_START_DELAY: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 //! The leader process of a built-in scheduler (Marathon or Chronos), with the production state
 //! machine and journal.
 //!
-//! Replaces the I/O shell in `frameworks/driver/src`, which persists the journal's writes with a
+//! Replaces the I/O shell in `frameworks/runtime/src`, which persists the journal's writes with a
 //! fencing token and holds the session with the masters. The process that started last becomes
 //! leader without waiting for a lease, so failovers are faster than in production.
 
@@ -26,7 +26,7 @@ use std::{
     sync::Arc,
 };
 use tepui_chronos_machine::ChronosScheduler;
-use tepui_driver_machine::{Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp};
+use tepui_framework_machine::{Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp};
 use tepui_marathon_machine::MarathonScheduler;
 use tepui_master_machine::{
     input::{IdempotencyKey, StateRequest, VariableWrite as StateWrite, VersionCondition},

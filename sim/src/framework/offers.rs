@@ -8,7 +8,7 @@ use crate::{
     trace::note,
     workload::{RACKS, WorkloadKind},
 };
-use tepui_driver_machine::SchedulerInput;
+use tepui_framework_machine::SchedulerInput;
 use tepui_model::wire::{
     self,
     scheduler::{self, call},

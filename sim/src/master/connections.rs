@@ -14,7 +14,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::{
-    fair_queue::ConnectionClass,
+    flow_control::fair_queue::ConnectionClass,
     input::{
         AcceptBatch, ConnectionId, MasterInput, OperatorInput, RequestId, SchedulerCall,
         SchedulerTransport, StateInput, StreamRef, SubscribeInput,

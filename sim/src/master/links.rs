@@ -14,7 +14,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use std::collections::{BTreeMap, VecDeque};
 use tepui_master_machine::{
-    fair_queue::ConnectionClass,
+    flow_control::fair_queue::ConnectionClass,
     input::{ConnectionId, MasterInput},
     model::link::{self, agent_message, master_message},
 };

@@ -15,11 +15,11 @@ use std::{
 use tepui_allocator::AllocatorOptions;
 use tepui_master_machine::{
     MachineConfig,
-    fair_queue::{ConnectionClass, FairQueue, QueueTurn},
-    group_commit::{EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart},
+    flow_control::fair_queue::{ConnectionClass, FairQueue, QueueTurn},
     input::{ConnectionId, MasterInput},
+    leader::group_commit::{EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart},
+    leader::outbox::ReadIndexRound,
     model::{log, wire},
-    outbox::ReadIndexRound,
     output::OutboxMessage,
 };
 use tepui_state::ClusterState;

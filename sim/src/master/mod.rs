@@ -19,7 +19,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use tepui_master_machine::committed_state::CommittedState;
+use tepui_master_machine::leader::committed_state::CommittedState;
 use tepui_model::time::Instant;
 use tepui_replication_node::{
     DriverInput, LogBatch, MemberChange, NodeId, RaftMembership, RaftRole, SnapshotMeta,

@@ -17,7 +17,7 @@ use crate::{
 use bytes::Bytes;
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
-use tepui_master_machine::committed_state::CommittedState;
+use tepui_master_machine::leader::committed_state::CommittedState;
 use tepui_model::{log::operation::Kind, time::Instant};
 use tepui_replication_node::{
     CommittedEntry, DriverConfig, DriverEffect, DriverInput, LogWrite, NodeConfig, NodeId,

@@ -13,7 +13,7 @@ use crate::{
     trace::note,
 };
 use bytes::Bytes;
-use tepui_master_machine::committed_state::CommittedState;
+use tepui_master_machine::leader::committed_state::CommittedState;
 use tepui_replication_node::{DriverInput, FlushRequest, NodeId, SnapshotMeta};
 use tepui_state::ClusterState;
 

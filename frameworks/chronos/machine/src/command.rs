@@ -12,7 +12,7 @@ use crate::{
 };
 use serde_json::Value;
 use std::sync::Arc;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// A state change requested by a client.
 #[derive(Clone, Debug, PartialEq)]

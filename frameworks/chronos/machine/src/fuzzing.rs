@@ -5,7 +5,7 @@ use crate::{
     job::{self, ChronosApiVersion, JobDefaults, JobEndpoint, JobJson, JobParseContext, UriFormat},
     schedule::{Calendars, MisfireConfig},
 };
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// 2026-01-01T00:00:00Z
 const NOW: Timestamp = Timestamp(1_767_225_600_000);

@@ -13,7 +13,7 @@ use crate::{
 };
 use imbl::{OrdMap, OrdSet};
 use std::{fmt, ops::RangeInclusive, sync::Arc};
-use tepui_driver_machine::{Timestamp, offer_demand::RejectedRoles};
+use tepui_framework_machine::{Timestamp, offer_demand::RejectedRoles};
 
 /// Identifies a job definition by job name and creation time, in the same form as a run ID.
 pub type VersionId = RunId;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use support::{ChronosHarness, START};
 use tepui_chronos_machine::runs::{RunCause, RunOutcome, SkipReason};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 use tepui_model::wire::TaskState::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -217,7 +217,7 @@ fn role_is_validated_and_dropped_with_its_last_job() {
     harness.post_job(job("x", json!({ "role": "ads", "schedule": "R0//PT1H" })));
     assert!(harness.cluster.roles.is_empty(), "nothing is due");
     let roles = |harness: &ChronosHarness| {
-        tepui_driver_machine::Scheduler::framework_info(&harness.scheduler).roles
+        tepui_framework_machine::Scheduler::framework_info(&harness.scheduler).roles
     };
     assert_eq!(roles(&harness), ["*", "ads"]);
     harness.request("DELETE /v1/scheduler/job/x", None);

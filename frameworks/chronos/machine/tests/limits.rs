@@ -4,7 +4,7 @@ mod support;
 
 use serde_json::{Value, json};
 use support::ChronosHarness;
-use tepui_driver_machine::{RecordWrite, SchedulerOutput};
+use tepui_framework_machine::{RecordWrite, SchedulerOutput};
 use tepui_model::wire::TaskState::*;
 
 /// Sends a request, asserts that it fails with status 400, and returns the response body.

@@ -8,7 +8,7 @@ use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 use support::{ChronosHarness, CrashPoint, START};
 use tepui_chronos_machine::runs::{RunCause, RunId};
-use tepui_driver_machine::{Scheduler, Timestamp};
+use tepui_framework_machine::{Scheduler, Timestamp};
 use tepui_model::{hash, wire::TaskState};
 
 /// The period of job `a`.

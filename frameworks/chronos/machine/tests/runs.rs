@@ -10,7 +10,7 @@ use tepui_chronos_machine::{
     notification::{DisableReason as Why, NotificationEvent},
     runs::{Run, RunCause, RunOutcome, RunState, SkipReason},
 };
-use tepui_driver_machine::{RequestId, Scheduler, SchedulerInput};
+use tepui_framework_machine::{RequestId, Scheduler, SchedulerInput};
 use tepui_model::wire::TaskState::*;
 
 const MINUTE: Duration = Duration::from_secs(60);

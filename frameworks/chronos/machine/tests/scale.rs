@@ -6,7 +6,7 @@ mod support;
 use serde_json::json;
 use support::ChronosHarness;
 use tepui_chronos_machine::runs::{RunOutcome, SkipReason};
-use tepui_driver_machine::{Scheduler, StoredRecord};
+use tepui_framework_machine::{Scheduler, StoredRecord};
 
 const MANY: usize = 10_000;
 

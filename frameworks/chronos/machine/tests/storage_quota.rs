@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use support::ChronosHarness;
 use tepui_chronos_machine::runs::{RunOutcome, SkipReason};
-use tepui_driver_machine::{RecordWrite, Scheduler, StoredRecord};
+use tepui_framework_machine::{RecordWrite, Scheduler, StoredRecord};
 use tepui_model::wire::TaskState::*;
 
 const SECOND: Duration = Duration::from_secs(1);

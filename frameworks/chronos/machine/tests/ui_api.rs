@@ -5,7 +5,7 @@ mod support;
 use serde_json::{Value, json};
 use support::ChronosHarness;
 use tepui_chronos_machine::api::ui_stream::{self, StreamContext};
-use tepui_driver_machine::Scheduler as _;
+use tepui_framework_machine::Scheduler as _;
 use tepui_model::wire::TaskState::*;
 
 const HOURLY: &str = "R/2026-01-01T01:00:00Z/PT1H";

@@ -7,7 +7,7 @@ use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 use support::{ChronosHarness, START};
 use tepui_chronos_machine::Schedule;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 use tepui_model::wire::TaskState;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);

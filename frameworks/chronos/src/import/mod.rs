@@ -24,12 +24,12 @@ use std::{
     process::ExitCode,
     time::{Duration, Instant},
 };
-use tepui_driver::{
+use tepui_framework_runtime::{
     import::{ImportAuthArgs, ImportClient, RequestRejected, confirm, print_stdout},
     machine::Timestamp,
 };
 use tepui_operator_api::text;
-use tepui_server::system;
+use tepui_service::observability::system;
 
 /// A job that is due within this margin may be about to start, so it is handed over after that run
 /// has started.
@@ -75,7 +75,7 @@ struct JobImportArgs {
 /// Runs the command with the arguments that follow `import`. Exits with a failure if any job could
 /// not be imported.
 pub(crate) async fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
-    tepui_driver::import::run("tepui-chronos import", arguments, import).await
+    tepui_framework_runtime::import::run("tepui-chronos import", arguments, import).await
 }
 
 /// Plans and applies the import. Returns whether all jobs could be imported.

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_driver::machine::Timestamp;
+use tepui_framework_runtime::machine::Timestamp;
 
 /// Fields that describe a job's status rather than its definition.
 const STATUS_FIELDS: [&str; 6] = [

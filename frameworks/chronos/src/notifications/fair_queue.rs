@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 use tepui_chronos_machine::notification::OwnerNotification;
-use tepui_driver::machine::Timestamp;
+use tepui_framework_runtime::machine::Timestamp;
 
 /// Maximum number of jobs with a notification in flight.
 const MAX_CONCURRENT_JOBS: usize = 32;

@@ -11,7 +11,7 @@ use tepui_chronos_machine::{
     runs::{Run, RunCause as Why, StopReason},
     urls,
 };
-use tepui_driver::machine::Timestamp;
+use tepui_framework_runtime::machine::Timestamp;
 
 /// A notification rendered for job owners.
 #[derive(Clone, Debug)]

@@ -28,8 +28,8 @@ use std::{
 use tepui_chronos_machine::{
     ChronosScheduler, Job, command::ChronosCommand, notification::OwnerNotification,
 };
-use tepui_driver::{LeaderLocation, SchedulerHandle, machine::Timestamp};
-use tepui_server::startup_errors::StartupErrors;
+use tepui_framework_runtime::{LeaderLocation, SchedulerHandle, machine::Timestamp};
+use tepui_service::startup_errors::StartupErrors;
 use tokio::task::JoinSet;
 use webhook::{PayloadFormat, Webhook};
 

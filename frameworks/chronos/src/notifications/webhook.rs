@@ -3,7 +3,7 @@
 use super::{DeliveryError, Envelope};
 use reqwest::{Client, StatusCode, redirect::Policy};
 use std::{sync::LazyLock, time::Duration};
-use tepui_driver::process::flag_values::BasicCredentials;
+use tepui_framework_runtime::process::flag_values::BasicCredentials;
 use url::Url;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@
 
 use serde_json::json;
 use std::collections::BTreeMap;
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
     Timestamp,
 };

@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{fmt, sync::Arc};
-use tepui_driver_machine::StorageLimitError;
+use tepui_framework_machine::StorageLimitError;
 
 /// A client's write command.
 #[derive(Clone, Debug, PartialEq)]

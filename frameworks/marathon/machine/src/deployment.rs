@@ -8,7 +8,7 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 use tepui_model::id::Uuid;
 
 /// The ID of a deployment: a UUID, as an integer.

@@ -8,7 +8,7 @@ use crate::{
     instance::{Condition, Instance, InstanceId},
 };
 use std::sync::Arc;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// An event with its timestamp. `api::events` serializes it in Marathon's format.
 #[derive(Clone, Debug, PartialEq)]

@@ -3,11 +3,11 @@
 use crate::{App, PathId, Version};
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
-use tepui_driver_machine::{Timestamp, constraint::AgentFields};
+use tepui_framework_machine::{Timestamp, constraint::AgentFields};
 use tepui_model::id::Uuid;
 
 /// The result of one health check for an instance.
-pub use tepui_driver_machine::health::HealthCheckState;
+pub use tepui_framework_machine::health::HealthCheckState;
 
 /// The ID of an instance, stable across restarts of its task: `shop_web.instance-<uuid>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

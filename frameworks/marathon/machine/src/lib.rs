@@ -49,4 +49,4 @@ pub use scheduler::MarathonScheduler;
 pub use settings::Settings;
 pub use state::State;
 /// The version of a definition: the time at which it was accepted.
-pub use tepui_driver_machine::Timestamp as Version;
+pub use tepui_framework_machine::Timestamp as Version;

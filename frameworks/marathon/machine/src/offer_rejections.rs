@@ -6,7 +6,7 @@ use crate::{
 };
 use prost::Message;
 use std::collections::BTreeMap;
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Timestamp,
     constraint::ConstraintTracker,
     offer_matching::{MatchContext, MismatchReason, OfferRemainder, ResourceRequirements},

@@ -16,7 +16,7 @@ use std::{
     ops::Bound::{Included, Unbounded},
     sync::Arc,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Timestamp,
     offer_demand::RejectedRoles,
     offer_matching::{MatchContext, MismatchReason, ResourceRequirements},

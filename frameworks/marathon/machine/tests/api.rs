@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_driver_machine::constraint::AgentFields;
+use tepui_framework_machine::constraint::AgentFields;
 use tepui_marathon_machine::{
     CommandRejection, CommandReply, Deployment, DeploymentId, Instance, InstanceId,
     MarathonCommand, PathId, Settings, State, TimestampedEvent, Version,

@@ -7,7 +7,7 @@ mod support;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, env, panic, time::Duration};
 use support::{CrashPoint, SchedulerHarness};
-use tepui_driver_machine::{Scheduler, SchedulerInput};
+use tepui_framework_machine::{Scheduler, SchedulerInput};
 use tepui_marathon_machine::{
     PathId, command::RequestedChange, instance::Goal, scheduler::upgrade_invariants,
     state::SchedulerView,

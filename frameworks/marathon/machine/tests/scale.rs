@@ -6,7 +6,7 @@ mod support;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use support::{SchedulerHarness, settings};
-use tepui_driver_machine::Scheduler;
+use tepui_framework_machine::Scheduler;
 use tepui_marathon_machine::{
     CommandReply, PathId, command::RequestedChange, event::MarathonEvent,
 };

@@ -26,7 +26,7 @@ use support::{
     SchedulerHarness,
     trace::{self, IdShortener},
 };
-use tepui_driver_machine::{Scheduler, SchedulerOutput};
+use tepui_framework_machine::{Scheduler, SchedulerOutput};
 use tepui_marathon_machine::{
     Instance, PathId,
     command::{RequestedChange, SecretValue},
@@ -137,13 +137,13 @@ impl ScenarioRunner {
                 }
             }
             "delete" => {
-                drop(world.send_command(RequestedChange::DeleteApp(PathId::new(word(0))), rest))
+                world.send_command(RequestedChange::DeleteApp(PathId::new(word(0))), rest);
             }
             "restart" => {
-                drop(world.send_command(RequestedChange::RestartApp(PathId::new(word(0))), rest))
+                world.send_command(RequestedChange::RestartApp(PathId::new(word(0))), rest);
             }
             "undelay" => {
-                drop(world.send_command(RequestedChange::ResetDelay(PathId::new(word(0))), rest))
+                world.send_command(RequestedChange::ResetDelay(PathId::new(word(0))), rest);
             }
             "secret" => {
                 let value = SecretValue(word(1).as_bytes().to_vec().into());

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use std::time::Duration;
 use support::{SchedulerHarness, settings};
-use tepui_driver_machine::{RecordWrite, Scheduler, StoredRecord};
+use tepui_framework_machine::{RecordWrite, Scheduler, StoredRecord};
 use tepui_marathon_machine::{
     CommandReply, PathId, Settings,
     api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo},

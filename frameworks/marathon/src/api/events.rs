@@ -10,12 +10,12 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tepui_driver::{EventId, EventSubscriber};
+use tepui_framework_runtime::{EventId, EventSubscriber};
 use tepui_marathon_machine::{
     TimestampedEvent,
     api::events::{self, EventFilter},
 };
-use tepui_server::common_endpoints::run_blocking;
+use tepui_service::http::common_endpoints::run_blocking;
 use tokio::{
     sync::broadcast::{self, error::RecvError},
     time::timeout,

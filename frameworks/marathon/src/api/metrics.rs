@@ -10,7 +10,7 @@ use std::{
     },
     time::Instant,
 };
-use tepui_driver::{
+use tepui_framework_runtime::{
     LeaderLocation, SchedulerHandle,
     metrics::{HttpMetrics, MetricsSnapshot},
 };

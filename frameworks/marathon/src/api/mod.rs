@@ -19,7 +19,7 @@ use std::{
     sync::{Arc, LazyLock},
     time::Duration,
 };
-use tepui_driver::{
+use tepui_framework_runtime::{
     SchedulerHandle,
     api::{
         AuthenticatedRequest, SchedulerApi,
@@ -37,9 +37,10 @@ use tepui_marathon_machine::{
     state::SchedulerView,
 };
 use tepui_operator_api::Api;
-use tepui_server::{
-    access, body, common_endpoints::run_blocking, listener::ShutdownSignal, logging,
-    respond::ResponseOptions, system, tls, web_ui::EmbeddedAssets,
+use tepui_service::{
+    http::body, http::common_endpoints::run_blocking, http::listener::ShutdownSignal,
+    http::respond::ResponseOptions, observability::logging, observability::system,
+    security::access, security::tls, web_ui::EmbeddedAssets,
 };
 use tokio::sync::Semaphore;
 

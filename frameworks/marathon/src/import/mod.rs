@@ -26,7 +26,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     process::ExitCode,
 };
-use tepui_driver::import::{ImportAuthArgs, ImportClient, confirm, print_stdout};
+use tepui_framework_runtime::import::{ImportAuthArgs, ImportClient, confirm, print_stdout};
 
 /// Import groups and apps from a running Marathon, with their current instance counts.
 ///
@@ -60,7 +60,7 @@ struct ImportArgs {
 /// Runs the command with the arguments that follow `import`. Fails if anything could not be
 /// imported.
 pub(crate) async fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
-    tepui_driver::import::run("tepui-marathon import", arguments, import).await
+    tepui_framework_runtime::import::run("tepui-marathon import", arguments, import).await
 }
 
 /// Plans and applies the import. Returns whether everything could be imported.

@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tepui_master_machine::input::{ConnectionId, MasterInput, RequestId, SchedulerTransport};
+use tepui_master_machine::leader::panic_recovery::{SchedulerSubscription, VolatileState};
 use tepui_master_machine::output::{
     Destination, MasterOutput, MessageBody, OutboxMessage, ViewChange,
 };
-use tepui_master_machine::panic_recovery::{SchedulerSubscription, VolatileState};
 use tepui_master_machine::{Machine, MachineConfig};
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, OfferId};

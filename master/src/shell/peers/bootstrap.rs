@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 use tepui_replication::{NodeId, RaftMembership, RaftStore, SalvagedStore, StoreIdentity};
-use tepui_server::{
+use tepui_service::{
     proto::tepui::raft::v1::{
         Admission, Candidate, Ends, Founding, Greeting, Member, peer_client::PeerClient,
     },

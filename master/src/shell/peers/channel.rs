@@ -24,9 +24,9 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
-use tepui_server::{
-    listener::ShutdownSignal,
-    protocol_detect::{PrefixedStream, read_prefix},
+use tepui_service::{
+    http::listener::ShutdownSignal,
+    http::protocol_detect::{PrefixedStream, read_prefix},
     reload::{Reloadable, Reloader},
 };
 use tepui_tls as tls;

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_replication::NodeId;
-use tepui_server::proto::tepui::raft::v1::{
+use tepui_service::proto::tepui::raft::v1::{
     Founding, Frame, Messages, frame::Kind, peer_client::PeerClient,
 };
 use tokio::task::JoinHandle;

@@ -11,7 +11,7 @@ use std::{
 use tepui_replication::{
     MemberChange, NodeId, ProposedMemberChange, RaftHandle, RaftRole, ReplicaStatus,
 };
-use tepui_server::proto::tepui::raft::v1::{Admission, Member};
+use tepui_service::proto::tepui::raft::v1::{Admission, Member};
 use tokio::sync::oneshot;
 
 /// Interval between checks of the membership.

@@ -42,8 +42,8 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_replication::{NodeId, RaftHandle, RaftMembership, StoreIdentity, raise_thread_priority};
-use tepui_server::{
-    listener::ShutdownSignal,
+use tepui_service::{
+    http::listener::ShutdownSignal,
     proto::tepui::raft::v1::{Ends, Greeting, Member},
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -55,7 +55,7 @@ pub(crate) const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) enum BootstrapCommand {
     /// Create a store as one of the initial members of a new cluster.
-    Bootstrap(tepui_server::proto::tepui::raft::v1::Founding),
+    Bootstrap(tepui_service::proto::tepui::raft::v1::Founding),
     /// Join the cluster through the member at this address.
     JoinVia(String),
 }

@@ -10,7 +10,7 @@ use crate::shell::agent_links::AbortOnDrop;
 use futures_util::{Stream, StreamExt, stream};
 use std::{pin::Pin, sync::Arc, time::Instant};
 use tepui_replication::{DeliveryPermit, NodeId, RaftMembership, RaftStore};
-use tepui_server::proto::tepui::raft::v1::{
+use tepui_service::proto::tepui::raft::v1::{
     Admission, Candidate, Ends, Founded, Founding, Frame, Greeting, Invitation, Invited, LinkReply,
     Messages, RowsFrame, RowsRequest,
     frame::Kind,

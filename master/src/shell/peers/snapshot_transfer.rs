@@ -24,7 +24,7 @@ use tepui_replication::{
     FetchedSnapshot, NodeId, RaftHandle, RocksDbError, SnapshotChunk, SnapshotOrigin,
     SnapshotWriter, StoreIdentity, StoreOpenError,
 };
-use tepui_server::proto::tepui::raft::v1::{
+use tepui_service::proto::tepui::raft::v1::{
     Ends, Row, Rows, RowsEnd, RowsFrame, RowsRequest, peer_client::PeerClient, rows_frame::Kind,
 };
 use tepui_state::{ClusterState, LoadError};

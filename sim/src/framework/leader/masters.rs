@@ -14,7 +14,7 @@ use crate::{
     trace::note,
     workload::{TaskPlan, WorkloadKind},
 };
-use tepui_driver_machine::SchedulerInput;
+use tepui_framework_machine::SchedulerInput;
 use tepui_model::wire::{self, TaskInfo, offer::Operation, scheduler::Call};
 
 impl SimFramework {

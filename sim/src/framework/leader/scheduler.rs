@@ -4,7 +4,7 @@ use crate::{
     core::SimContext, network::SimHost, random::SimRng, trace::note, workload::FrameworkSpec,
 };
 use std::convert::Infallible;
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Instant, InvalidRecord, Journal, JournalEffects, JournalOutput, Now, RecordWrite, RequestId,
     Scheduler, SchedulerInput, StoredRecord,
 };

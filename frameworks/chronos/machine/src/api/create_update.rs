@@ -10,7 +10,7 @@ use crate::{
     job::{self, JobEndpoint, JobParseContext, JobValidationError, ParsedJob},
 };
 use serde_json::{Value, json};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Maximum number of upcoming runs in a preview.
 const MAX_PREVIEW_RUNS: i32 = 1000;

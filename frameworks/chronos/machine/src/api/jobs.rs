@@ -15,7 +15,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Returns the result of the job's last run: `success`, `failure`, or `fresh` if it has neither.
 pub(super) fn last_run_status(job: &Job) -> &'static str {

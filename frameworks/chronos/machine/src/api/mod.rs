@@ -27,7 +27,7 @@ use error::ChronosApiError;
 use http::{Method, StatusCode, header};
 use request::{ApiRequest, matches_media_type};
 use routes::Route;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The point-in-time state that a request is served from.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// An HTTP request with its parsed parameters and the state to serve it from.
 pub(super) struct ApiRequest<'a> {

@@ -16,7 +16,7 @@ use crate::{
 };
 use http::StatusCode;
 use serde_json::{Map, Value, json};
-use tepui_driver_machine::{Timestamp, storage_quota};
+use tepui_framework_machine::{Timestamp, storage_quota};
 
 /// `GET job/{name}/runs`: returns the retained runs, newest first, with the reason why each queued
 /// run is waiting. A due run that the storage quota defers is listed too; it gets its final ID once

@@ -12,7 +12,7 @@ use crate::{
 };
 use serde_json::{Map, Value, json};
 use std::cmp::Ordering;
-use tepui_driver_machine::{Timestamp, wire::TaskState};
+use tepui_framework_machine::{Timestamp, wire::TaskState};
 
 /// The reported quantiles, by their names in the API.
 const QUANTILES: [(&str, f64); 5] = [

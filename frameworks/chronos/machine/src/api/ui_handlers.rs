@@ -19,7 +19,7 @@ use crate::{
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Maximum number of jobs in one timeline request.
 const MAX_TIMELINE_JOBS: usize = 100;

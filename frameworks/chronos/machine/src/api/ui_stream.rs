@@ -14,7 +14,7 @@ use crate::{
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Serialize;
 use std::collections::BTreeSet;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Information from the process that the snapshot includes in addition to the jobs.
 #[derive(Clone, Copy, Debug)]

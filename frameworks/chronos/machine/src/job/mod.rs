@@ -33,7 +33,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// A job definition with its counters. Most fields of most jobs have their default value and are
 /// not stored, because a new leader must read all jobs before it can serve.

@@ -10,7 +10,7 @@ use crate::{
     ChronosSettings, Job,
     runs::{MAX_OUTPUT_TAIL_BYTES, RunOverrides},
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Timestamp,
     constraint::Constraint,
     offer_matching::{OfferRemainder, PortRequest, ResourceRequirements},

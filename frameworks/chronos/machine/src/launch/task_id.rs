@@ -1,7 +1,7 @@
 //! Task IDs in the Chronos format that tools expect: `ct:1797000000123:0:backup:--full`.
 
 use crate::{Job, runs::RunOverrides};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 use tepui_model::hash;
 
 /// Agents use task IDs as directory names, which file systems limit to this length.

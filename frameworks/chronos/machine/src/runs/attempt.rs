@@ -2,7 +2,7 @@
 
 use super::output;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
-use tepui_driver_machine::{Timestamp, task_outcome::TaskOutcome};
+use tepui_framework_machine::{Timestamp, task_outcome::TaskOutcome};
 use tepui_model::wire::{TaskState, TaskStatus};
 
 /// Maximum number of characters stored from a status message.

@@ -3,7 +3,7 @@
 use crate::graph::JobName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::{fmt, str::FromStr};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Identifies a run by its job and creation time, which is unique among the runs of that job.
 ///

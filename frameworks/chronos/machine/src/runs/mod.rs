@@ -32,7 +32,7 @@ pub use retry::CompletionPolicy;
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Number of most recent attempts that a run retains. The number of retries can be much larger.
 const MAX_RETAINED_ATTEMPTS: usize = 10;

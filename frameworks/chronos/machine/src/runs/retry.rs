@@ -2,7 +2,7 @@
 
 use super::{Run, RunOutcome, RunState, StopReason};
 use std::time::Duration;
-use tepui_driver_machine::{Timestamp, task_outcome::TaskOutcome};
+use tepui_framework_machine::{Timestamp, task_outcome::TaskOutcome};
 use tepui_model::wire::{TaskStatus, task_status::Reason};
 
 /// The job settings that determine when a run is retried and how it ends.

@@ -5,7 +5,7 @@
 
 use super::{Recurrence, Schedule, iso8601::PartialDateTime, millisecond_before};
 use std::time::Duration;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Tolerated clock skew. A run that started at most this much too early still counts for its due
 /// time.

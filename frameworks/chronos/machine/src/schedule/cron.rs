@@ -3,7 +3,7 @@
 use super::{ScheduleError, zone::ScheduleZone};
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::civil::date;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// A parsed cron expression, matched against wall-clock time.
 ///

@@ -4,7 +4,7 @@
 use super::{Recurrence, Schedule, millisecond_before};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// A job's settings for runs that could not start on time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

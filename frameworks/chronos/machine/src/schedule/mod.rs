@@ -35,7 +35,7 @@ use jiff::{
 use period::Period;
 use repeating_interval::RepeatingInterval;
 use std::{iter, time::Duration};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The times at which a job starts automatically, and the progress through them.
 #[derive(Clone, Debug, PartialEq)]

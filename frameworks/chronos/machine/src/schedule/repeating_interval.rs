@@ -2,7 +2,7 @@
 
 use super::{period::Period, zone::ScheduleZone};
 use jiff::{Span, civil::DateTime};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// A start time and a period that repeats from it.
 ///

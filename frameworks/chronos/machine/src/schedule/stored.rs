@@ -6,7 +6,7 @@ use super::{
 };
 use jiff::tz::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The fields of a [`Schedule`] that cannot be derived from the others.
 #[derive(Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     sync::{Mutex, PoisonError},
 };
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The time zone of a schedule.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,7 +9,7 @@ use crate::{
     schedule::MAX_CLOCK_SKEW,
 };
 use std::sync::Arc;
-use tepui_driver_machine::Now;
+use tepui_framework_machine::Now;
 
 impl ChronosScheduler {
     /// Marks all jobs dirty if the wall clock jumped far back since the last step. Nothing else

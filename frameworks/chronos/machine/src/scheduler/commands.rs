@@ -16,7 +16,7 @@ use crate::{
 };
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
-use tepui_driver_machine::{RecordWrite, StorageLimitError, StoredRecord, storage_quota};
+use tepui_framework_machine::{RecordWrite, StorageLimitError, StoredRecord, storage_quota};
 
 /// Maximum size of a stored job. The state service limits a record to 1 MiB, and a leader whose
 /// writes are rejected must step down.

@@ -3,7 +3,7 @@
 use crate::{ChronosSettings, Job, graph::JobName, launch};
 use imbl::OrdMap;
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Timestamp,
     constraint::{Constraint, ConstraintTracker},
     offer_matching::{MismatchReason, PortRequest, ResourceRequirements},

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_driver_machine::{Instant, Now, Timestamp};
+use tepui_framework_machine::{Instant, Now, Timestamp};
 
 /// How often the wall clock is checked while a due time is pending. Clock adjustments cause no
 /// notification.

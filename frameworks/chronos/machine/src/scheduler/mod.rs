@@ -47,7 +47,7 @@ use std::{
     convert::Infallible,
     mem,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Instant, InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota,
     StoredRecord, Timestamp, kill_queue::KillQueue, offer_demand::OfferDemand, wire,
 };

@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque, btree_set},
     time::Duration,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Timestamp, call,
     offer_matching::{MatchContext, MismatchReason, OfferMatch, OfferRemainder},
 };

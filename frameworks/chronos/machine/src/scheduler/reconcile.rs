@@ -8,7 +8,7 @@ use crate::{
     schedule::{self, MisfireConfig, SkippedDueTimes},
 };
 use std::{sync::Arc, time::Duration};
-use tepui_driver_machine::{Instant, Timestamp};
+use tepui_framework_machine::{Instant, Timestamp};
 
 /// Maximum number of unfinished runs per job. Each has a record, and a failing run can wait for
 /// years to retry.

@@ -21,7 +21,7 @@ use crate::{
 };
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use tepui_driver_machine::{InvalidRecord, RecordWrite, StoredRecord, Timestamp};
+use tepui_framework_machine::{InvalidRecord, RecordWrite, StoredRecord, Timestamp};
 
 /// Name prefixes of the record types.
 pub(super) const JOBS_PREFIX: &str = "jobs/";

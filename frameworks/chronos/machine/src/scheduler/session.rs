@@ -3,7 +3,7 @@
 use super::{ChronosScheduler, timers::ChronosTimer};
 use crate::{ChronosSettings, runs::Run};
 use std::collections::BTreeSet;
-use tepui_driver_machine::call;
+use tepui_framework_machine::call;
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
 };

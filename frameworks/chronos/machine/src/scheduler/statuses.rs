@@ -2,7 +2,7 @@
 
 use super::ChronosScheduler;
 use crate::runs::RunState;
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     call,
     task_outcome::TaskOutcome,
     wire::{self, TaskStatus},

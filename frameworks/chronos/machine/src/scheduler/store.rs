@@ -10,7 +10,7 @@ use crate::{
     state::{JobActivity, VersionId},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The keys of the records that the current step has changed.
 #[derive(Debug, Default)]

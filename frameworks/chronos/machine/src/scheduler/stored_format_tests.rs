@@ -7,8 +7,8 @@ use crate::{
     schedule::ExcludedDays,
 };
 use std::collections::BTreeMap;
-use tepui_driver_machine::{Instant, Now, RecordWrite, StoredRecord, Timestamp};
 use tepui_format_test::{Coverage, Sample, samples};
+use tepui_framework_machine::{Instant, Now, RecordWrite, StoredRecord, Timestamp};
 
 const SAMPLES: &str = include_str!("../../tests/golden/stored_format.jsonl");
 

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_driver_machine::{Instant, Now};
+use tepui_framework_machine::{Instant, Now};
 
 /// The action of a timer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 
 use crate::{at, schedule, upcoming};
 use tepui_chronos_machine::{Schedule, schedule::ExcludedDays};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Asserts the next three due times of each schedule, submitted at `now`.
 fn assert_due_times(zone: &str, now: &str, cases: &[(&str, [&str; 3])]) {

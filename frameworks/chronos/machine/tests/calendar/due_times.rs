@@ -8,7 +8,7 @@ use tepui_chronos_machine::{
     Schedule,
     schedule::{DueTimeOutcome, MisfireConfig, MisfirePolicy, MisfireReason, SkippedDueTimes},
 };
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 fn misfire(policy: MisfirePolicy, seconds: Option<u64>) -> MisfireConfig {
     let window = seconds.map(Duration::from_secs);

@@ -4,7 +4,7 @@ mod dates;
 mod due_times;
 
 use tepui_chronos_machine::Schedule;
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Parses a schedule as if it were submitted at `now`.
 fn schedule(text: &str, zone: &str, now: &str) -> Schedule {

@@ -18,7 +18,7 @@ use tepui_chronos_machine::{
     graph::JobName,
     runs::Run,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
     Timestamp, task_outcome::TaskOutcome,
 };
@@ -141,7 +141,7 @@ impl ChronosHarness {
     /// Subscribes the framework to the fake cluster.
     pub fn subscribe(&mut self) {
         self.cluster.reset_framework();
-        self.cluster.roles = self.scheduler.framework_id().roles.into_iter().collect();
+        self.cluster.roles = self.scheduler.framework_info().roles.into_iter().collect();
         self.step(SchedulerInput::Subscribed {
             framework_id: framework_id(),
             region: None,

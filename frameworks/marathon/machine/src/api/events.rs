@@ -17,7 +17,7 @@ use crate::{
 use serde::Serialize;
 use serde_json::Value;
 use std::{collections::BTreeSet, fmt};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The heartbeat sent on an idle stream.
 pub const HEARTBEAT: &[u8] = b"\r\n";

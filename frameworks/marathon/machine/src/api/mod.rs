@@ -37,7 +37,7 @@ use http::{Method, StatusCode, header};
 use request::{RequestContext, matches_media_type};
 use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The Marathon version reported to clients.
 pub const VERSION: &str = "1.11.26";

@@ -4,7 +4,7 @@
 use super::response::AsString;
 use crate::offer_rejections::DecodedOffer;
 use serde::Serialize;
-use tepui_driver_machine::{Timestamp, offer_matching::MismatchReason};
+use tepui_framework_machine::{Timestamp, offer_matching::MismatchReason};
 use tepui_model::wire::{self, value};
 
 /// An offer that did not match a queued app.

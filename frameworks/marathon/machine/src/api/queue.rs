@@ -14,7 +14,7 @@ use crate::{
 };
 use http::StatusCode;
 use serde::Serialize;
-use tepui_driver_machine::{Timestamp, offer_matching::MismatchReason};
+use tepui_framework_machine::{Timestamp, offer_matching::MismatchReason};
 
 /// Budget of offer evaluations per response, regardless of the queue length and the number of
 /// agents.

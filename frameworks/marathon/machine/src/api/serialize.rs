@@ -10,7 +10,7 @@ use crate::{
 };
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 use tepui_model::id::Uuid;
 
 /// An app definition with the fields selected by `embed`.

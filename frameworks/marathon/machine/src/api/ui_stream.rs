@@ -15,7 +15,7 @@ use crate::{
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// One message of the stream: a full snapshot or a delta.
 #[derive(Serialize)]

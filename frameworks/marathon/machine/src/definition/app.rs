@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{PathId, Version};
 use std::collections::BTreeMap;
-use tepui_driver_machine::constraint::Constraint;
+use tepui_framework_machine::constraint::Constraint;
 
 /// An app: a long-running service made up of identical instances.
 #[derive(Clone, Debug, PartialEq)]

@@ -15,7 +15,7 @@ use crate::{
 use imbl::OrdMap;
 use ports::AssignedPort;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_driver_machine::{call, offer_matching::ResourceRequirements};
+use tepui_framework_machine::{call, offer_matching::ResourceRequirements};
 use tepui_model::{
     Role, Scalar, hash, time,
     wire::{self, CommandInfo, DiscoveryInfo, TaskInfo, command_info::Uri},

@@ -5,7 +5,7 @@ use crate::{
     definition::{Network, NetworkMode, PortRef, Protocol},
 };
 use std::collections::{BTreeMap, BTreeSet};
-use tepui_driver_machine::offer_matching;
+use tepui_framework_machine::offer_matching;
 use tepui_model::hash;
 
 /// A port of an instance that has matched an offer.

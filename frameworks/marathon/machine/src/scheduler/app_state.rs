@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Timestamp, constraint::ConstraintTracker, offer_matching::ResourceRequirements,
 };
 use tepui_model::time::Instant;

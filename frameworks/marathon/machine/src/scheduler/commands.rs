@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp};
+use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp};
 
 /// Options that control how a change is deployed.
 #[derive(Clone, Copy, Debug, Default)]

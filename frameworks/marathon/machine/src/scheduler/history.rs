@@ -3,7 +3,7 @@
 use super::{MarathonScheduler, records};
 use crate::{PathId, Version, state::RootGroupChanges};
 use std::{collections::BTreeSet, sync::Arc};
-use tepui_driver_machine::RecordWrite;
+use tepui_framework_machine::RecordWrite;
 
 impl MarathonScheduler {
     /// Adds a change to the history and prunes versions beyond the retention limit.

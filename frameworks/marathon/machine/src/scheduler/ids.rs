@@ -1,6 +1,6 @@
 //! Generates UUIDv7 IDs, which start with a timestamp, and pseudo-random numbers.
 
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 use tepui_model::hash;
 
 /// Generates IDs that are unique across leader terms.

@@ -8,7 +8,7 @@ use crate::{
     instance::{Condition, Goal, Instance},
 };
 use std::{collections::BTreeSet, iter};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// Lifecycle stage of an instance, in kill order: the instances whose loss matters least come
 /// first.

@@ -5,7 +5,7 @@
 use super::{MarathonScheduler, timers::SchedulerTimer};
 use crate::{PathId, definition::LaunchBackoffConfig};
 use std::time::Duration;
-use tepui_driver_machine::{Now, Timestamp};
+use tepui_framework_machine::{Now, Timestamp};
 use tepui_model::time::Instant;
 
 /// The launch backoff of one app. It is reset when the app's configuration changes or a client

@@ -69,7 +69,7 @@ use std::{
     sync::Arc,
 };
 use store::PendingChanges;
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
     kill_queue::KillQueue, offer_demand::OfferDemand, scheduler::InvalidRecord,
 };

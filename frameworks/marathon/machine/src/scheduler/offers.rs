@@ -9,7 +9,7 @@ use crate::{
 };
 use prost::Message;
 use std::{sync::Arc, time::Duration};
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     call,
     offer_matching::{
         InstanceReservation, MatchContext, OfferMatch, OfferRemainder, ResourceRequirements,

@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_driver_machine::{RecordWrite, Timestamp};
+use tepui_framework_machine::{RecordWrite, Timestamp};
 
 /// How long offers are requested solely to release a reservation. One that shows up in a later
 /// offer is still released.

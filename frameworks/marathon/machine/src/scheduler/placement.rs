@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
-use tepui_driver_machine::offer_matching::{MismatchReason, OfferMatch, ResourceRequirements};
+use tepui_framework_machine::offer_matching::{MismatchReason, OfferMatch, ResourceRequirements};
 
 /// Lower limit for the number of instances allowed per offer when `--max_instances_per_offer` is
 /// not set. This is Marathon's default.

@@ -13,7 +13,7 @@ use crate::{
     state::LaunchQueueEntry,
 };
 use std::{collections::BTreeSet, sync::Arc};
-use tepui_driver_machine::constraint;
+use tepui_framework_machine::constraint;
 
 impl MarathonScheduler {
     /// Moves an app's instances toward its target, as far as is possible in this step.

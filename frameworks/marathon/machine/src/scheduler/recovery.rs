@@ -19,7 +19,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     InvalidRecord, Now, SchedulerOutput, StorageQuota, StoredRecord, kill_queue::KillQueue,
     offer_demand::OfferDemand,
 };

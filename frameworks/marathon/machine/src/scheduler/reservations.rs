@@ -6,7 +6,7 @@ use crate::{
     instance::{InstanceId, LocalVolume, Reservation},
     launch,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     constraint::ConstraintTracker,
     offer_matching::{
         DiskType, InstanceReservation, ReservationOwner, ResourceRequirements, VolumeRequest,

@@ -8,7 +8,7 @@ use crate::{
     launch,
 };
 use std::sync::Arc;
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Timestamp,
     task_outcome::{self, TaskOutcome},
 };

@@ -15,7 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_driver_machine::{RecordWrite, StoredRecord};
+use tepui_framework_machine::{RecordWrite, StoredRecord};
 
 /// The objects changed in the current step, with their previous values.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use crate::{Instance, Settings, instance::Condition, state::ReceivedOffer};
 use imbl::OrdMap;
 use prost::Message;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tepui_driver_machine::{Timestamp, call};
+use tepui_framework_machine::{Timestamp, call};
 use tepui_model::time::Instant;
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,

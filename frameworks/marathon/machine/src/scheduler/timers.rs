@@ -3,7 +3,7 @@
 
 use crate::{DeploymentId, PathId, instance::InstanceId};
 use std::{collections::BTreeSet, time::Duration};
-use tepui_driver_machine::{Now, Timestamp};
+use tepui_framework_machine::{Now, Timestamp};
 use tepui_model::time::Instant;
 
 /// The action that is due when a timer fires.

@@ -8,7 +8,7 @@ use crate::{
     instance::{Condition, Goal, InstanceId},
 };
 use std::{sync::Arc, time::Duration};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 use tepui_model::wire::TaskStatus;
 
 impl MarathonScheduler {

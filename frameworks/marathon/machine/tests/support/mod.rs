@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
-use tepui_driver_machine::{
+use tepui_framework_machine::{
     Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
     Timestamp,
 };

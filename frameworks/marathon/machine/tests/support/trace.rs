@@ -4,7 +4,7 @@
 use super::START;
 use regex::{Captures, Regex};
 use std::{collections::BTreeMap, fmt::Write as _};
-use tepui_driver_machine::{RecordWrite, SchedulerOutput, Timestamp};
+use tepui_framework_machine::{RecordWrite, SchedulerOutput, Timestamp};
 use tepui_marathon_machine::{
     CommandReply, Deployment, TimestampedEvent, command::CommandRejection,
     deployment::DeploymentStep, event::MarathonEvent,

@@ -16,7 +16,7 @@ use crate::{
 use fields::{FieldReader, ValidationReport};
 use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};
-use tepui_driver_machine::Timestamp;
+use tepui_framework_machine::Timestamp;
 
 /// The context in which a job definition is parsed.
 #[derive(Clone, Copy, Debug)]

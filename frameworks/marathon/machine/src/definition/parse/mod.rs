@@ -22,7 +22,7 @@ use super::{
 use crate::{OrderedJson, Version, path};
 
 use std::time::Duration;
-use tepui_driver_machine::now::InvalidTimestamp;
+use tepui_framework_machine::now::InvalidTimestamp;
 
 pub(crate) const PROTOCOLS: &[(&str, Protocol)] = &[
     ("tcp", Protocol::Tcp),

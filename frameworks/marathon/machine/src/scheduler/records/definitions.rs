@@ -7,7 +7,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_driver_machine::{RecordWrite, StoredRecord};
+use tepui_framework_machine::{RecordWrite, StoredRecord};
 
 /// The current version of an app.
 #[derive(Debug, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp};
+use tepui_framework_machine::{RecordWrite, StoredRecord, Timestamp};
 
 /// Stored form of a [`Deployment`]. Its changes are not included; they are looked up in the history
 /// by `version`.

@@ -29,7 +29,7 @@ pub(super) use instances::{
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use tepui_driver_machine::{InvalidRecord, StoredRecord};
+use tepui_framework_machine::{InvalidRecord, StoredRecord};
 
 /// Record name prefixes, one per kind of record.
 pub(super) const DEFINITIONS: &str = "definitions";

@@ -12,8 +12,10 @@ use crate::{
     scheduler::recovery,
 };
 use std::collections::BTreeMap;
-use tepui_driver_machine::{Instant, Now, RecordWrite, Timestamp, constraint::ConstraintOperator};
 use tepui_format_test::{Coverage, Sample, assert_fields_vary, assert_variants, samples};
+use tepui_framework_machine::{
+    Instant, Now, RecordWrite, Timestamp, constraint::ConstraintOperator,
+};
 
 const SAMPLES: &str = include_str!("../../../tests/golden/stored_format.jsonl");
 

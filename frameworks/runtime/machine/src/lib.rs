@@ -1,0 +1,49 @@
+//! The pure core of the framework runtime, shared by the built-in schedulers (Marathon and
+//! Chronos). It is synchronous and deterministic.
+//!
+//! A built-in scheduler implements [`Scheduler`]: it takes a [`SchedulerInput`] and the current
+//! time ([`Now`]), and returns a [`SchedulerOutput`] with the records to store and the messages to
+//! send once they are durable. The [`Journal`] that wraps it enforces this order, both in
+//! production (`tepui-framework-runtime`) and in the simulator.
+//!
+//! The other modules are building blocks that every scheduler needs:
+//!
+//! - [`offer_matching`]: offer matching, which fits instances into resource offers;
+//! - [`constraint`]: placement constraints;
+//! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
+//! - [`storage_quota`]: limits on the size of the stored records;
+//! - [`task_outcome`]: classification of task statuses;
+//! - [`health`]: aggregation of health check results;
+//! - [`kill_queue`]: KILL calls, retried until the task terminates.
+//!
+//! # Invariants
+//! - No output is sent before the records it depends on are durable, and each step is stored
+//!   atomically.
+//! - A step that cannot be stored is never partly written: no redo log is sealed that the masters
+//!   would reject.
+//! - At most one commit is in flight, and it carries the fencing token of the leader term that
+//!   produced it.
+//! - There is no clock, randomness or I/O: time and seeds are arguments.
+
+pub mod constraint;
+pub mod format;
+pub mod health;
+pub mod journal;
+pub mod kill_queue;
+pub mod now;
+pub mod offer_demand;
+pub mod offer_matching;
+pub mod scheduler;
+pub mod storage_quota;
+pub mod task_outcome;
+
+pub use journal::{Journal, JournalEffects, JournalOutput, Poisoned};
+pub use now::{Now, Timestamp};
+pub use scheduler::{
+    InvalidRecord, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
+};
+pub use storage_quota::{StorageLimitError, StorageQuota};
+/// Protobuf messages exchanged with the masters, UUIDs, and the monotonic time that timers use.
+pub use tepui_model::{Uuid, time::Instant, wire};
+/// Constructors for scheduler API calls.
+pub use tepui_scheduler_machine::call;

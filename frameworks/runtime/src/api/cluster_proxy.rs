@@ -1,0 +1,155 @@
+//! Proxies the web UI's reads to masters and agents, which the browser may be unable to reach
+//! directly.
+//!
+//! Requests use the scheduler's own credentials. To keep a client from seeing more than the
+//! scheduler's own data, the proxy allows only the agent list and the files and output of the
+//! scheduler's tasks.
+
+use crate::{SchedulerHandle, SendScheduler};
+use axum::{body::Body, response::Response};
+use http::{HeaderName, StatusCode, header, request::Parts};
+use std::time::Duration;
+use tepui_operator_api::Api;
+use tepui_service::{
+    http::respond::{check_method, text},
+    http::routing::parse_urlencoded,
+};
+
+/// The agent endpoints that may be read through the proxy.
+const ALLOWED_AGENT_PATHS: [&str; 7] = [
+    "files/browse",
+    "files/download",
+    "files/read",
+    "tepui/v1/output",
+    "tepui/v1/output/at",
+    "tepui/v1/output/search",
+    "tepui/v1/runs",
+];
+/// The master endpoint that lists agents.
+const AGENT_LIST_PATH: &str = "list/agents";
+/// Response headers that are relayed to the client, in addition to those that start with `tepui-`.
+const RELAYED_HEADERS: [HeaderName; 3] = [
+    header::CONTENT_TYPE,
+    header::CONTENT_LENGTH,
+    header::CONTENT_DISPOSITION,
+];
+/// Timeout of a proxied request, long enough to download a large file.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Returns whether a path under `/tepui/v1/` is served by this proxy.
+pub fn is_proxied_path(path: &str) -> bool {
+    path == AGENT_LIST_PATH || path.starts_with("agents/")
+}
+
+/// Proxies an authenticated client's request. `framework_id` is this scheduler's framework ID.
+pub async fn proxy_request<S: SendScheduler>(
+    cluster: &Api,
+    handle: &SchedulerHandle<S>,
+    framework_id: Option<&str>,
+    path: &str,
+    parts: &Parts,
+) -> Response {
+    if let Err(rejection) = check_method(&parts.method, "GET") {
+        return *rejection;
+    }
+    let query: Vec<_> = parse_urlencoded(parts.uri.query().unwrap_or_default()).collect();
+    if !is_allowed(path, &query, framework_id.unwrap_or_default()) {
+        let reason = "expected /tepui/v1/agents/ID/PATH, where PATH refers to the files or output of one \
+             of this scheduler's tasks";
+        return text(StatusCode::NOT_FOUND, reason);
+    }
+    let query: Vec<_> = query.iter().map(|(it, value)| (&**it, &**value)).collect();
+    let accept = parts.headers.get(header::ACCEPT);
+    let accept = accept.and_then(|it| it.to_str().ok()).unwrap_or("*/*");
+    let path = format!("/tepui/v1/{path}");
+    // Try the current leading master first: it may not be among those configured at startup.
+    let leader = handle.master();
+    let leader = leader.and_then(|it| Some(format!("{}:{}", it.hostname?, it.port)));
+    let cluster = leader.map_or_else(|| cluster.clone(), |it| cluster.first(it));
+    match cluster.read(&path, &query, accept, REQUEST_TIMEOUT).await {
+        Ok(upstream) => relay_response(upstream),
+        // Always 502, even if the scheduler's credentials were rejected: the client cannot fix that
+        // by logging in.
+        Err(error) => text(StatusCode::BAD_GATEWAY, error.to_string()),
+    }
+}
+
+/// Returns whether a request is for the agent list or for a task of this framework.
+fn is_allowed(path: &str, query: &[(String, String)], framework_id: &str) -> bool {
+    if path == AGENT_LIST_PATH {
+        return true;
+    }
+    let rest = path.strip_prefix("agents/").unwrap_or_default();
+    let (agent, path) = rest.split_once('/').unwrap_or_default();
+    let is_id = |it: &str| {
+        it.bytes()
+            .all(|it| it.is_ascii_alphanumeric() || it == b'-')
+    };
+    if framework_id.is_empty()
+        || agent.is_empty()
+        || !is_id(agent)
+        || !ALLOWED_AGENT_PATHS.contains(&path)
+    {
+        return false;
+    }
+    // Check every value of a repeated parameter, since the agent may use the first or the last.
+    let all_values_match = |name: &str, is_valid: &dyn Fn(&str) -> bool| {
+        let mut values = query.iter().filter(|(it, _)| it == name).peekable();
+        values.peek().is_some() && values.all(|(_, value)| is_valid(value))
+    };
+    if !path.starts_with("files/") {
+        return all_values_match("framework", &|it| it == framework_id);
+    }
+    let directory = format!("/frameworks/{framework_id}/executors/");
+    all_values_match("path", &|it| {
+        it.starts_with(&directory) && !it.split('/').any(|part| part == "..")
+    })
+}
+
+fn relay_response(upstream: tepui_operator_api::Response) -> Response {
+    let (parts, body) = http::Response::from(upstream).into_parts();
+    let mut response = Response::new(Body::new(body));
+    *response.status_mut() = parts.status;
+    let relayed = parts.headers.iter();
+    let relayed =
+        relayed.filter(|(it, _)| RELAYED_HEADERS.contains(it) || it.as_str().starts_with("tepui-"));
+    for (name, value) in relayed {
+        response.headers_mut().insert(name.clone(), value.clone());
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_own_tasks_are_accessible() {
+        let directory = "/frameworks/F/executors/t/runs/latest";
+        let traversal = format!("{directory}/../../../../G/executors/t/runs/latest/stdout");
+        let output = "agents/a1-S0/tepui/v1/output";
+        let files = "agents/a1-S0/files/browse";
+        for (path, query, expected) in [
+            (AGENT_LIST_PATH, &[][..], true),
+            (output, &[("framework", "F"), ("executor", "t")], true),
+            (output, &[("framework", "G"), ("executor", "t")], false),
+            (output, &[("framework", "F"), ("framework", "G")], false),
+            (output, &[("executor", "t")], false),
+            (files, &[("path", directory)], true),
+            (files, &[("path", &*traversal)], false),
+            (files, &[("path", "/slave/log")], false),
+            (files, &[("path", "/frameworks/FG/executors/t")], false),
+            ("agents/a1-S0/flags", &[("framework", "F")], false),
+            ("agents/../tepui/v1/output", &[("framework", "F")], false),
+            ("agents/%2e%2e/files/read", &[("path", directory)], false),
+            ("agents", &[("framework", "F")], false),
+        ] {
+            let query = query
+                .iter()
+                .map(|(it, value)| (it.to_string(), value.to_string()));
+            let query: Vec<_> = query.collect();
+            assert_eq!(is_allowed(path, &query, "F"), expected, "{path} {query:?}");
+        }
+        assert!(!is_allowed(output, &[("framework".into(), "".into())], ""));
+    }
+}

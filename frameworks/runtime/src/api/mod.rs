@@ -1,0 +1,344 @@
+//! The HTTP API layer shared by the built-in schedulers: authenticates requests and forwards them
+//! to the leader.
+//!
+//! ```text
+//!  client ──▶ listener ──▶ authenticate ──┬─ this process is leader: the scheduler's handlers respond
+//!             (CSRF check                 ├─ another process is leader: forward, with the client's identity
+//!             in tepui-service)            └─ no leader: wait for one; then serve reads from the last
+//!                                            known view and reject other requests with 502
+//! ```
+//!
+//! Every process rejects an unauthenticated client based on the headers alone, without reading the
+//! body.
+//!
+//! During a failover, requests wait for the next leader. A request that was in flight to the old
+//! leader is retried if it is a read, or if it certainly did not arrive.
+//!
+//! The submodules support the web UI: its pages ([`web_ui`]), live updates ([`change_stream`]), and
+//! task data from masters and agents ([`cluster_proxy`]).
+
+pub mod change_stream;
+pub mod cluster_proxy;
+mod forwarded_auth;
+pub mod response;
+pub mod web_ui;
+
+use crate::{LeaderLocation, LeaderRecord, SchedulerHandle, SendScheduler};
+use axum::{body::Body, extract::Request, response::Response};
+use bytes::Bytes;
+use http::{HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
+use tepui_service::{
+    auth::{BasicAuthenticator, Realm},
+    http::body::{self, HttpRejection},
+    http::respond,
+    reload::Reloadable,
+    security::access::ClientIdentity,
+    security::accounts::{self, VERIFIED_PRINCIPAL},
+    security::audit,
+};
+use tepui_tls::Client as Tls;
+
+/// How long a request waits for a leader. A failover takes less than this.
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long a deposed leader still has to respond to a forwarded request.
+const OLD_LEADER_GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// Timeout for connecting to the leader.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Headers that describe the client's connection or the request's origin. They are checked by this
+/// process and not forwarded to the leader.
+const UNFORWARDED_HEADERS: [HeaderName; 12] = [
+    header::CONNECTION,
+    header::CONTENT_LENGTH,
+    header::EXPECT,
+    header::HOST,
+    header::ORIGIN,
+    header::PROXY_AUTHORIZATION,
+    header::TE,
+    header::TRAILER,
+    header::UPGRADE,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("sec-fetch-site"),
+    VERIFIED_PRINCIPAL,
+];
+
+/// Settings for [`SchedulerApi`].
+#[derive(Debug, Clone)]
+pub struct ApiSettings {
+    /// The header to which each forwarding process adds its name, to detect forwarding loops.
+    pub via_header: HeaderName,
+    /// This process's name in that header: its `host:port`.
+    pub node: String,
+    /// Authenticates clients. A realm that does not require authentication accepts all of them.
+    pub authority: Reloadable<BasicAuthenticator>,
+    /// The HTTP Basic realm, which browsers show in their password prompt.
+    pub realm: String,
+    /// TLS settings for connections to the leader.
+    pub tls: Option<Tls>,
+}
+
+/// Authenticates one process's HTTP requests and routes them to the leader.
+#[derive(Debug)]
+pub struct SchedulerApi<S: SendScheduler> {
+    handle: SchedulerHandle<S>,
+    settings: ApiSettings,
+    http: reqwest::Client,
+    leader_wait_timeout: Duration,
+}
+
+/// A request that has passed authentication. Only these can be handled or forwarded.
+#[derive(Debug)]
+pub struct AuthenticatedRequest {
+    client: ClientIdentity,
+    request: Request,
+}
+
+/// Why a [`SchedulerApi`] cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiSetupError {
+    /// The certificate files cannot be loaded.
+    #[error("cannot set up TLS for connections to the leader")]
+    Tls(#[source] tepui_tls::Error),
+    /// The HTTP client cannot be built.
+    #[error("cannot create the HTTP client for forwarding to the leader")]
+    Http(#[source] reqwest::Error),
+}
+
+/// Returns the address to listen on: the configured one, or else all interfaces if accounts exist
+/// and loopback if none do.
+pub fn listen_address(configured: Option<IpAddr>, authority: &BasicAuthenticator) -> IpAddr {
+    configured.unwrap_or(match authority.is_enabled() {
+        true => Ipv4Addr::UNSPECIFIED.into(),
+        false => Ipv4Addr::LOCALHOST.into(),
+    })
+}
+
+impl<S: SendScheduler> SchedulerApi<S> {
+    /// Creates the API layer for a scheduler.
+    ///
+    /// # Errors
+    /// The HTTP client for forwarding to the leader cannot be created.
+    pub fn new(
+        handle: SchedulerHandle<S>,
+        settings: ApiSettings,
+    ) -> Result<SchedulerApi<S>, ApiSetupError> {
+        tepui_tls::install_crypto();
+        let http = reqwest::Client::builder()
+            .connect_timeout(CONNECT_TIMEOUT)
+            .tcp_nodelay(true)
+            // Forwarded requests carry clients' passwords, so they must go only to the leader.
+            .no_proxy()
+            // Do not reuse connections: if a pooled one fails, it is unknown whether the request
+            // reached the leader before it died.
+            .pool_max_idle_per_host(0)
+            .redirect(reqwest::redirect::Policy::none());
+        let http = match &settings.tls {
+            Some(tls) => http.tls_backend_preconfigured(
+                tls.settings(&["http/1.1"]).map_err(ApiSetupError::Tls)?,
+            ),
+            // Skip the system's root certificates, which a minimal host may not have.
+            None => http.tls_certs_only([]),
+        };
+        Ok(SchedulerApi {
+            handle,
+            settings,
+            http: http.build().map_err(ApiSetupError::Http)?,
+            leader_wait_timeout: LEADER_WAIT_TIMEOUT,
+        })
+    }
+
+    /// Returns the scheduler's handle.
+    pub fn handle(&self) -> &SchedulerHandle<S> {
+        &self.handle
+    }
+
+    /// Authenticates a request without reading its body.
+    ///
+    /// # Errors
+    /// Returns 401 for an unauthenticated client, or 421 for a forwarded request with the wrong
+    /// leader secret.
+    pub fn authenticate(
+        &self,
+        mut request: Request,
+    ) -> Result<AuthenticatedRequest, HttpRejection> {
+        let forwarded_client =
+            forwarded_auth::take_forwarded_client(self.handle.own_record(), request.headers_mut());
+        let forwarded_client = forwarded_client.map_err(|forwarded_auth::WrongLeaderSecret| {
+            let reason =
+                "this request was forwarded to a different leader process at this address\n";
+            Box::new(respond::text(StatusCode::MISDIRECTED_REQUEST, reason))
+        })?;
+        if let Some(client) = forwarded_client.clone().filter(|it| it.principal.is_some()) {
+            return Ok(AuthenticatedRequest { client, request });
+        }
+        let authority = self.settings.authority.current();
+        let result = accounts::authenticate(&authority, Realm::ReadWrite, request.headers());
+        let principal = result.map_err(|rejection| {
+            Box::new(respond::unauthorized(
+                rejection.reason,
+                &self.settings.realm,
+            ))
+        })?;
+        let direct_client = || ClientIdentity::new(None, request.extensions());
+        let client = ClientIdentity {
+            principal,
+            ..forwarded_client.unwrap_or_else(direct_client)
+        };
+        Ok(AuthenticatedRequest { client, request })
+    }
+
+    /// Routes a request to the leader. If this process serves it, calls `local_handler` and writes
+    /// an audit record for anything but a read.
+    pub async fn dispatch<F>(
+        &self,
+        authenticated: AuthenticatedRequest,
+        local_handler: impl FnOnce(ClientIdentity, Request) -> F,
+    ) -> Response
+    where
+        F: Future<Output = Response>,
+    {
+        let AuthenticatedRequest { client, request } = authenticated;
+        let request = match self.handle.leader_location() {
+            LeaderLocation::Local => request,
+            _ => match self.forward_to_leader(&client, request).await {
+                Ok(request) => request,
+                Err(response) => return *response,
+            },
+        };
+        let audit_record = match *request.method() {
+            Method::GET | Method::HEAD | Method::OPTIONS => None,
+            ref method => {
+                let action = format!("{method} {}", request.uri().path());
+                Some(audit::PendingAuditRecord::new(&client, action))
+            }
+        };
+        let response = local_handler(client, request).await;
+        if let Some(audit_record) = audit_record {
+            let status = response.status();
+            let failed = status.is_client_error() || status.is_server_error();
+            audit_record.finish((!failed).then_some(()).ok_or(status.as_str()));
+        }
+        response
+    }
+
+    /// Forwards a request to the leader. Returns the request if this process must serve it after
+    /// all.
+    ///
+    /// # Errors
+    /// Returns the leader's response, or an error response if there is none.
+    async fn forward_to_leader(
+        &self,
+        client: &ClientIdentity,
+        request: Request,
+    ) -> Result<Request, HttpRejection> {
+        let (mut parts, body) = request.into_parts();
+        let body = body::read(&parts.headers, body).await?;
+        // The body is now buffered and decompressed, so make the headers match.
+        parts.headers.remove(header::CONTENT_ENCODING);
+        parts.headers.remove(header::TRANSFER_ENCODING);
+        let length = HeaderValue::from(body.len());
+        parts.headers.insert(header::CONTENT_LENGTH, length);
+        let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
+        loop {
+            let location = self.handle.wait_for_leader(self.leader_wait_timeout).await;
+            let leader = match &location {
+                LeaderLocation::Remote(leader) => leader,
+                LeaderLocation::NoLeader if !is_read || self.handle.view().is_none() => {
+                    return Err(bad_gateway("no leader is currently elected"));
+                }
+                _ => return Ok(Request::from_parts(parts, Body::from(body))),
+            };
+            let forwarded = self.build_forwarded_request(leader, client, &parts, &body)?;
+            let failure = tokio::select! {
+                response = forwarded.send() => match response {
+                    // A different process now has the leader's address, and did not handle the
+                    // request.
+                    Ok(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => None,
+                    Ok(response) => return Err(Box::new(relay_response(response))),
+                    // The request did not arrive, so it is safe to retry.
+                    Err(error) if error.is_connect() => None,
+                    Err(error) => Some(error.without_url().to_string()),
+                },
+                () = self.wait_until_deposed(&location) => Some("the leader changed".to_owned()),
+            };
+            match failure {
+                Some(failure) if !is_read => {
+                    let reason = "the leader did not respond, so the request may or may not have been applied";
+                    return Err(bad_gateway(&format!("{reason}: {failure}")));
+                }
+                _ => {
+                    // Wait for the leader to change. If it does not, it was only slow or
+                    // unreachable.
+                    let changed = self.handle.wait_for_leader_change(&location);
+                    if tokio::time::timeout(self.leader_wait_timeout, changed)
+                        .await
+                        .is_err()
+                    {
+                        return Err(bad_gateway("cannot reach the leader"));
+                    }
+                }
+            }
+        }
+    }
+
+    async fn wait_until_deposed(&self, location: &LeaderLocation) {
+        self.handle.wait_for_leader_change(location).await;
+        tokio::time::sleep(OLD_LEADER_GRACE_PERIOD).await;
+    }
+
+    /// Builds the request that is sent to the leader.
+    fn build_forwarded_request(
+        &self,
+        leader: &LeaderRecord,
+        client: &ClientIdentity,
+        parts: &Parts,
+        body: &Bytes,
+    ) -> Result<reqwest::RequestBuilder, HttpRejection> {
+        let (via, node) = (&self.settings.via_header, &self.settings.node);
+        let mut headers = parts.headers.clone();
+        UNFORWARDED_HEADERS
+            .iter()
+            .for_each(|it| drop(headers.remove(it)));
+        let hops = headers
+            .get_all(via)
+            .iter()
+            .filter_map(|it| it.to_str().ok());
+        let mut hops = hops.flat_map(|it| it.split(',')).map(str::trim);
+        if hops.any(|it| it == node) {
+            return Err(bad_gateway(
+                "forwarding loop detected: the processes disagree on the leader",
+            ));
+        }
+        if let Ok(node) = HeaderValue::from_str(node) {
+            headers.append(via, node);
+        }
+        forwarded_auth::set_forwarded_client(leader, client, &mut headers);
+        let path = parts.uri.path_and_query().map_or("/", |it| it.as_str());
+        let url = format!("{}{path}", leader.url.trim_end_matches('/'));
+        let request = self.http.request(parts.method.clone(), url);
+        Ok(request.headers(headers).body(body.clone()))
+    }
+}
+
+fn bad_gateway(reason: &str) -> HttpRejection {
+    Box::new(respond::text(
+        StatusCode::BAD_GATEWAY,
+        format!("{reason}\n"),
+    ))
+}
+
+/// Converts the leader's response into one that streams to the client.
+fn relay_response(response: reqwest::Response) -> Response {
+    let response: http::Response<reqwest::Body> = response.into();
+    let (mut parts, body) = response.into_parts();
+    parts.headers.remove(header::CONNECTION);
+    parts.headers.remove(header::TRANSFER_ENCODING);
+    Response::from_parts(parts, Body::new(body))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,13 @@
+//! Agents: registration, health checks, draining, maintenance and removal.
+
+pub(crate) mod admission;
+pub(crate) mod adoption;
+pub(crate) mod agent_gc;
+pub(crate) mod agent_messages;
+pub(crate) mod agent_reconcile;
+pub(crate) mod agent_table;
+pub(crate) mod drain;
+pub(crate) mod fast_reregistration;
+pub(crate) mod maintenance;
+pub(crate) mod registration;
+pub(crate) mod unreachable;

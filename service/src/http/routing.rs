@@ -1,0 +1,290 @@
+//! HTTP routing with libprocess-compatible paths.
+//!
+//! Every route belongs to an actor and is reachable as `/<actor>/<route>` and, for the main actor,
+//! as `/<route>`. Empty segments are ignored, percent-encoding is not decoded (except in the actor
+//! name), and a path with `..` matches no route.
+
+use crate::{
+    http::body::HttpRejection,
+    http::respond,
+    security::access::{self, Authenticator, ClientIdentity, RouteAccess},
+};
+use axum::{body::Body, extract, response::Response};
+use http::request::Parts;
+use std::{pin::Pin, sync::Arc};
+
+/// A request that has been matched to a route.
+#[derive(Debug)]
+pub struct RoutedRequest {
+    /// Method, path and headers.
+    pub parts: Parts,
+    /// The unread request body.
+    pub body: Body,
+    /// The part of the path after the route.
+    pub subpath: String,
+    /// The client, which has passed the route's access check.
+    pub client: ClientIdentity,
+}
+
+type HandlerFuture = Pin<Box<dyn Future<Output = Result<Response, HttpRejection>> + Send>>;
+
+/// A path with its access requirement and handler.
+pub struct Route<A> {
+    path: &'static str,
+    access: RouteAccess,
+    has_json_alias: bool,
+    handler: Box<dyn Fn(Arc<A>, RoutedRequest) -> HandlerFuture + Send + Sync>,
+}
+
+impl<A> Route<A> {
+    /// Creates a read-only route. It also matches with a `.json` suffix, which many endpoints
+    /// accepted until Mesos 1.8 and older tools still send.
+    pub fn read<F>(
+        path: &'static str,
+        access: RouteAccess,
+        handler: impl Fn(Arc<A>, RoutedRequest) -> F + Send + Sync + 'static,
+    ) -> Route<A>
+    where
+        F: Future<Output = Result<Response, HttpRejection>> + Send + 'static,
+    {
+        Route {
+            path,
+            access,
+            has_json_alias: true,
+            handler: Box::new(move |app, request| Box::pin(handler(app, request))),
+        }
+    }
+
+    /// Creates a route without the `.json` alias.
+    pub fn call<F>(
+        path: &'static str,
+        access: RouteAccess,
+        handler: impl Fn(Arc<A>, RoutedRequest) -> F + Send + Sync + 'static,
+    ) -> Route<A>
+    where
+        F: Future<Output = Result<Response, HttpRejection>> + Send + 'static,
+    {
+        Route {
+            has_json_alias: false,
+            ..Route::read(path, access, handler)
+        }
+    }
+}
+
+/// A request that has passed the access check and is ready for its handler.
+pub struct AdmittedRequest<'a, A> {
+    route: &'a Route<A>,
+    /// The request to be passed to the handler.
+    pub request: RoutedRequest,
+}
+
+impl<A> AdmittedRequest<'_, A> {
+    /// Returns the path of the matched route, as it is registered.
+    pub fn path(&self) -> &'static str {
+        self.route.path
+    }
+
+    /// Returns a copy with an empty body, for callers that may have to retry the request.
+    #[must_use]
+    pub fn clone_without_body(&self) -> Self {
+        AdmittedRequest {
+            route: self.route,
+            request: RoutedRequest {
+                parts: self.request.parts.clone(),
+                body: Body::empty(),
+                subpath: self.request.subpath.clone(),
+                client: self.request.client.clone(),
+            },
+        }
+    }
+
+    /// Runs the route's handler and returns its response.
+    pub async fn run_handler(self, app: Arc<A>) -> Response {
+        let result = (self.route.handler)(app, self.request).await;
+        result.unwrap_or_else(|rejection| *rejection)
+    }
+}
+
+/// All routes of a process.
+pub struct RouteTable<A> {
+    /// Names of the actor that owns the routes, both plain and percent-encoded.
+    actors: &'static [&'static str],
+    routes: Vec<Route<A>>,
+}
+
+impl<A> RouteTable<A> {
+    /// Creates the route table of an actor. `actors` lists its names, both plain and
+    /// percent-encoded.
+    pub fn new(actors: &'static [&'static str], routes: Vec<Route<A>>) -> RouteTable<A> {
+        RouteTable { actors, routes }
+    }
+
+    /// Routes a request, checks the client's access and runs the handler.
+    pub async fn dispatch(&self, app: Arc<A>, request: extract::Request) -> Response
+    where
+        A: Authenticator,
+    {
+        match self.admit(&*app, request) {
+            Ok(admitted) => admitted.run_handler(app).await,
+            Err(rejection) => *rejection,
+        }
+    }
+
+    /// Routes a request and checks the client's access, without running the handler.
+    ///
+    /// # Errors
+    /// 404 if no route matches, or the rejection from the access check.
+    pub fn admit(
+        &self,
+        app: &A,
+        request: extract::Request,
+    ) -> Result<AdmittedRequest<'_, A>, HttpRejection>
+    where
+        A: Authenticator,
+    {
+        let found = self.find(request.uri().path());
+        let (route, subpath) = found.ok_or_else(|| Box::new(respond::not_found()))?;
+        let (parts, body) = request.into_parts();
+        let client = access::authorize_request(app, route.access, route.path, &parts)?;
+        let request = RoutedRequest {
+            parts,
+            body,
+            subpath,
+            client,
+        };
+        Ok(AdmittedRequest { route, request })
+    }
+
+    /// Returns the longest route that equals `path` or is an ancestor of it, and the remaining
+    /// subpath. Returns `None` if no route matches.
+    fn find(&self, path: &str) -> Option<(&Route<A>, String)> {
+        let path = normalize_path(path, self.actors)?;
+        let matches = self.routes.iter().filter_map(|route| {
+            let rest = path.strip_prefix(route.path)?;
+            let rest = match rest.strip_prefix(".json") {
+                Some(rest) if route.has_json_alias => rest,
+                _ => rest,
+            };
+            match rest.strip_prefix('/') {
+                Some(rest) => Some((route, rest.to_owned())),
+                None => rest.is_empty().then(|| (route, String::new())),
+            }
+        });
+        matches.max_by_key(|(route, _)| route.path.len())
+    }
+}
+
+/// Strips the actor prefix and empty segments from `path`, leaving no slash at either end. Returns
+/// `None` if the path contains `/..`.
+fn normalize_path(path: &str, actors: &[&str]) -> Option<String> {
+    if path.contains("/..") {
+        return None;
+    }
+    let segments: Vec<&str> = path.split('/').filter(|it| !it.is_empty()).collect();
+    let rest = match segments.split_first() {
+        Some((first, rest)) if actors.contains(first) => rest,
+        _ => &segments,
+    };
+    Some(rest.join("/"))
+}
+
+/// Returns the first value of the query parameter `name`, decoded.
+pub fn query_param(query: Option<&str>, name: &str) -> Option<String> {
+    parse_urlencoded(query?)
+        .find(|(key, _)| key == name)
+        .map(|(_, value)| value)
+}
+
+/// Parses a URL-encoded query string or form into decoded key-value pairs.
+pub fn parse_urlencoded(encoded: &str) -> impl Iterator<Item = (String, String)> {
+    let decode = |part: &str| {
+        let spaced = part.replace('+', " ");
+        percent_encoding::percent_decode_str(&spaced)
+            .decode_utf8_lossy()
+            .into_owned()
+    };
+    encoded
+        .split('&')
+        .filter(|pair| !pair.is_empty())
+        .map(move |pair| match pair.split_once('=') {
+            Some((key, value)) => (decode(key), decode(value)),
+            None => (decode(pair), String::new()),
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn assert_route(path: &str, expected: Option<(&str, &str)>) {
+        let handler = |_, _| async { Ok(respond::not_found()) };
+        let reads = ["files/read", "state", "state-summary", "system/stats.json"];
+        let calls = ["api/v1", "api/v1/executor", "quota"];
+        let reads = reads.map(|it| Route::<()>::read(it, RouteAccess::Public, handler));
+        let calls = calls.map(|it| Route::call(it, RouteAccess::Public, handler));
+        let routes = reads.into_iter().chain(calls).collect();
+        let routes = RouteTable::new(&["slave(1)", "slave%281%29"], routes);
+        let found = routes.find(path);
+        let found = found.as_ref().map(|(it, rest)| (it.path, rest.as_str()));
+        assert_eq!(found, expected, "{path}");
+    }
+
+    #[test]
+    fn actor_prefix_and_empty_segments_are_ignored() {
+        for path in [
+            "/state",
+            "//state/",
+            "/slave(1)/state",
+            "/slave%281%29/state",
+        ] {
+            assert_route(path, Some(("state", "")));
+        }
+        assert_route("/api/v1/", Some(("api/v1", "")));
+        for path in ["/", "", "/st%61te", "/state/../flags", "/slave(2)/state"] {
+            assert_route(path, None);
+        }
+    }
+
+    #[test]
+    fn root_route_matches_only_root_path() {
+        let handler = |_, _| async { Ok(respond::not_found()) };
+        let root = Route::<()>::call("", RouteAccess::Public, handler);
+        let routes = RouteTable::new(&["master"], vec![root]);
+        for (path, found) in [("/", true), ("/master/", true), ("/x", false)] {
+            assert_eq!(routes.find(path).is_some(), found, "{path}");
+        }
+    }
+
+    #[test]
+    fn longest_prefix_wins() {
+        assert_route("/api/v1/operator", Some(("api/v1", "operator")));
+        assert_route("/slave(1)/api/v1/x/y", Some(("api/v1", "x/y")));
+        assert_route("/api/v1/executor", Some(("api/v1/executor", "")));
+        assert_route("/api/v1/executor/x", Some(("api/v1/executor", "x")));
+        assert_route("/quota/a/b", Some(("quota", "a/b")));
+        assert_route("/state/x", Some(("state", "x")));
+        for path in ["/quotas", "/api", "/api/v2", "/files"] {
+            assert_route(path, None);
+        }
+    }
+
+    #[test]
+    fn read_routes_accept_json_suffix() {
+        assert_route("/state.json", Some(("state", "")));
+        assert_route("/slave(1)/state.json/", Some(("state", "")));
+        assert_route("/state-summary.json", Some(("state-summary", "")));
+        assert_route("/files/read.json", Some(("files/read", "")));
+        assert_route("/system/stats.json", Some(("system/stats.json", "")));
+        for path in ["/quota.json", "/api/v1.json", "/state.jsonp", "/state.xml"] {
+            assert_route(path, None);
+        }
+    }
+
+    #[test]
+    fn query_parameters_are_decoded() {
+        let query = Some("a=x%20y+z&b&a=2");
+        assert_eq!(query_param(query, "a").as_deref(), Some("x y z"));
+        assert_eq!(query_param(query, "b").as_deref(), Some(""));
+        assert_eq!(query_param(query, "c"), None);
+    }
+}

@@ -1,0 +1,9 @@
+//! Logging, metrics, and information about the host and the build.
+
+pub(crate) mod log_files;
+pub mod log_throttle;
+pub mod logging;
+pub mod metrics;
+pub mod prometheus;
+pub mod system;
+pub mod version;

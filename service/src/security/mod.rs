@@ -1,0 +1,9 @@
+//! Authentication, authorization, TLS, CSRF protection and the audit log.
+
+pub mod access;
+pub mod accounts;
+pub mod acl_file;
+pub mod audit;
+pub mod csrf;
+pub(crate) mod login_throttle;
+pub mod tls;
