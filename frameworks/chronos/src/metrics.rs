@@ -1,9 +1,9 @@
 //! Job metrics: under the Chronos names as JSON, and for Prometheus with the job name as a label.
 
 use serde_json::{Value, json};
-use std::fmt::Write as _;
 use tepui_chronos_machine::{Job, runs::DurationStats, state::ChronosView};
 use tepui_framework_runtime::metrics::{HttpMetrics, MetricsSnapshot};
+use tepui_service::observability::prometheus::encoder::{self, MetricType};
 
 /// Returns the gauges that aggregate over all jobs, with their names.
 fn gauges(view: &ChronosView) -> [(&'static str, f64); 4] {
@@ -94,30 +94,30 @@ pub(crate) fn prometheus_text(http_metrics: &HttpMetrics, view: &ChronosView) ->
         Some(at.0 as f64 / 1000.0)
     };
     type JobMetricFn<'a> = &'a dyn Fn(&Job) -> Option<f64>;
-    let job_metrics: [(&str, &str, JobMetricFn<'_>); 4] = [
-        ("job_successes_total", "counter", &|it| {
+    let job_metrics: [(&str, MetricType, JobMetricFn<'_>); 4] = [
+        ("job_successes_total", MetricType::Counter, &|it| {
             Some(run_counts(it).0 as f64)
         }),
-        ("job_failures_total", "counter", &|it| {
+        ("job_failures_total", MetricType::Counter, &|it| {
             Some(run_counts(it).1 as f64)
         }),
-        ("job_last_success_seconds", "gauge", &|it| {
+        ("job_last_success_seconds", MetricType::Gauge, &|it| {
             seconds(&it.tally.last_success)
         }),
-        ("job_last_failure_seconds", "gauge", &|it| {
+        ("job_last_failure_seconds", MetricType::Gauge, &|it| {
             seconds(&it.tally.last_error)
         }),
     ];
     for (name, kind, value_of) in job_metrics {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "# TYPE chronos_{name} {kind}");
+        let name = format!("chronos_{name}");
+        encoder::write_header(&mut text, &name, kind, None);
         for (job, value) in view
             .state
             .jobs
             .values()
             .filter_map(|it| Some((it, value_of(it)?)))
         {
-            let _ = writeln!(text, "chronos_{name}{{job=\"{}\"}} {value}", job.name);
+            encoder::write_sample(&mut text, &name, &[("job", &job.name)], value);
         }
     }
     text

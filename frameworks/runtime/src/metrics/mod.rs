@@ -4,18 +4,16 @@
 mod meter;
 
 pub use meter::{Meter, TICK_INTERVAL};
+pub use tepui_service::observability::prometheus::CONTENT_TYPE;
 
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 use std::{
     collections::BTreeMap,
-    fmt::Write as _,
     sync::atomic::{AtomicU64, Ordering},
     time::Instant,
 };
-
-/// The content type of the Prometheus text format.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+use tepui_service::observability::prometheus::encoder::{self, MetricType};
 
 /// The current values of all metrics. A prefix is added to the names when they are rendered.
 #[derive(Debug)]
@@ -167,16 +165,16 @@ impl MetricsSnapshot<'_> {
     /// Renders the metrics as Prometheus text, replacing dots and dashes in names with `_`.
     pub fn to_prometheus(&self, prefix: &str) -> String {
         let mut text = String::new();
-        let mut line = |name: &str, kind: &str, value: f64| {
+        let mut line = |name: &str, kind: MetricType, value: f64| {
             let name = format!("{prefix}{name}").replace(['.', '-'], "_");
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(text, "# TYPE {name} {kind}\n{name} {value}");
+            encoder::write_header(&mut text, &name, kind, None);
+            encoder::write_sample(&mut text, &name, &[], value);
         };
         for (name, value) in &self.gauges {
-            line(name, "gauge", *value);
+            line(name, MetricType::Gauge, *value);
         }
         for (name, count) in &self.counters {
-            line(name, "counter", *count as f64);
+            line(name, MetricType::Counter, *count as f64);
         }
         for (name, meter) in &self.meters {
             let [one, five, fifteen] = meter.rates();
@@ -187,7 +185,7 @@ impl MetricsSnapshot<'_> {
                 ("m15_rate", fifteen),
                 ("mean_rate", self.mean_rate(meter)),
             ] {
-                line(&format!("{name}.{part}"), "gauge", value);
+                line(&format!("{name}.{part}"), MetricType::Gauge, value);
             }
         }
         text

@@ -2,21 +2,19 @@
 //!
 //! Mesos embeds framework and role names in metric names; here they become labels. Units are
 //! seconds and bytes. The mapping is defined in [`names`] and documented in
-//! `docs/monitoring/metrics.md`.
+//! `docs/monitoring/metrics.md`. [`encoder`] writes the text format, also for the frameworks.
 
+pub mod encoder;
 mod names;
 
-use crate::observability::metrics::Metrics;
-use names::{MAPPINGS, MetricSpec, MetricType};
-use percent_encoding::percent_decode_str;
-use std::{
-    borrow::Cow,
-    collections::BTreeMap,
-    fmt::{self, Write as _},
-};
+pub use encoder::CONTENT_TYPE;
 
-/// Content type of the Prometheus text format, version 0.0.4.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+use crate::observability::metrics::Metrics;
+use encoder::MetricType;
+use names::{MAPPINGS, MetricSpec};
+use percent_encoding::percent_decode_str;
+use std::{borrow::Cow, collections::BTreeMap};
+
 /// Maximum number of samples per response, at about 150 bytes each. This is enough for a thousand
 /// frameworks that use most features.
 const MAX_SAMPLES: usize = 50_000;
@@ -57,30 +55,31 @@ pub fn render(metrics: &Metrics) -> String {
                 spec,
                 lines: String::new(),
             });
-        let labels = LabelSet(spec.labels, &captures);
-        let value = value * spec.factor;
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(family.lines, "{name}{labels} {value}");
+        let captured: Vec<_> = captures.into_iter().map(decode_label).collect();
+        let mut labels: Vec<(&str, &str)> = spec.labels.to_vec();
+        labels.extend(captured.iter().map(|(label, text)| (*label, &**text)));
+        encoder::write_sample(&mut family.lines, &name, &labels, value * spec.factor);
     }
     let mut output = String::new();
     for (name, MetricFamily { spec, lines }) in families {
-        let kind = match spec.kind {
-            MetricType::Gauge => "gauge",
-            MetricType::Counter => "counter",
-        };
-        let help = spec.help;
-        let _ = write!(
-            output,
-            "# HELP {name} {help}\n# TYPE {name} {kind}\n{lines}"
-        );
+        encoder::write_header(&mut output, &name, spec.kind, Some(spec.help));
+        output.push_str(&lines);
     }
-    let _ = write!(
-        output,
-        "# HELP tepui_metrics_left_out Per-framework and per-role series dropped because of the \
-         sample limit.\n# TYPE tepui_metrics_left_out gauge\ntepui_metrics_left_out {dropped}\n# \
-         HELP tepui_metrics_unnamed Metrics without a Prometheus name; a nonzero value indicates \
-         a bug.\n# TYPE tepui_metrics_unnamed gauge\ntepui_metrics_unnamed {unnamed}\n"
-    );
+    for (name, help, count) in [
+        (
+            "tepui_metrics_left_out",
+            "Per-framework and per-role series dropped because of the sample limit.",
+            dropped,
+        ),
+        (
+            "tepui_metrics_unnamed",
+            "Metrics without a Prometheus name; a nonzero value indicates a bug.",
+            unnamed,
+        ),
+    ] {
+        encoder::write_header(&mut output, name, MetricType::Gauge, Some(help));
+        encoder::write_sample(&mut output, name, &[], f64::from(count));
+    }
     output
 }
 
@@ -146,40 +145,12 @@ fn expand_name<'a>(pattern: &str, mut captures: Captures<'a>) -> (String, Captur
     (name, captures)
 }
 
-/// Formats constant and captured labels as `{name="value",...}`.
-struct LabelSet<'a>(&'a str, &'a [(&'static str, &'a str)]);
-
-impl fmt::Display for LabelSet<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LabelSet(fixed, captures) = self;
-        if fixed.is_empty() && captures.is_empty() {
-            return Ok(());
-        }
-        f.write_str("{")?;
-        f.write_str(fixed)?;
-        for (index, (name, value)) in captures.iter().enumerate() {
-            let comma = if index > 0 || !fixed.is_empty() {
-                ","
-            } else {
-                ""
-            };
-            write!(f, "{comma}{name}=\"")?;
-            // Mesos percent-encodes only framework names; a role may contain a literal '%'.
-            let value = match *name {
-                "framework" => percent_decode_str(value).decode_utf8_lossy(),
-                _ => Cow::Borrowed(*value),
-            };
-            for character in value.chars() {
-                match character {
-                    '\\' => f.write_str("\\\\")?,
-                    '"' => f.write_str("\\\"")?,
-                    '\n' => f.write_str("\\n")?,
-                    character => f.write_char(character)?,
-                }
-            }
-            f.write_str("\"")?;
-        }
-        f.write_str("}")
+/// Converts a capture to a label. Mesos percent-encodes only framework names; a role may contain a
+/// literal '%'.
+fn decode_label<'a>((name, value): (&'static str, &'a str)) -> (&'static str, Cow<'a, str>) {
+    match name {
+        "framework" => (name, percent_decode_str(value).decode_utf8_lossy()),
+        _ => (name, Cow::Borrowed(value)),
     }
 }
 

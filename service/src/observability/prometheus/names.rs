@@ -4,22 +4,14 @@
 //! one of the alternatives, and `{side:slave=agent}` matches `slave` and renames it to `agent`. The
 //! Prometheus name may use the same variables. The first matching entry wins.
 
-/// Prometheus metric type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MetricType {
-    /// A value that can go up and down.
-    Gauge,
-    /// A value that only increases. It resets when the process restarts or the leader changes.
-    Counter,
-}
-use MetricType::{Counter, Gauge};
+use super::encoder::MetricType::{self, Counter, Gauge};
 
 /// Describes how a metric family is exported.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MetricSpec {
     pub(super) name: &'static str,
     /// Constant labels, in addition to those captured by the pattern.
-    pub(super) labels: &'static str,
+    pub(super) labels: &'static [(&'static str, &'static str)],
     pub(super) kind: MetricType,
     /// Multiplier that converts from the Mesos unit to the Prometheus unit.
     pub(super) factor: f64,
@@ -43,13 +35,13 @@ const fn scaled(
     factor: f64,
     help: &'static str,
 ) -> Option<MetricSpec> {
-    labeled(kind, name, "", factor, help)
+    labeled(kind, name, &[], factor, help)
 }
 
 const fn labeled(
     kind: MetricType,
     name: &'static str,
-    labels: &'static str,
+    labels: &'static [(&'static str, &'static str)],
     factor: f64,
     help: &'static str,
 ) -> Option<MetricSpec> {
@@ -223,7 +215,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}",
-            "revocable=\"false\"",
+            &[("revocable", "false")],
             1.0,
             RESOURCE_HELP,
         ),
@@ -233,7 +225,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}",
-            "revocable=\"true\"",
+            &[("revocable", "true")],
             1.0,
             RESOURCE_HELP,
         ),
@@ -243,7 +235,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}_bytes",
-            "revocable=\"false\"",
+            &[("revocable", "false")],
             MEGABYTES,
             RESOURCE_HELP,
         ),
@@ -253,7 +245,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}_bytes",
-            "revocable=\"true\"",
+            &[("revocable", "true")],
             MEGABYTES,
             RESOURCE_HELP,
         ),
@@ -408,7 +400,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         labeled(
             Counter,
             "tepui_master_messages_checked_total",
-            "valid=\"true\"",
+            &[("valid", "true")],
             1.0,
             "Messages by validation result.",
         ),
@@ -418,7 +410,7 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         labeled(
             Counter,
             "tepui_master_messages_checked_total",
-            "valid=\"false\"",
+            &[("valid", "false")],
             1.0,
             "Messages by validation result.",
         ),
