@@ -24,10 +24,7 @@ mod resources;
 mod shell;
 
 use crate::{
-    api::{
-        context::{ApiContext, SharedComponents},
-        metrics::AgentCounters,
-    },
+    api::context::{ApiContext, SharedComponents},
     checkpoint::CheckpointLog,
     config::{AgentIdentity, AgentSettings},
     flag_values::RecoverMode,
@@ -36,6 +33,7 @@ use crate::{
         clock::AgentClock,
         container_spec::ContainerLaunchContext,
         containers::{self, ContainerManager},
+        counters::AgentCounters,
         estimator,
         executors::ExecutorRegistry,
         gc::SandboxCollector,

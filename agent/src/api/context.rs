@@ -1,23 +1,25 @@
 //! State shared by the HTTP handlers.
 
-use super::{
-    authorization,
-    metrics::{self, AgentCounters},
-};
+use super::{authorization, metrics};
 use crate::{
     config::{AgentIdentity, AgentSettings, CAPABILITIES},
     render::{
         containers::{ContainerFilter, ContainerReport, running_containers},
         state::AgentMetadata,
     },
-    shell::{executors::ExecutorRegistry, gc::SandboxCollector, machine_thread::MachineInbox},
+    shell::{
+        counters::AgentCounters,
+        executors::ExecutorRegistry,
+        gc::SandboxCollector,
+        machine_thread::MachineInbox,
+        statistics::{STATISTICS_TIMEOUT, fetch_statistics},
+    },
 };
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
 };
 use tepui_agent_machine::{
     model::wire,
@@ -43,8 +45,6 @@ use tepui_service::{
 /// Maximum number of containers queried for statistics concurrently. More would only compete for
 /// the same few CPUs.
 const MAX_CONCURRENT_STATISTICS: usize = 8;
-/// A container that does not report its statistics within this time is listed without them.
-const STATISTICS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Components that the handlers share with the rest of the agent.
 pub(crate) struct SharedComponents {
@@ -217,18 +217,6 @@ impl CommonEndpoints for ApiContext {
         let view = self.view().await?;
         Ok(metrics::collect(self, &view))
     }
-}
-
-/// Returns a container's resource usage, or `None` if it has just exited or the query times out.
-pub(crate) async fn fetch_statistics(
-    containerizer: &Containerizer,
-    id: &str,
-) -> Option<wire::ResourceStatistics> {
-    // Reading a cgroup never yields, and there may be a thousand of them. Let other tasks run in
-    // between.
-    tokio::task::yield_now().await;
-    let result = tokio::time::timeout(STATISTICS_TIMEOUT, containerizer.statistics(id)).await;
-    result.ok().and_then(Result::ok)
 }
 
 async fn inspect_container(containerizer: Containerizer, task: TaskView) -> ContainerReport {

@@ -6,9 +6,8 @@
 //! because CPU shares can reclaim them at any time, which is not possible for memory.
 
 use crate::{
-    api::context::fetch_statistics,
     render::{containers::running_containers, values},
-    shell::machine_thread::MachineInbox,
+    shell::{machine_thread::MachineInbox, statistics::fetch_statistics},
 };
 use anyhow::Context;
 use futures_util::{StreamExt, stream};

@@ -5,11 +5,10 @@
 //! [`OutputSinks`].
 
 use crate::{
-    api::metrics::AgentCounters,
     checkpoint::CheckpointLog,
     shell::{
-        clock::AgentClock, containers::ContainerManager, executors::ExecutorRegistry,
-        master_links::MasterLinks, volumes::VolumeManager,
+        clock::AgentClock, containers::ContainerManager, counters::AgentCounters,
+        executors::ExecutorRegistry, master_links::MasterLinks, volumes::VolumeManager,
     },
 };
 use std::{io, sync::Arc};

@@ -5,9 +5,8 @@
 //! the agent to register on the existing link. The state machine sees only links with an
 //! invitation.
 
-use crate::{
-    api::metrics::AgentCounters,
-    shell::{machine_thread::MachineInbox, reverse_proxy::ReverseProxy},
+use crate::shell::{
+    counters::AgentCounters, machine_thread::MachineInbox, reverse_proxy::ReverseProxy,
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use rand::Rng;

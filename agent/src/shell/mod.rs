@@ -1,8 +1,11 @@
 //! The I/O shell around the state machine: its thread, master links, containers and sandboxes.
+//!
+//! The HTTP handlers in `api` depend on this module, never the reverse.
 
 pub(crate) mod clock;
 pub(crate) mod container_spec;
 pub(crate) mod containers;
+pub(crate) mod counters;
 pub(crate) mod detector;
 pub(crate) mod estimator;
 pub(crate) mod executors;
@@ -11,6 +14,7 @@ pub(crate) mod ignored_fields;
 pub(crate) mod machine_thread;
 pub(crate) mod master_links;
 pub(crate) mod reverse_proxy;
+pub(crate) mod statistics;
 pub(crate) mod task_field_support;
 pub(crate) mod usage_reporter;
 pub(crate) mod volumes;

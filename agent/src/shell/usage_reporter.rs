@@ -3,9 +3,10 @@
 //! receives the latest report immediately.
 
 use crate::{
-    api::context::fetch_statistics,
     render::containers::running_containers,
-    shell::{machine_thread::MachineInbox, master_links::MasterLinks},
+    shell::{
+        machine_thread::MachineInbox, master_links::MasterLinks, statistics::fetch_statistics,
+    },
 };
 use futures_util::{StreamExt, stream};
 use std::{

@@ -1,0 +1,87 @@
+//! Event counters that the shell updates and the metrics endpoints report.
+
+use prost::Message;
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+use tepui_agent_machine::model::{link, link::record::Kind, task::is_terminal, wire};
+
+/// Event counters since the agent started.
+#[derive(Debug, Default)]
+pub(crate) struct AgentCounters {
+    /// Status updates generated.
+    pub(crate) status_updates: AtomicU64,
+    /// Tasks by terminal state.
+    pub(crate) terminal_tasks: Mutex<BTreeMap<i32, u64>>,
+    pub(crate) launch_errors: AtomicU64,
+    /// Duration of the startup recovery, in microseconds.
+    pub(crate) recovery_us: AtomicU64,
+    /// Registration attempts that were rejected, or whose link closed before a response arrived.
+    pub(crate) failed_registrations: AtomicU64,
+}
+
+fn increment(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+impl AgentCounters {
+    /// Updates the counters from checkpointed records.
+    pub(crate) fn observe(&self, records: &[link::Record]) {
+        for record in records {
+            let Some(Kind::AppendUpdate(update)) = &record.kind else {
+                continue;
+            };
+            increment(&self.status_updates);
+            let status =
+                wire::TaskStatus::decode(update.status_payload.clone()).unwrap_or_default();
+            if !is_terminal(status.state()) {
+                continue;
+            }
+            *self
+                .terminal_tasks
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .entry(status.state)
+                .or_default() += 1;
+            if status.reason() == wire::task_status::Reason::ContainerLaunchFailed {
+                increment(&self.launch_errors);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wire::TaskState;
+
+    #[test]
+    fn terminal_updates_are_counted_by_state() {
+        let counters = AgentCounters::default();
+        let update = |state: TaskState| link::Record {
+            kind: Some(Kind::AppendUpdate(link::AppendUpdate {
+                status_payload: wire::TaskStatus {
+                    state: state as i32,
+                    ..Default::default()
+                }
+                .encode_to_vec()
+                .into(),
+                ..Default::default()
+            })),
+        };
+        counters.observe(&[
+            update(TaskState::TaskRunning),
+            update(TaskState::TaskFailed),
+            link::Record { kind: None },
+        ]);
+        counters.observe(&[update(TaskState::TaskFailed)]);
+        assert_eq!(counters.status_updates.load(Ordering::Relaxed), 3);
+        let ended = counters.terminal_tasks.lock().unwrap();
+        assert_eq!(ended.get(&(TaskState::TaskFailed as i32)), Some(&2));
+        assert_eq!(ended.len(), 1);
+    }
+}
