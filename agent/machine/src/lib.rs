@@ -35,7 +35,6 @@ mod oversubscription;
 mod registration;
 pub mod state;
 mod status_update_manager;
-mod status_update_retries;
 mod task_summary;
 mod view;
 

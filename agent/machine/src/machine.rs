@@ -6,7 +6,7 @@ use crate::{
     input::{AgentInput, AgentTimeouts, LinkId, SubscriptionId},
     output::{AgentOutput, AgentView, ContainerCommand, ProcessCommand, SubscriptionCommand},
     state::{AgentState, TaskKey},
-    status_update_retries::StatusUpdateManager,
+    status_update_manager::StatusUpdateManager,
 };
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
