@@ -71,6 +71,7 @@ fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Ch
 /// An open checkpoint log. It also holds the exclusive lock on the work directory.
 #[derive(Debug)]
 pub(crate) struct CheckpointLog {
+    work_dir: PathBuf,
     dir: PathBuf,
     file: File,
     /// Length of the synced prefix. Any bytes beyond it are invalid.
@@ -125,6 +126,7 @@ impl CheckpointLog {
         file.seek(SeekFrom::Start(synced_len))
             .map_err(file_error("seek in", &path))?;
         let log = CheckpointLog {
+            work_dir: work_dir.to_owned(),
             dir,
             file,
             synced_len,
@@ -133,6 +135,11 @@ impl CheckpointLog {
             _lock: lock,
         };
         Ok((log, records))
+    }
+
+    /// Returns the work directory that contains the log.
+    pub(crate) fn work_dir(&self) -> &Path {
+        &self.work_dir
     }
 
     /// Appends the records as one frame and syncs it. After an error none of them count as written,

@@ -254,7 +254,8 @@ fn is_safe_name(name: &str) -> bool {
 pub(super) fn parse_reader(query: Option<&str>) -> Result<Option<String>, HttpRejection> {
     match routing::query_param(query, "reader") {
         Some(name) if !is_safe_name(&name) || name.len() > 64 => Err(bad_request(format!(
-            "reader is {name:?}: expected up to 64 letters, digits and '-'"
+            "reader is {name:?}: expected 1 to 64 letters, digits, '-', '_' and '.', not starting \
+             with '.'"
         ))),
         name => Ok(name),
     }

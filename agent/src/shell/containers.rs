@@ -176,7 +176,7 @@ impl ContainerManager {
         match self.try_launch(launch).await {
             Ok(()) => {}
             Err((message, cause)) => {
-                tracing::info!(container = id, message, "container launch failed");
+                tracing::info!(container = id, error = message, "container launch failed");
                 if let Err(error) = sandbox::append_to_stderr(&sandbox, &message) {
                     tracing::warn!(container = id, %error, "cannot write the launch error to the sandbox's stderr");
                 }

@@ -266,12 +266,16 @@ impl MachineLoop {
         match (self.disk_state, has_reserve) {
             (DiskState::Healthy, false) => {
                 tracing::error!(
-                    "the disk of --work_dir is full; rejecting new tasks until space is freed"
+                    "the disk of --work_dir={} is full; rejecting new tasks until space is freed",
+                    self.log.work_dir().display()
                 );
                 self.disk_state = DiskState::Full;
             }
             (DiskState::Full | DiskState::Unwritable, true) => {
-                tracing::info!("the disk of --work_dir has free space again; accepting new tasks");
+                tracing::info!(
+                    "the disk of --work_dir={} has free space again; accepting new tasks",
+                    self.log.work_dir().display()
+                );
                 self.disk_state = DiskState::Healthy;
             }
             _ => {}
