@@ -9,6 +9,9 @@ use bytes::Bytes;
 use prost::Message;
 use std::{fmt, sync::Arc};
 
+#[doc(hidden)]
+pub use crate::deprecated::in_agent::*;
+
 /// An agent capability.
 pub type Capability = wire::agent_info::capability::Type;
 

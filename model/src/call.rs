@@ -11,6 +11,9 @@ use wire::scheduler::call::Type;
 
 pub use crate::offer::OfferFilters;
 
+#[doc(hidden)]
+pub use crate::deprecated::in_call::*;
+
 /// The reason a call is rejected with 400 Bad Request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidCall {

@@ -7,6 +7,9 @@
 use crate::{hash, wire};
 use prost::Message;
 
+#[doc(hidden)]
+pub use crate::deprecated::in_digest::*;
+
 /// The inputs to the digest other than tasks and executors.
 #[derive(Clone, Copy, Debug)]
 pub struct DigestHeader<'a> {

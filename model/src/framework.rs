@@ -10,6 +10,9 @@ use std::{
     sync::Arc,
 };
 
+#[doc(hidden)]
+pub use crate::deprecated::in_framework::*;
+
 /// Maximum number of roles per framework. Each role is an allocator client, and all of them are
 /// added or removed together.
 pub const MAX_ROLES: usize = 2_000;

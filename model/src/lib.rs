@@ -21,6 +21,7 @@ pub mod agent;
 pub mod attribute;
 pub mod bounded_regex;
 pub mod call;
+mod deprecated;
 pub mod digest;
 pub mod event;
 pub mod executor;
@@ -62,3 +63,6 @@ pub use tepui_proto::tepui::log::v1 as log;
 pub use tepui_proto::tepui::operator::v1 as operator;
 /// Task probes and their results.
 pub use tepui_proto::tepui::task::v1 as probes;
+
+#[doc(hidden)]
+pub use deprecated::*;

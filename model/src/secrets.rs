@@ -7,6 +7,9 @@ use prost::Message;
 use std::borrow::Cow;
 use tepui_proto::wire::fields;
 
+#[doc(hidden)]
+pub use crate::deprecated::in_secrets::*;
+
 /// Protobuf field numbers that lead to secrets.
 mod field_number {
     /// `ContainerInfo.volumes`

@@ -25,6 +25,7 @@
 //! - Errors describe what the cluster did. Suggesting a remedy is left to the calling program.
 
 mod api;
+mod deprecated;
 mod error;
 mod json;
 
@@ -33,3 +34,6 @@ pub use error::{Error, Result};
 pub use json::{is_terminal, list, text};
 pub use reqwest::{Response, StatusCode};
 pub use tepui_tls::Client as Tls;
+
+#[doc(hidden)]
+pub use deprecated::*;

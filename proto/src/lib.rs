@@ -11,6 +11,7 @@
 
 pub mod codec;
 mod decoded_size;
+mod deprecated;
 pub mod descriptor;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -29,6 +30,9 @@ mod generated {
 }
 
 pub use generated::{mesos, tepui};
+
+#[doc(hidden)]
+pub use deprecated::*;
 
 /// Zero-copy iteration over the fields of any encoded message.
 pub mod records {

@@ -11,6 +11,9 @@ use crate::{
 use bytes::{Buf, Bytes};
 use prost::{Message, Name};
 
+#[doc(hidden)]
+pub use crate::deprecated::in_wire::*;
+
 /// An error in decoding a protobuf message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

@@ -69,6 +69,7 @@
 //! sockets, tokio tasks and timers.
 
 mod clock;
+mod deprecated;
 mod session;
 pub mod state;
 pub mod task;
@@ -79,3 +80,6 @@ pub use tepui_proto::mesos::v1;
 pub use tepui_scheduler_machine::{Acknowledge, Error, Event, Result, call};
 pub use tepui_tls::Client as Tls;
 pub use transport::{Credentials, Transport};
+
+#[doc(hidden)]
+pub use deprecated::*;

@@ -43,6 +43,9 @@ pub use wire_form::{MAX_RANGES_AND_ITEMS, MAX_RESOURCES, ResourceFormat};
 use index::{INDEX_THRESHOLD, ResourcesBuilder};
 use std::{fmt, ops};
 
+#[doc(hidden)]
+pub use crate::deprecated::in_resources::*;
+
 /// A resource and its copy count, which is always 1 unless the resource is shared.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ResourceEntry {

@@ -7,6 +7,9 @@
 use crate::error::{Error, Result};
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::deprecated::in_leader::*;
+
 /// How long a master is asked to wait for a leader before it reports that there is none. It is
 /// longer than an election, but short enough to move on from a partitioned master.
 pub const LEADER_WAIT: Duration = Duration::from_secs(2);

@@ -16,6 +16,7 @@
 
 pub mod backoff;
 pub mod call;
+mod deprecated;
 mod error;
 mod event;
 pub mod leader;
@@ -31,3 +32,6 @@ pub use session::{
 };
 pub use tepui_model::time::Instant;
 pub use tepui_proto::mesos::v1;
+
+#[doc(hidden)]
+pub use deprecated::*;

@@ -78,6 +78,9 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+#[doc(hidden)]
+pub use crate::deprecated::in_state::*;
+
 /// Timeout of a connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum response size. A list page is about 1 MiB, and one variable can add as much again.

@@ -9,6 +9,7 @@
 //! - A peer's certificate is always verified against a CA. There is no option to skip verification.
 
 mod client;
+mod deprecated;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 mod server;
@@ -18,6 +19,9 @@ pub mod stream;
 pub use client::Client;
 pub use rustls::{ClientConfig, ServerConfig};
 pub use server::{ClientAuth, Server, common_name};
+
+#[doc(hidden)]
+pub use deprecated::*;
 
 use rustls::{
     RootCertStore,

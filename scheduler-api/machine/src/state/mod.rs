@@ -20,6 +20,9 @@ use std::time::Duration;
 use tepui_model::hash;
 use tepui_proto::tepui::state::v1::WriteMark;
 
+#[doc(hidden)]
+pub use crate::deprecated::in_state::*;
+
 /// Timeout of one attempt. It allows for a follower that waits [`leader::LEADER_WAIT`] for a
 /// leader.
 const ATTEMPT_TIMEOUT: Duration = leader::LEADER_WAIT.saturating_mul(3);
