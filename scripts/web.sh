@@ -21,6 +21,7 @@ cmp -s package-lock.json node_modules/.lock || {
     cp package-lock.json node_modules/.lock
 }
 npm run --silent check
+../scripts/lint-web.sh
 
 # build FOLDER: every app into its own folder there.
 build() {
