@@ -316,7 +316,16 @@ async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandl
         tokio::spawn(watch_whitelist(app.clone(), path));
     }
     let zookeeper = app.settings.zookeeper.clone();
-    let zookeeper = zookeeper.map(|it| tokio::spawn(zookeeper::run(app.clone(), it)));
+    let zookeeper = zookeeper.map(|it| {
+        tokio::spawn(zookeeper::run(
+            it,
+            app.settings.machine.master_info.clone(),
+            app.peers.clone(),
+            app.shared.clone(),
+            app.leadership.clone(),
+            stop.clone(),
+        ))
+    });
     if app.settings.is_standalone() {
         // Avoid rejecting the first clients. Within milliseconds this master becomes leader, unless
         // other masters have joined its cluster and one of them leads.

@@ -471,11 +471,8 @@ impl AppContext {
 
     /// Returns the `MasterInfo` that SUBSCRIBED events carry.
     pub(crate) fn master_info(&self) -> wire::MasterInfo {
-        let term_info = self.shared.status().master_info;
-        match term_info.id.is_empty() {
-            true => self.settings.machine.master_info.clone(),
-            false => term_info,
-        }
+        self.shared
+            .master_info_or(&self.settings.machine.master_info)
     }
 }
 

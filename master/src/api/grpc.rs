@@ -1,13 +1,11 @@
 //! The gRPC services: scheduler, operator, state, agent link, health and reflection.
 
-use crate::{
-    api::{
-        context::{AppContext, LeaderLocation},
-        operator, operator_stream,
-        scheduler_grpc::SchedulerService,
-        state_service::StateService,
-    },
-    shell::agent_links::AgentLinkService,
+use crate::api::{
+    agent_links::AgentLinkService,
+    context::{AppContext, LeaderLocation},
+    operator, operator_stream,
+    scheduler_grpc::SchedulerService,
+    state_service::StateService,
 };
 use axum::Router;
 use futures_util::{Stream, StreamExt};

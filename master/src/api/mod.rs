@@ -1,6 +1,8 @@
-//! The master's client port. gRPC requests go to the gRPC services; all other requests are routed
-//! by path, as in Mesos.
+//! The handlers of the master's client port, which also serves the agent links. gRPC requests go to
+//! the gRPC services; all other requests are routed by path, as in Mesos.
 
+mod agent_frames;
+mod agent_links;
 mod agent_proxy;
 mod alerts;
 mod audit_names;

@@ -14,7 +14,7 @@ use crate::{
         },
         scheduler_http::{self, SchedulerSubscription},
     },
-    shell::agent_links::AbortOnDrop,
+    shell::AbortOnDrop,
 };
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;

@@ -110,6 +110,16 @@ pub(crate) struct MachineStatus {
 }
 
 impl MachineThreadShared {
+    /// Returns the `MasterInfo` of this master's latest leader term, or `configured` if it has never
+    /// been the leader.
+    pub(crate) fn master_info_or(&self, configured: &wire::MasterInfo) -> wire::MasterInfo {
+        let term_info = self.status().master_info;
+        match term_info.id.is_empty() {
+            true => configured.clone(),
+            false => term_info,
+        }
+    }
+
     /// Subscribes to the fencing token, which changes when a state machine starts or stops serving.
     pub(crate) fn subscribe_fence(&self) -> watch::Receiver<Option<link::Fence>> {
         self.fence.subscribe()

@@ -1,8 +1,8 @@
 //! The master's I/O shell: the threads, sockets, clocks and disk access around the pure state
 //! machine.
+//!
+//! The handlers in `api` use this module. It must not use them.
 
-mod agent_frames;
-pub(crate) mod agent_links;
 pub(crate) mod agent_reports;
 pub(crate) mod dispatcher;
 pub(crate) mod divergence;
@@ -19,3 +19,12 @@ pub(crate) mod sessions;
 mod view_queue;
 pub(crate) mod view_thread;
 pub(crate) mod zookeeper;
+
+/// Aborts a stream's reader task when the write half that owns this guard is dropped.
+pub(crate) struct AbortOnDrop(pub(crate) tokio::task::JoinHandle<()>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

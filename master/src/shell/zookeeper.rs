@@ -1,10 +1,17 @@
 //! ZooKeeper integration (`--zk`): publishes the masters where Mesos clients look for them, and
 //! ensures that only one cluster uses a path.
 
-use crate::{api::context::AppContext, config::ZooKeeperSettings};
+use crate::{
+    config::ZooKeeperSettings,
+    shell::{
+        leadership::LeadershipStatus, machine_thread::MachineThreadShared, peers::PeerContext,
+    },
+};
 use anyhow::{Result, anyhow};
 use std::{net::IpAddr, sync::Arc, time::Duration};
+use tepui_master_machine::model::wire::MasterInfo;
 use tepui_service::{
+    http::listener::ShutdownSignal,
     proto::{json, tepui::raft::v1::Member},
     zookeeper::{self, MasterAnnouncement, PathClaim, PathClaimedError},
 };
@@ -133,7 +140,14 @@ fn external_raft_address(local_info: &Member) -> String {
 
 /// Publishes this master in ZooKeeper while it is a cluster member. On shutdown, withdraws the
 /// announcement and returns. A ZooKeeper outage affects nothing else.
-pub(crate) async fn run(app: Arc<AppContext>, settings: ZooKeeperSettings) {
+pub(crate) async fn run(
+    settings: ZooKeeperSettings,
+    configured_info: MasterInfo,
+    peers: Arc<PeerContext>,
+    shared: Arc<MachineThreadShared>,
+    mut leadership: watch::Receiver<LeadershipStatus>,
+    stop: ShutdownSignal,
+) {
     let (announcement_sender, announcement) = watch::channel(None);
     let (conflict_sender, mut problem) = watch::channel(None);
     let publisher_task = tokio::spawn(zookeeper::publish(
@@ -142,13 +156,13 @@ pub(crate) async fn run(app: Arc<AppContext>, settings: ZooKeeperSettings) {
         announcement,
         conflict_sender,
     ));
-    let mut fence = app.shared.subscribe_fence();
-    let mut leadership = app.leadership.clone();
+    let mut fence = shared.subscribe_fence();
     loop {
         let leader_term = fence.borrow_and_update().as_ref().map(|it| it.term);
         leadership.borrow_and_update();
         announcement_sender.send_if_modified(|it| {
-            let latest = build_announcement(&app, leader_term);
+            let latest =
+                build_announcement(&peers, shared.master_info_or(&configured_info), leader_term);
             let changed = *it != latest;
             *it = latest;
             changed
@@ -159,11 +173,11 @@ pub(crate) async fn run(app: Arc<AppContext>, settings: ZooKeeperSettings) {
             changed = problem.changed() => {
                 let problem = problem.borrow_and_update().clone();
                 if let Some(problem) = problem.filter(|_| changed.is_ok()) {
-                    handle_path_conflict(&app, &problem);
+                    handle_path_conflict(&peers, &problem);
                 }
                 changed.is_ok()
             }
-            () = app.stop.stopped() => false,
+            () = stop.stopped() => false,
         };
         if !keep_running {
             break;
@@ -175,9 +189,12 @@ pub(crate) async fn run(app: Arc<AppContext>, settings: ZooKeeperSettings) {
 }
 
 /// Returns this master's announcement, or `None` until it is a cluster member.
-fn build_announcement(app: &AppContext, leader_term: Option<u64>) -> Option<MasterAnnouncement> {
-    let identity = &app.peers.local_member.get()?.identity;
-    let mut info = app.master_info();
+fn build_announcement(
+    peers: &PeerContext,
+    mut info: MasterInfo,
+    leader_term: Option<u64>,
+) -> Option<MasterAnnouncement> {
+    let identity = &peers.local_member.get()?.identity;
     if info.id.is_empty() {
         // This master has never been the leader, so it has no master ID, but clients require one.
         info.id.clone_from(&identity.store_id);
@@ -186,7 +203,7 @@ fn build_announcement(app: &AppContext, leader_term: Option<u64>) -> Option<Mast
         cluster_id: identity.cluster_id.clone(),
         incarnation: identity.incarnation,
         store_id: identity.store_id.clone(),
-        raft_address: external_raft_address(&app.peers.local_info()),
+        raft_address: external_raft_address(&peers.local_info()),
         leader_term,
         info: json::encode(&info).into(),
     })
@@ -194,16 +211,16 @@ fn build_announcement(app: &AppContext, leader_term: Option<u64>) -> Option<Mast
 
 /// Handles another cluster being published at the `--zk` path. A standalone master stops. A
 /// multi-master cluster was formed on purpose, so it keeps serving without being published.
-fn handle_path_conflict(app: &AppContext, problem: &str) {
-    if app.peers.members.borrow().ids().len() > 1 {
+fn handle_path_conflict(peers: &PeerContext, problem: &str) {
+    if peers.members.borrow().ids().len() > 1 {
         return;
     }
-    app.peers.stop_with_error(format!(
+    peers.stop_with_error(format!(
         "--zk: {problem}, and this master is a separate single-master cluster: it is stopping, \
          because clients would be split between the two. To join the other cluster, move {} away \
          and start this master with --join=HOST:RAFT_PORT of one of its masters; to keep this \
          cluster, use a different path in --zk",
-        app.peers.store_dir.display()
+        peers.store_dir.display()
     ));
 }
 

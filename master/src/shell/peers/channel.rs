@@ -47,7 +47,7 @@ use tonic::transport::{Channel, Endpoint, server::Connected};
 pub(crate) enum ConnectionPurpose {
     /// Raft and other master-to-master RPCs.
     Raft,
-    /// Client requests that a follower forwards to the leader; see [`crate::api::forward`]. They
+    /// Client requests that a follower forwards to the leader; see `api/forward.rs`. They
     /// use separate connections so that they have their own threads and limits.
     Forwarding,
 }

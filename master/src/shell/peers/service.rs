@@ -6,7 +6,7 @@ use super::{
     links::{MAX_FRAME_BYTES, NO_STORE_METADATA_KEY, REMOVED_METADATA_KEY},
     lock, member_metadata, membership, snapshot_transfer,
 };
-use crate::shell::agent_links::AbortOnDrop;
+use crate::shell::AbortOnDrop;
 use futures_util::{Stream, StreamExt, stream};
 use std::{pin::Pin, sync::Arc, time::Instant};
 use tepui_replication::{DeliveryPermit, NodeId, RaftMembership, RaftStore};

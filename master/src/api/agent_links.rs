@@ -13,11 +13,12 @@
 
 use crate::{
     api::{
+        agent_frames::MessageReassembler,
         context::AppContext,
         grpc::{MAX_MESSAGE_BYTES, authenticate},
     },
     shell::{
-        agent_frames::MessageReassembler,
+        AbortOnDrop,
         agent_reports::AgentReports,
         dispatcher::{Dispatcher, StreamReceiver},
         input_queue::{ConnectionClass, InputSender},
@@ -638,14 +639,5 @@ impl LinkWriter {
             fence: Some(fence),
             kind: Some(Kind::Leader(leader)),
         }))
-    }
-}
-
-/// Aborts a stream's reader task when the write half that owns this guard is dropped.
-pub(crate) struct AbortOnDrop(pub(crate) tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
