@@ -1,10 +1,10 @@
 //! The Tepui master: the I/O shell around the pure state machine.
 //!
-//! `shell` contains the threads (state machine, view, Raft) and the links to agents and other
-//! masters. `api` contains the HTTP and gRPC handlers. `view` is the state that readers see;
-//! `render` serializes it as JSON and as v1 API messages, and `listing` serves it in pages. `flags`
-//! and `config` are read once at startup. Decisions are made in `tepui-master-machine`, and the
-//! replicated state is defined in `tepui-state`.
+//! `shell` contains the threads (state machine, view, Raft) and the links to other masters. `api`
+//! contains the HTTP and gRPC handlers and the links to agents; it uses `shell`, never the reverse.
+//! `flow_control` decides when a call is processed. `render` serializes the read view as JSON and
+//! as v1 API messages. `flags` and `config` are read once at startup. Decisions are made in
+//! `tepui-master-machine`, and the replicated state is defined in `tepui-state`.
 //!
 //! # Invariants
 //! - No output that depends on a decision is sent before the decision is durable.
@@ -18,6 +18,7 @@ mod api;
 mod config;
 mod flag_values;
 mod flags;
+mod flow_control;
 mod history;
 mod listing;
 pub mod offline;
@@ -31,16 +32,19 @@ use crate::{
         context::AppContext,
         forward::{self, LeaderForwarder},
         grpc,
-        role_rate_limit::RoleRateLimiter,
         stale::StaleReadCache,
         usage,
     },
     config::MasterSettings,
     flags::FLAG_TABLE,
+    flow_control::{
+        input_queue::{ConnectionClass, ControlMessage, InputQueue},
+        role_rate_limit::RoleRateLimiter,
+        sessions::SchedulerSessions,
+    },
     shell::{
         dispatcher::{Dispatcher, ReaderProgress},
         divergence,
-        input_queue::{ConnectionClass, ControlMessage, InputQueue},
         leadership::LeadershipPublisher,
         machine_thread::{self, MachineThreadDeps, MachineThreadShared, ReplicaEvent},
         peers::{
@@ -48,7 +52,6 @@ use crate::{
             service,
         },
         replica,
-        sessions::SchedulerSessions,
         view_thread::{ViewHandle, ViewMessage},
         zookeeper,
     },

@@ -17,11 +17,11 @@ use crate::{
         context::AppContext,
         grpc::{MAX_MESSAGE_BYTES, authenticate},
     },
+    flow_control::input_queue::{ConnectionClass, InputSender},
     shell::{
         AbortOnDrop,
         agent_reports::AgentReports,
         dispatcher::{Dispatcher, StreamReceiver},
-        input_queue::{ConnectionClass, InputSender},
         leadership::LeadershipStatus,
         machine_thread::ReplicaEvent,
         relay::{AgentRelay, RelayedResponse},

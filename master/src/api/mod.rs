@@ -17,7 +17,6 @@ mod metrics;
 mod operator;
 mod operator_stream;
 mod post_handlers;
-pub(crate) mod role_rate_limit;
 mod scheduler_grpc;
 mod scheduler_http;
 pub(crate) mod stale;

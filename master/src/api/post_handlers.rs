@@ -2,8 +2,8 @@
 
 use crate::{
     api::{context::AppContext, get_handlers::respond_as_leader, operator},
+    flow_control::input_queue::ConnectionClass,
     render::{maintenance, roles},
-    shell::input_queue::ConnectionClass,
     view::authorization::AuthorizedView,
 };
 use axum::response::Response;

@@ -2,11 +2,13 @@
 
 use crate::{
     api::context::{AppContext, MASTERS_HEADER, leadership_lost},
+    flow_control::{
+        input_queue::{ConnectionClass, InputSender},
+        sessions::{self, SchedulerSession, SchedulerSessions},
+    },
     shell::{
         dispatcher::{Dispatcher, StreamReceiver},
-        input_queue::{ConnectionClass, InputSender},
         machine_thread::ReplicaEvent,
-        sessions::{self, SchedulerSession, SchedulerSessions},
     },
 };
 use axum::{body::Body, response::Response};

@@ -9,9 +9,9 @@ use crate::{
         grpc::{EventStream, authenticate, require_leader, stream_close_status, to_grpc_status},
         state_snapshot,
     },
+    flow_control::input_queue::{ConnectionClass, InputSender},
     shell::{
         dispatcher::{WatchItem, WatchReceiver},
-        input_queue::{ConnectionClass, InputSender},
         machine_thread::ReplicaEvent,
     },
 };

@@ -5,12 +5,14 @@
 //! that caused it, and its principal, which is blocked temporarily. A follower has no state
 //! machine, so its thread is idle.
 
-use crate::shell::{
-    dispatcher::Dispatcher,
-    input_queue::{ControlMessage, Dequeued, InputQueue},
-    invariant_checker::InvariantChecker,
-    replica::ReplicaHandle,
-    view_thread::{ViewHandle, ViewMessage},
+use crate::{
+    flow_control::input_queue::{ControlMessage, Dequeued, InputQueue},
+    shell::{
+        dispatcher::Dispatcher,
+        invariant_checker::InvariantChecker,
+        replica::ReplicaHandle,
+        view_thread::{ViewHandle, ViewMessage},
+    },
 };
 use std::{
     any::Any,

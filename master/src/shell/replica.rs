@@ -6,10 +6,10 @@
 
 use crate::{
     config::MasterSettings,
+    flow_control::input_queue::{ControlMessage, InputQueue},
     history::{EventCollector, EventHistory},
     shell::{
         divergence,
-        input_queue::{ControlMessage, InputQueue},
         machine_thread::ReplicaEvent,
         peers::{
             LocalMember, PeerContext, member_metadata, queue::PeerMessage, service,

@@ -4,18 +4,16 @@
 //! them. Connections are then served in [`FairQueue`] order. Producers are async tasks, each
 //! subject to backpressure from its own queue. The single consumer is the state machine thread.
 
+use crate::flow_control::fair_queue::{FairQueue, QueueTurn};
 use std::{
     collections::VecDeque,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
-use tepui_master_machine::{
-    flow_control::fair_queue::{FairQueue, QueueTurn},
-    input::{ConnectionId, MasterInput},
-};
+use tepui_master_machine::input::{ConnectionId, MasterInput};
 use tokio::sync::Semaphore;
 
-pub(crate) use tepui_master_machine::flow_control::fair_queue::ConnectionClass;
+pub(crate) use crate::flow_control::fair_queue::ConnectionClass;
 
 /// Maximum number of queued inputs per connection. A client that pipelines more is blocked at its
 /// socket. Agents send status updates in bursts of one ACCEPT's worth of tasks.
@@ -268,8 +266,8 @@ impl<C> Drop for InputSender<C> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::flow_control::fair_queue::QUANTUM;
     use std::{future::Future, task::Poll, time::Duration};
-    use tepui_master_machine::flow_control::fair_queue::QUANTUM;
 
     /// Returns the connection ID and the number of inputs of a turn.
     fn source_and_count(dequeued: Dequeued<u32>) -> (u64, usize) {

@@ -5,7 +5,7 @@
 //! subscription is closed if one of its calls makes the state machine panic. Calls that name no
 //! open subscription share one queue, and the state machine rejects them.
 
-use crate::shell::{input_queue::InputSender, machine_thread::ReplicaEvent};
+use crate::{flow_control::input_queue::InputSender, shell::machine_thread::ReplicaEvent};
 use std::{
     collections::HashMap,
     sync::{
@@ -153,7 +153,7 @@ fn new_session(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::input_queue::{ConnectionClass, InputQueue};
+    use crate::flow_control::input_queue::{ConnectionClass, InputQueue};
     use tepui_master_machine::{
         input::{AcceptBatch, ConnectionId, StreamRef},
         model::{call::Call, id::Uuid},
