@@ -1,6 +1,6 @@
 //! The master's configuration, derived from its flags and validated once at startup.
 
-use crate::{flags::MasterFlags, history::RetentionLimits, shell::peers::channel::PeerSecurity};
+use crate::{flags::MasterFlags, shell::peers::channel::PeerSecurity};
 use anyhow::{Result, bail, ensure};
 use std::{
     collections::BTreeSet,
@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::{MachineConfig, model::wire};
+use tepui_master_query::history::RetentionLimits;
 use tepui_replication::RaftStore;
 use tepui_service::{
     auth::{

@@ -4,7 +4,8 @@
 //! contains the HTTP and gRPC handlers and the links to agents; it uses `shell`, never the reverse.
 //! `flow_control` decides when a call is processed. `render` serializes the read view as JSON and
 //! as v1 API messages. `flags` and `config` are read once at startup. Decisions are made in
-//! `tepui-master-machine`, and the replicated state is defined in `tepui-state`.
+//! `tepui-master-machine`, and the replicated state is defined in `tepui-state`. The read view, the
+//! listing engine and the event history are in `tepui-master-query`.
 //!
 //! # Invariants
 //! - No output that depends on a decision is sent before the decision is durable.
@@ -19,13 +20,10 @@ mod config;
 mod flag_values;
 mod flags;
 mod flow_control;
-mod history;
-mod listing;
 pub mod offline;
 mod preflight;
 mod render;
 mod shell;
-mod view;
 
 use crate::{
     api::{

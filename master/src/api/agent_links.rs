@@ -20,7 +20,6 @@ use crate::{
     flow_control::input_queue::{ConnectionClass, InputSender},
     shell::{
         AbortOnDrop,
-        agent_reports::AgentReports,
         dispatcher::{Dispatcher, StreamReceiver},
         leadership::LeadershipStatus,
         machine_thread::ReplicaEvent,
@@ -43,6 +42,7 @@ use tepui_master_machine::{
     model::{AgentId, Principal, link, link::master_message::Kind},
     output::MessageBody,
 };
+use tepui_master_query::agent_reports::AgentReports;
 use tepui_service::{
     auth::Realm,
     links,

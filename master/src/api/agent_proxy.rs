@@ -5,17 +5,15 @@
 //! may differ from the master's, so both must permit the request. A sandbox is authorized by the
 //! user that its task runs as.
 
-use crate::{
-    api::context::AppContext,
-    view::{
-        View,
-        authorization::{has_executor_info, user_of_command, user_of_framework, user_of_task},
-    },
-};
+use crate::api::context::AppContext;
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::Arc;
 use tepui_master_machine::model::{AgentId, FrameworkId};
+use tepui_master_query::view::{
+    View,
+    authorization::{has_executor_info, user_of_command, user_of_framework, user_of_task},
+};
 use tepui_service::{
     auth::{Realm, acls::Action, users::effective_user},
     http::api_error::ApiError,

@@ -2,11 +2,9 @@
 //! flapping agents, which only the event history reveals.
 
 use super::context::AppContext;
-use crate::{
-    listing::overview::{Alert, AlertLevel},
-    shell::peers::{PeerContext, member_metadata},
-};
+use crate::shell::peers::{PeerContext, member_metadata};
 use std::{collections::BTreeMap, sync::PoisonError};
+use tepui_master_query::listing::{Alert, AlertLevel};
 use tepui_service::observability::system;
 
 /// Agent disconnections within this many seconds count toward an alert.

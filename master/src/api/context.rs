@@ -20,8 +20,6 @@ use crate::{
         role_rate_limit::RoleRateLimiter,
         sessions::{SchedulerSession, SchedulerSessions},
     },
-    history::EventHistory,
-    listing::{TablesCache, series::ClusterTimeSeries},
     render::state::MasterIdentity,
     shell::{
         dispatcher::{Dispatcher, MachineResponse},
@@ -31,10 +29,6 @@ use crate::{
         relay::AgentRelay,
         replica::ReplicaHandle,
         view_thread::ViewHandle,
-    },
-    view::{
-        View,
-        authorization::{Approver, AuthorizedView},
     },
 };
 use axum::response::Response;
@@ -48,6 +42,14 @@ use tepui_master_machine::{
     input::{MasterInput, OperatorInput, OperatorRequest, RequestId, SchedulerCall, StreamRef},
     model::{FrameworkId, Principal, Role, call::Call, operator::Explanation, wire},
     output::ResponseStatus,
+};
+use tepui_master_query::{
+    history::EventHistory,
+    listing::{ClusterTimeSeries, TablesCache},
+    view::{
+        View,
+        authorization::{Approver, AuthorizedView},
+    },
 };
 use tepui_service::{
     auth::{

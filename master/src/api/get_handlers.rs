@@ -6,11 +6,11 @@ use crate::{
         stale::StaleSnapshot,
     },
     render::{agents, frameworks, maintenance, roles, state, tasks},
-    view::{View, authorization::AuthorizedView},
 };
 use axum::response::Response;
 use http::request::Parts;
 use std::sync::Arc;
+use tepui_master_query::view::{View, authorization::AuthorizedView};
 use tepui_service::{
     http::body::HttpRejection,
     http::common_endpoints::run_blocking,

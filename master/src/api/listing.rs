@@ -5,30 +5,24 @@
 //! only the rows that changed. The poll interval is 50 times the CPU time of a rebuild, and at
 //! least one second.
 
-use crate::{
-    api::{
-        alerts,
-        context::{AppContext, mark_stale},
-    },
-    history::{HistoryEvent, LogPosition},
-    listing::{
-        CpuTimer,
-        fit::{FitQuery, render_fit},
-        heatmap::render_heatmap,
-        overview::{ClusterSummary, render_overview},
-        page::{ListKind, ListPage, PageQuery, RenderedRow, build_page},
-        query::InvalidQuery,
-        search::render_search,
-        tables::ListingTables,
-        throttle_delay,
-    },
-    render::json::JsonWriter,
-    view::{View, authorization::Approver},
+use crate::api::{
+    alerts,
+    context::{AppContext, mark_stale},
 };
 use axum::{body::Body, response::Response};
 use futures_util::Stream;
 use http::{HeaderValue, header, request::Parts};
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use tepui_master_query::{
+    history::LogPosition,
+    json::JsonWriter,
+    listing::{
+        ClusterSummary, CpuTimer, FitQuery, InvalidQuery, ListKind, ListPage, ListingTables,
+        PageQuery, RenderedRow, build_history_page, render_fit, render_heatmap, render_overview,
+        render_search, throttle_delay,
+    },
+    view::{View, authorization::Approver},
+};
 use tepui_service::{
     auth::{Principal, Realm},
     http::api_error::ApiError,
@@ -49,12 +43,6 @@ const MAX_HISTORY_EVENTS: usize = 50_000;
 /// A stream that is idle for this long sends a heartbeat, so that clients can detect a dead
 /// connection.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
-
-impl From<InvalidQuery> for ApiError {
-    fn from(error: InvalidQuery) -> ApiError {
-        ApiError::bad_request(format!("{error}\n"))
-    }
-}
 
 /// Returns the tables to serve a request from, and whether they may be stale because this master is
 /// not the leader.
@@ -237,7 +225,7 @@ pub(crate) async fn handle_history(
     };
     let page_query = PageQuery::parse(query).map_err(ApiError::from)?;
     let build = move |tables: &ListingTables, approver: &Approver| {
-        build_page::<Arc<HistoryEvent>>(tables, approver, &page_query)
+        build_history_page(tables, approver, &page_query)
     };
     respond_with_page(app, &parts, client, source, build).await
 }

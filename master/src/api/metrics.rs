@@ -6,12 +6,7 @@
 
 use crate::{
     api::context::AppContext,
-    render::frameworks::subscribed_roles as roles_of,
     shell::machine_thread::{MachineStatus, MachineTimers, wall_now},
-    view::{
-        View,
-        totals::{self, RoleTotals},
-    },
 };
 use prost::Message as _;
 use std::{
@@ -31,6 +26,13 @@ use tepui_master_machine::{
             scheduler::{call, event},
             task_status,
         },
+    },
+};
+use tepui_master_query::{
+    records,
+    view::{
+        View,
+        totals::{self, RoleTotals},
     },
 };
 use tepui_service::{
@@ -349,7 +351,7 @@ fn add_per_framework_metrics(
     id: &FrameworkId,
     record: &log::Framework,
 ) {
-    let name = crate::render::frameworks::decode_info(record).name;
+    let name = records::decode_framework_info(record).name;
     let prefix = format!("master/frameworks/{}/{id}", escape(&name));
     let link = view.framework_connection(id);
     metrics.set_count(format!("{prefix}/subscribed"), usize::from(link.connected));
@@ -366,7 +368,7 @@ fn add_per_framework_metrics(
         }
     }
     let suppressed: BTreeSet<&str> = record.suppressed_roles.iter().map(String::as_str).collect();
-    for role in roles_of(record) {
+    for role in records::subscribed_roles(record) {
         let is_suppressed = usize::from(suppressed.contains(role.as_str()));
         metrics.set_count(format!("{prefix}/roles/{role}/suppressed"), is_suppressed);
     }
@@ -516,7 +518,7 @@ fn add_dominant_shares(
     let subscribed = view
         .state()
         .frameworks()
-        .flat_map(|(_, record)| roles_of(record));
+        .flat_map(|(_, record)| records::subscribed_roles(record));
     for role in subscribed.collect::<BTreeSet<Role>>() {
         let allocated = roles.get(&role).map(|it| &it.direct_usage);
         let fractions = cluster

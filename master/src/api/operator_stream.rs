@@ -7,7 +7,6 @@ use crate::{
         operator_events::{EncodedEvent, SubscriptionItem, empty_event},
         view_thread::ViewMessage,
     },
-    view::authorization::AuthorizedView,
 };
 use axum::{body::Body, response::Response};
 use futures_util::{Stream, StreamExt};
@@ -18,6 +17,7 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::model::wire::master::event;
+use tepui_master_query::view::authorization::AuthorizedView;
 use tepui_service::{
     http::api_error::ApiError, http::common_endpoints::run_blocking, proto::media::ContentType,
     security::access::ClientIdentity,

@@ -4,7 +4,6 @@ use crate::{
     api::{context::AppContext, get_handlers::respond_as_leader, operator},
     flow_control::input_queue::ConnectionClass,
     render::{maintenance, roles},
-    view::authorization::AuthorizedView,
 };
 use axum::response::Response;
 use http::{Method, StatusCode, request::Parts};
@@ -20,6 +19,7 @@ use tepui_master_machine::{
         },
     },
 };
+use tepui_master_query::view::authorization::AuthorizedView;
 use tepui_service::{
     http::api_error::ApiError,
     http::body::{self, HttpRejection},

@@ -2,19 +2,11 @@
 //! `/tepui/v1/series` for the cluster's last 24 hours.
 
 use super::listing::{current_tables, mark_if_stale};
-use crate::{
-    api::context::AppContext,
-    listing::{
-        series::{self, ClusterTimeSeries},
-        tables::{ListRow, ListingTables},
-    },
-    render::json::JsonWriter,
-    shell::agent_reports::MeasuredUsage,
-    view::authorization::Approver,
-};
+use crate::api::context::AppContext;
 use axum::response::Response;
 use http::StatusCode;
 use std::{sync::Arc, time::Duration};
+use tepui_master_query::listing::{ClusterTimeSeries, collect_sample, render_usage};
 use tepui_service::{
     http::api_error::ApiError,
     http::body::HttpRejection,
@@ -44,47 +36,6 @@ pub(crate) async fn handle_usage(
         ResponseOptions::from_request(&parts).json(result),
         is_stale,
     ))
-}
-
-fn write_usage_fields(writer: &mut JsonWriter, usage: MeasuredUsage) {
-    let fields = [
-        ("cpus", usage.cpus),
-        ("mem", usage.mem),
-        ("disk", usage.disk),
-    ];
-    for (name, value) in fields {
-        if let Some(value) = value {
-            writer.double_field(name, value);
-        }
-    }
-}
-
-fn render_usage(tables: &ListingTables, approver: &Approver, id: &str) -> Result<String, String> {
-    let agent = tables.agent(id);
-    let agent = agent.ok_or_else(|| format!("agent: unknown agent {id:?}\n"))?;
-    let usage = agent.usage.as_ref();
-    let usage =
-        usage.ok_or_else(|| format!("agent {id} has not reported its resource usage yet\n"))?;
-    let tasks = tables.tasks();
-    let tasks =
-        tasks.filter(|it| it.record.agent_id.as_str() == id && it.is_visible(tables, approver));
-    let mut writer = JsonWriter::new();
-    writer.object(|it| {
-        it.double_field("at", usage.measured_at);
-        write_usage_fields(it, usage.host);
-        it.array_field("tasks", |it| {
-            for task in tasks {
-                if let Some(used) = usage.container_usage(task.record.container_id()) {
-                    it.object(|it| {
-                        it.string_field("framework", task.record.framework_id.as_str());
-                        it.string_field("id", task.record.task_id.as_str());
-                        write_usage_fields(it, used);
-                    });
-                }
-            }
-        });
-    });
-    Ok(writer.finish())
 }
 
 /// Handles `GET /tepui/v1/series?from=&step=`.
@@ -135,7 +86,7 @@ async fn record_sample(app: &Arc<AppContext>, series: &ClusterTimeSeries) -> boo
         let recent_events = history.recent_since(now - 60.0);
         let failed = recent_events.iter().filter(|it| it.is_task_failure());
         let failed = failed.map(|it| u64::from(it.count.unwrap_or(1))).sum();
-        (now, series::collect_sample(&tables, !is_stale, failed))
+        (now, collect_sample(&tables, !is_stale, failed))
     };
     let (now, sample) = run_blocking(collect).await;
     series.record(now, sample);

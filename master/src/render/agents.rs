@@ -1,13 +1,16 @@
 //! Renders agents for `/slaves`, `/state`, `/state-summary` and GET_AGENTS.
 
-use super::{json::JsonWriter, resources};
-use crate::view::{
-    AgentConnection, View,
-    authorization::{Approver, AuthorizedView},
-    totals,
-};
-use prost::Message;
+use super::resources;
 use tepui_master_machine::model::{Resources, id::AgentId, log, resources::ResourceFormat, wire};
+use tepui_master_query::{
+    json::JsonWriter,
+    records,
+    view::{
+        AgentConnection, View,
+        authorization::{Approver, AuthorizedView},
+        totals,
+    },
+};
 use tepui_service::proto::json;
 use tepui_state::AgentRecord;
 
@@ -46,12 +49,6 @@ pub(crate) fn render_slaves(visible: &AuthorizedView, agent_id_filter: Option<&s
     writer.finish()
 }
 
-/// Decodes the `AgentInfo` that the agent registered with. Returns an empty one if the record was
-/// written by a version that did not store it.
-pub(crate) fn decode_info(record: &AgentRecord) -> wire::AgentInfo {
-    wire::AgentInfo::decode(record.info_payload.clone()).unwrap_or_default()
-}
-
 /// Writes the fields of a registered agent.
 pub(crate) fn write_agent_fields(
     writer: &mut JsonWriter,
@@ -61,7 +58,7 @@ pub(crate) fn write_agent_fields(
     link: AgentConnection,
     detail: AgentDetail,
 ) {
-    let (view, info) = (visible.unfiltered(), decode_info(record));
+    let (view, info) = (visible.unfiltered(), records::decode_agent_info(record));
     let total = view.total_resources(id, record);
     let usage = totals::agent_totals(view, id);
     write_identity_fields(writer, record, &info);
@@ -120,7 +117,7 @@ fn write_identity_fields(writer: &mut JsonWriter, record: &AgentRecord, info: &w
 
 /// Writes an agent that was admitted in an earlier leader term and has not reregistered.
 pub(crate) fn write_recovered_agent(writer: &mut JsonWriter, record: &AgentRecord) {
-    writer.object(|it| write_identity_fields(it, record, &decode_info(record)));
+    writer.object(|it| write_identity_fields(it, record, &records::decode_agent_info(record)));
 }
 
 /// Writes each attribute as a number or string field. If a name occurs more than once, the first
@@ -134,32 +131,10 @@ fn write_attributes(writer: &mut JsonWriter, attributes: &[wire::Attribute]) {
         written_names.push(&attribute.name);
         if let Some(scalar) = &attribute.scalar {
             writer.double_field(&attribute.name, scalar.value);
-        } else if let Some(text) = format_non_scalar_attribute(attribute) {
+        } else if let Some(text) = records::format_non_scalar_attribute(attribute) {
             writer.string_field(&attribute.name, &text);
         }
     }
-}
-
-/// Formats a text or ranges attribute.
-fn format_non_scalar_attribute(attribute: &wire::Attribute) -> Option<String> {
-    let Some(ranges) = &attribute.ranges else {
-        return attribute.text.as_ref().map(|it| it.value.clone());
-    };
-    let parts = ranges.range.iter();
-    let parts = parts.map(|it| format!("{}-{}", it.begin, it.end));
-    Some(format!("[{}]", parts.collect::<Vec<_>>().join(", ")))
-}
-
-/// Returns all attributes as pairs of name and formatted value.
-pub(crate) fn attributes_as_strings(attributes: &[wire::Attribute]) -> Vec<(Box<str>, Box<str>)> {
-    let pairs = attributes.iter().map(|attribute| {
-        let number = attribute.scalar.as_ref().map(|it| it.value.to_string());
-        let text = number
-            .or_else(|| format_non_scalar_attribute(attribute))
-            .unwrap_or_default();
-        (attribute.name.as_str().into(), text.into())
-    });
-    pairs.collect()
 }
 
 /// Converts an agent's drain state to its wire form.
@@ -217,7 +192,7 @@ pub(crate) fn info_v1(record: &AgentRecord) -> wire::AgentInfo {
         id: Some(wire::AgentId {
             value: record.agent_id.clone(),
         }),
-        ..decode_info(record)
+        ..records::decode_agent_info(record)
     }
 }
 

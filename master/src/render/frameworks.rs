@@ -1,15 +1,14 @@
 //! Renders frameworks for `/frameworks`, `/state`, `/state-summary` and the v1 API.
 
-use super::{json::JsonWriter, resources, state, tasks};
-use crate::view::{FrameworkConnection, View, authorization::AuthorizedView, totals};
+use super::{resources, state, tasks};
 use prost::Message;
 use tepui_master_machine::model::{
-    Resources, Role,
-    id::FrameworkId,
-    log,
-    resources::ResourceFormat,
-    secrets,
-    wire::{self, framework_info::capability},
+    Resources, id::FrameworkId, log, resources::ResourceFormat, secrets, wire,
+};
+use tepui_master_query::{
+    json::JsonWriter,
+    records,
+    view::{FrameworkConnection, View, authorization::AuthorizedView, totals},
 };
 use tepui_service::proto::json;
 
@@ -50,30 +49,6 @@ pub(crate) fn write_framework_lists(
     });
 }
 
-/// Decodes the `FrameworkInfo` that the framework subscribed with.
-pub(crate) fn decode_info(record: &log::Framework) -> wire::FrameworkInfo {
-    wire::FrameworkInfo::decode(record.info_payload.clone()).unwrap_or_default()
-}
-
-fn is_multi_role(info: &wire::FrameworkInfo) -> bool {
-    info.capabilities
-        .iter()
-        .any(|it| it.r#type == Some(capability::Type::MultiRole as i32))
-}
-
-/// Returns the roles that the framework is subscribed to.
-pub(crate) fn subscribed_roles(record: &log::Framework) -> Vec<Role> {
-    let info = decode_info(record);
-    if is_multi_role(&info) {
-        info.roles
-            .iter()
-            .map(|it| Role::from(it.as_str()))
-            .collect()
-    } else {
-        vec![Role::from(info.role())]
-    }
-}
-
 /// Writes the fields that `/state` and `/state-summary` have in common.
 pub(crate) fn write_summary_fields(
     writer: &mut JsonWriter,
@@ -111,7 +86,7 @@ fn write_framework(
     id: &FrameworkId,
     record: &log::Framework,
 ) {
-    let (view, info) = (visible.unfiltered(), decode_info(record));
+    let (view, info) = (visible.unfiltered(), records::decode_framework_info(record));
     let usage = totals::framework_totals(view, id);
     writer.object(|it| {
         let recovered = is_recovered(view, id, record);
@@ -140,7 +115,7 @@ fn write_framework(
         let mut used_and_offered = usage.used.clone();
         used_and_offered.add(&usage.offered);
         resources::write_summary(it.key("resources"), &used_and_offered);
-        if is_multi_role(&info) {
+        if records::is_multi_role(&info) {
             it.array_field("roles", |it| {
                 info.roles.iter().for_each(|role| it.string(role))
             });
@@ -276,7 +251,7 @@ pub(crate) fn info_v1(record: &log::Framework) -> wire::FrameworkInfo {
         id: Some(wire::FrameworkId {
             value: record.framework_id.clone(),
         }),
-        ..decode_info(record)
+        ..records::decode_framework_info(record)
     }
 }
 

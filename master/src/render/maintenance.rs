@@ -1,11 +1,14 @@
 //! Builds the messages for `/maintenance/schedule`, `/maintenance/status` and the corresponding v1
 //! calls.
 
-use crate::view::{InverseOfferResponse, View, authorization::AuthorizedView};
 use std::collections::BTreeMap;
 use tepui_master_machine::{
     auth::acls::Action,
     model::{id::AgentId, log, wire},
+};
+use tepui_master_query::{
+    records,
+    view::{InverseOfferResponse, View, authorization::AuthorizedView},
 };
 
 /// Returns the maintenance schedule. It is empty if none is set or the client may not view it.
@@ -73,7 +76,7 @@ impl AgentsByHost<'_> {
             by_ip: BTreeMap::new(),
         };
         for (id, record, _) in view.registered_agents() {
-            let hostname = super::agents::decode_info(record)
+            let hostname = records::decode_agent_info(record)
                 .hostname
                 .to_ascii_lowercase();
             let ip = record.address.rsplit_once(':').map_or("", |(ip, _)| ip);

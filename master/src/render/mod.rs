@@ -2,11 +2,10 @@
 //! and the corresponding v1 API messages.
 //!
 //! Each submodule renders one kind of object, and [`state`] combines them. The output depends only
-//! on a [`View`](crate::view::View) and the master's identity.
+//! on a [`View`](tepui_master_query::view::View) and the master's identity.
 
 pub(crate) mod agents;
 pub(crate) mod frameworks;
-pub(crate) mod json;
 pub(crate) mod maintenance;
 pub(crate) mod operations;
 pub(crate) mod resources;

@@ -1,8 +1,8 @@
 //! Renders offer operations for the v1 API.
 
-use crate::view::authorization::AuthorizedView;
 use prost::Message;
 use tepui_master_machine::model::{log, wire};
+use tepui_master_query::view::authorization::AuthorizedView;
 
 /// Builds the GET_OPERATIONS response.
 pub(crate) fn get_operations(visible: &AuthorizedView) -> wire::master::response::GetOperations {

@@ -1,7 +1,5 @@
 //! Writes resources in the JSON formats of the v0 endpoints.
 
-use super::json::JsonWriter;
-use crate::view::authorization::Approver;
 use std::collections::BTreeMap;
 use tepui_master_machine::model::{
     Quantities, Resources, Role,
@@ -9,6 +7,7 @@ use tepui_master_machine::model::{
     resources::{ResourceFormat, Summary, Value},
     wire,
 };
+use tepui_master_query::{json::JsonWriter, view::authorization::Approver};
 use tepui_service::proto::json;
 
 /// The format in which offers are shown to operators.

@@ -1,9 +1,12 @@
 //! Renders roles for `/roles`, `/weights`, `/quota` and the corresponding v1 calls.
 
-use super::{json::JsonWriter, resources};
-use crate::view::{authorization::AuthorizedView, totals};
+use super::resources;
 use std::collections::BTreeMap;
 use tepui_master_machine::model::{FrameworkId, Quantities, Role, Scalar, wire};
+use tepui_master_query::{
+    json::JsonWriter,
+    view::{authorization::AuthorizedView, totals},
+};
 use tepui_service::proto::json;
 
 /// Converts a stored weight from millionths to a float. An unset weight is 1.

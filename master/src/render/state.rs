@@ -1,7 +1,6 @@
 //! Renders the whole cluster state for `/state`, `/state-summary` and GET_STATE.
 
-use super::{agents, frameworks, json::JsonWriter, tasks};
-use crate::view::{authorization::AuthorizedView, totals};
+use super::{agents, frameworks, tasks};
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::{
     auth::acls::Action,
@@ -11,6 +10,11 @@ use tepui_master_machine::{
         time::WallTime,
         wire::{self, TaskState},
     },
+};
+use tepui_master_query::{
+    json::JsonWriter,
+    records,
+    view::{authorization::AuthorizedView, totals},
 };
 use tepui_service::proto::json;
 use tepui_state::TaskRecord;
@@ -221,7 +225,7 @@ pub(crate) fn render_state_summary(visible: &AuthorizedView, identity: &MasterId
                     frameworks::write_summary_fields(
                         out,
                         record,
-                        &frameworks::decode_info(record),
+                        &records::decode_framework_info(record),
                         view.framework_connection(id),
                         frameworks::is_recovered(view, id, record),
                         &totals::framework_totals(view, id),

@@ -1,10 +1,10 @@
 //! Renders tasks for `/tasks`, `/state` and the v1 API.
 
-use super::{json::JsonWriter, resources};
-use crate::view::authorization::AuthorizedView;
+use super::resources;
 use prost::Message;
 use tepui_master_machine::model::{log, secrets, wire};
-use tepui_service::proto::{json, wire as raw};
+use tepui_master_query::{json::JsonWriter, view::authorization::AuthorizedView};
+use tepui_service::proto::{json, wire::fields};
 use tepui_state::TaskRecord;
 
 /// Field numbers in `mesos.v1.TaskInfo`, used to extract single fields from the framework's message
@@ -22,7 +22,7 @@ mod field {
 
 /// Returns the last occurrence of a length-delimited protobuf field.
 fn last_field(bytes: &[u8], field_number: u32) -> Option<&[u8]> {
-    raw::fields(bytes, field_number).last()
+    fields(bytes, field_number).last()
 }
 
 /// Returns the name of a task state, or `TASK_UNKNOWN` for an unrecognized value.
@@ -105,16 +105,6 @@ pub(crate) fn write_labels(writer: &mut JsonWriter, bytes: &[u8]) {
             });
         }
     });
-}
-
-/// Returns the labels of an encoded `mesos.v1.TaskInfo` as key-value pairs.
-pub(crate) fn label_pairs(info: &[u8]) -> Vec<(String, String)> {
-    let labels = last_field(info, field::LABELS).map(wire::Labels::decode);
-    let labels = labels.and_then(Result::ok).unwrap_or_default().labels;
-    let pairs = labels.into_iter();
-    pairs
-        .map(|it| (it.key, it.value.unwrap_or_default()))
-        .collect()
 }
 
 fn write_status(writer: &mut JsonWriter, status: &log::TaskStatus) {

@@ -1,8 +1,8 @@
 //! JSON serialization of v1 operator API responses and events. Mesos has custom serializers for
 //! some of them, which write empty lists; everywhere else empty lists are omitted.
 
-use super::json::JsonWriter;
 use tepui_master_machine::model::wire::master::{Event, Response, event, response};
+use tepui_master_query::json::JsonWriter;
 use tepui_service::proto::json;
 
 /// Serializes a response to JSON.

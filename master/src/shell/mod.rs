@@ -3,7 +3,6 @@
 //!
 //! The handlers in `api` use this module. It must not use them.
 
-pub(crate) mod agent_reports;
 pub(crate) mod dispatcher;
 pub(crate) mod divergence;
 mod invariant_checker;

@@ -1,13 +1,7 @@
 //! Events for operator API subscribers. They are derived from committed operations and view changes
 //! once for all subscribers, and encoded once per content type.
 
-use crate::{
-    render::{agents, frameworks, tasks, v1},
-    view::{
-        View,
-        authorization::{Approver, user_of_framework, user_of_task},
-    },
-};
+use crate::render::{agents, frameworks, tasks, v1};
 use bytes::Bytes;
 use prost::Message;
 use std::{
@@ -24,6 +18,10 @@ use tepui_master_machine::{
         },
     },
     output::ViewChange,
+};
+use tepui_master_query::view::{
+    View,
+    authorization::{Approver, user_of_framework, user_of_task},
 };
 use tepui_service::proto::{media::ContentType, recordio};
 use tepui_state::TaskRecord;

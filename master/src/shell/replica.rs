@@ -7,7 +7,6 @@
 use crate::{
     config::MasterSettings,
     flow_control::input_queue::{ControlMessage, InputQueue},
-    history::{EventCollector, EventHistory},
     shell::{
         divergence,
         machine_thread::ReplicaEvent,
@@ -28,6 +27,7 @@ use tepui_master_machine::{
     leader::committed_state::CommittedState, leader::outbox::ReadIndexRound,
     model::log::operation::Kind,
 };
+use tepui_master_query::history::{EventCollector, EventHistory};
 use tepui_replication::{
     BoxError, CommittedEntry, DirtyRecords, NodeId, OutgoingMessage, PreparedState, RaftHandle,
     RaftMembership, RaftStore, Replica, ReplicaListener, ReplicaOptions, SnapshotOrigin,

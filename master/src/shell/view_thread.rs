@@ -5,16 +5,14 @@
 //! that write. A read gets a snapshot and does its work on another thread. [`View`] is cheap to
 //! clone, because clones share their records. Reads that are queued together share one snapshot.
 
-use crate::{
-    shell::{
-        operator_events::{OperatorEventFeed, SubscriberSender},
-        view_queue::{ViewQueueReceiver, ViewQueueSender, queue},
-    },
-    view::View,
+use crate::shell::{
+    operator_events::{OperatorEventFeed, SubscriberSender},
+    view_queue::{ViewQueueReceiver, ViewQueueSender, queue},
 };
 use bytes::Bytes;
 use std::{sync::Arc, thread::JoinHandle};
 use tepui_master_machine::{leader::group_commit::ViewUpdate, output::ViewChange};
+use tepui_master_query::view::View;
 use tepui_state::{ClusterState, decode_entry};
 use tokio::sync::oneshot;
 

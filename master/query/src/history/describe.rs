@@ -5,7 +5,7 @@ use super::{
     event::{EventLevel, HistoryEvent},
 };
 use crate::{
-    render::{agents, frameworks},
+    records,
     view::authorization::{user_of_framework, user_of_task},
 };
 use prost::Message as _;
@@ -42,11 +42,11 @@ pub(super) fn to_history_event(raw_event: RawEvent) -> HistoryEvent {
     };
     if let Some(record) = &agent {
         event.agent = record.agent_id.as_str().into();
-        event.host = truncate_name(&agents::decode_info(record).hostname);
+        event.host = truncate_name(&records::decode_agent_info(record).hostname);
     }
     if let Some(record) = &framework {
         event.framework = record.framework_id.as_str().into();
-        event.framework_name = truncate_name(&frameworks::decode_info(record).name);
+        event.framework_name = truncate_name(&records::decode_framework_info(record).name);
         event.framework_user = Some(truncate_name(&user_of_framework(record)));
     }
     if let Some(record) = &task {

@@ -12,11 +12,18 @@ use super::{
     value::{FieldType, FieldValue, ListField},
 };
 use std::{cmp::Ordering, collections::BTreeSet, str::Chars};
+use tepui_service::http::api_error::ApiError;
 
 /// An invalid query parameter. The message names the parameter and the expected form.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct InvalidQuery(pub(crate) String);
+pub struct InvalidQuery(pub(crate) String);
+
+impl From<InvalidQuery> for ApiError {
+    fn from(error: InvalidQuery) -> ApiError {
+        ApiError::bad_request(format!("{error}\n"))
+    }
+}
 
 /// Maximum length of `where`, in bytes.
 const MAX_WHERE_BYTES: usize = 4096;

@@ -6,7 +6,7 @@ use super::{
     rows::{AgentRow, RoleRow, TaskRow},
     tables::{ListRow, ListingTables},
 };
-use crate::{render::json::JsonWriter, view::authorization::Approver};
+use crate::{json::JsonWriter, view::authorization::Approver};
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::model::wire::TaskState;
 
@@ -21,8 +21,10 @@ const MAX_ALERTS: usize = 20;
 
 /// The severity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum AlertLevel {
+pub enum AlertLevel {
+    /// A failure.
     Error,
+    /// A less severe problem.
     Warning,
 }
 
@@ -37,25 +39,32 @@ impl AlertLevel {
 
 /// A condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Alert {
-    pub(crate) level: AlertLevel,
+pub struct Alert {
+    /// The severity.
+    pub level: AlertLevel,
     /// The name of the list that contains the affected objects.
-    pub(crate) list: &'static str,
-    pub(crate) message: String,
+    pub list: &'static str,
+    /// The text shown to the operator.
+    pub message: String,
     /// A `where` expression that selects the affected rows in that list.
-    pub(crate) filter: String,
-    pub(crate) count: usize,
-    pub(crate) since: Option<f64>,
+    pub filter: String,
+    /// The number of affected objects or events.
+    pub count: usize,
+    /// When the condition began, in seconds since the epoch, if known.
+    pub since: Option<f64>,
 }
 
 /// The parts of the overview that do not come from the listing tables.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ClusterSummary {
-    pub(crate) name: Option<String>,
-    pub(crate) leader: Option<String>,
-    pub(crate) version: String,
+pub struct ClusterSummary {
+    /// The value of `--cluster`.
+    pub name: Option<String>,
+    /// The leader's `host:port`, if one is known.
+    pub leader: Option<String>,
+    /// This master's Tepui release.
+    pub version: String,
     /// Alerts about masters and flapping agents.
-    pub(crate) alerts: Vec<Alert>,
+    pub alerts: Vec<Alert>,
 }
 
 /// Returns `singular` for a count of 1, and otherwise the count followed by `plural`.
@@ -268,7 +277,7 @@ fn count_occurrences<'a>(states: impl Iterator<Item = &'a str>) -> BTreeMap<&'a 
 
 /// Returns the overview as JSON, limited to what the reader may see. `poll_interval_secs` tells the
 /// client when to poll again.
-pub(crate) fn render_overview(
+pub fn render_overview(
     tables: &ListingTables,
     approver: &Approver,
     cluster: ClusterSummary,

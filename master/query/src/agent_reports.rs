@@ -106,7 +106,7 @@ pub(crate) type ReportsByAgent = OrdMap<AgentId, AgentReport>;
 
 /// The latest reports of all connected agents.
 #[derive(Debug, Default)]
-pub(crate) struct AgentReports {
+pub struct AgentReports {
     agents: Mutex<ReportsByAgent>,
     /// Incremented whenever a report is added, updated or removed.
     version: AtomicU64,
@@ -119,7 +119,7 @@ impl AgentReports {
     }
 
     /// Records that an agent with this release has registered on `link`.
-    pub(crate) fn on_agent_connected(
+    pub fn on_agent_connected(
         &self,
         agent: &AgentId,
         link: ConnectionId,
@@ -142,7 +142,7 @@ impl AgentReports {
     }
 
     /// Stores a usage sample, unless `link` is no longer the agent's current link.
-    pub(crate) fn record_usage(&self, agent: &AgentId, link: ConnectionId, usage: Usage) {
+    pub fn record_usage(&self, agent: &AgentId, link: ConnectionId, usage: Usage) {
         let usage = Arc::new(AgentUsage::new(usage));
         let mut agents = self.lock();
         let current = agents.get_mut(agent).filter(|it| it.link == link);
@@ -157,7 +157,7 @@ impl AgentReports {
 
     /// Removes an agent's report when its link closes, unless it has already reconnected on another
     /// one.
-    pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, link: ConnectionId) {
+    pub fn on_agent_disconnected(&self, agent: &AgentId, link: ConnectionId) {
         let mut agents = self.lock();
         if agents.get(agent).is_some_and(|it| it.link == link) {
             agents.remove(agent);

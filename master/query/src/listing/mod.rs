@@ -1,37 +1,47 @@
 //! The listing engine: filters, sorts, counts and paginates agents, tasks, frameworks, roles and
 //! offers on the server, so that the web UI and the CLI never download a whole cluster.
 //!
-//! [`tables`] has one row per object, updated incrementally by [`index`]. [`query`] parses `where`
-//! and `sort`, and [`page`] selects and serializes rows. Each row type declares its
-//! [`ListField`](value::ListField)s once, in [`fields`]; they determine what can be displayed,
+//! `tables` has one row per object, updated incrementally by `index`. `query` parses `where`
+//! and `sort`, and `page` selects and serializes rows. Each row type declares its
+//! `ListField`s once, in `fields`; they determine what can be displayed,
 //! filtered and sorted by.
 //!
 //! All readers share the same tables. Expensive tables are rebuilt only once their age exceeds 50
 //! times their build time, which limits rebuilding to 2% of one CPU.
 
-pub(crate) mod amounts;
-pub(crate) mod events;
-pub(crate) mod fields;
-pub(crate) mod fit;
-pub(crate) mod heatmap;
+mod amounts;
+mod events;
+mod fields;
+mod fit;
+mod heatmap;
 mod index;
 mod interner;
-pub(crate) mod overview;
-pub(crate) mod page;
-pub(crate) mod query;
-pub(crate) mod rows;
-pub(crate) mod search;
-pub(crate) mod series;
-pub(crate) mod tables;
+mod overview;
+mod page;
+mod query;
+mod rows;
+mod search;
+mod series;
+mod tables;
 mod top_k;
-pub(crate) mod value;
+mod usage;
+mod value;
 
-use crate::{shell::agent_reports::AgentReports, view::View};
+pub use fit::{FitQuery, render_fit};
+pub use heatmap::render_heatmap;
+pub use overview::{Alert, AlertLevel, ClusterSummary, render_overview};
+pub use page::{ListKind, ListPage, PageQuery, RenderedRow, build_history_page};
+pub use query::InvalidQuery;
+pub use search::render_search;
+pub use series::{ClusterTimeSeries, collect_sample};
+pub use tables::ListingTables;
+pub use usage::render_usage;
+
+use crate::{agent_reports::AgentReports, view::View};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
-use tables::ListingTables;
 use tepui_service::http::common_endpoints::run_blocking;
 use tokio::sync::OnceCell;
 
@@ -44,21 +54,23 @@ const CHEAP_REBUILD_TIME: Duration = Duration::from_millis(5);
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// Measures the CPU time of the current thread, excluding time in which other threads run.
-pub(crate) struct CpuTimer {
+pub struct CpuTimer {
     /// The thread's CPU time at the start, in nanoseconds.
     start_cpu_nanos: Option<u64>,
     started_at: Instant,
 }
 
 impl CpuTimer {
-    pub(crate) fn start() -> CpuTimer {
+    /// Starts measuring the current thread.
+    pub fn start() -> CpuTimer {
         CpuTimer {
             start_cpu_nanos: thread_cpu_nanos(),
             started_at: Instant::now(),
         }
     }
 
-    pub(crate) fn elapsed(&self) -> Duration {
+    /// Returns the CPU time used since the start. Must be called on the same thread.
+    pub fn elapsed(&self) -> Duration {
         match (self.start_cpu_nanos, thread_cpu_nanos()) {
             (Some(before), Some(now)) => Duration::from_nanos(now.saturating_sub(before)),
             // The kernel has no scheduler statistics, so fall back to elapsed time.
@@ -73,7 +85,7 @@ fn thread_cpu_nanos() -> Option<u64> {
 }
 
 /// Returns how long to pause after work that used `cpu_time`.
-pub(crate) fn throttle_delay(cpu_time: Duration) -> Duration {
+pub fn throttle_delay(cpu_time: Duration) -> Duration {
     cpu_time.saturating_mul(PAUSE_FACTOR)
 }
 
@@ -102,10 +114,10 @@ impl CachedTables {
 
 /// Caches the latest listing tables for all readers.
 #[derive(Debug, Default)]
-pub(crate) struct TablesCache {
+pub struct TablesCache {
     latest: Mutex<Option<Arc<CachedTables>>>,
     /// The usage reports received from agents.
-    pub(crate) usages: Arc<AgentReports>,
+    pub usages: Arc<AgentReports>,
 }
 
 impl TablesCache {
@@ -115,7 +127,7 @@ impl TablesCache {
     }
 
     /// Returns tables for `view`, or slightly older ones if rebuilding is expensive.
-    pub(crate) async fn get_or_build(self: &Arc<Self>, view: Arc<View>) -> Arc<ListingTables> {
+    pub async fn get_or_build(self: &Arc<Self>, view: Arc<View>) -> Arc<ListingTables> {
         let usage_version = self.usages.version();
         let (entry, is_new) = {
             let mut latest = self.lock();

@@ -14,12 +14,12 @@ use tepui_master_machine::{
     },
     model::{Principal, id::FrameworkId, log, wire},
 };
-use tepui_service::{proto::wire as raw, security::acl_file::resource_roles};
+use tepui_service::{proto::wire::fields, security::acl_file::resource_roles};
 use tepui_state::TaskRecord;
 
 /// The permissions of one client, like `ObjectApprovers` in Mesos.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Approver {
+pub struct Approver {
     /// `None` if the ACLs allow all reads.
     read_access: Option<ReadAccess>,
     write_access: Option<WriteAccess>,
@@ -43,7 +43,7 @@ struct ReadAccess {
 
 impl Approver {
     /// Creates the approver for `principal`, which is `None` for an unauthenticated client.
-    pub(crate) fn new(authorizer: Arc<Authorizer>, principal: Option<Principal>) -> Approver {
+    pub fn new(authorizer: Arc<Authorizer>, principal: Option<Principal>) -> Approver {
         Approver {
             read_access: (!authorizer.allows_all_reads()).then(|| ReadAccess {
                 authorizer,
@@ -57,7 +57,7 @@ impl Approver {
     /// Sets the client's principal for write requests. The outer `None` means that it fails
     /// authentication for writes.
     #[must_use]
-    pub(crate) fn with_write_principal(
+    pub fn with_write_principal(
         mut self,
         authorizer: Arc<Authorizer>,
         principal: Option<Option<Principal>>,
@@ -80,12 +80,12 @@ impl Approver {
     }
 
     /// Returns the principal whose reads are filtered, or `None` if the ACLs allow all reads.
-    pub(crate) fn restricted_principal(&self) -> Option<&Option<Principal>> {
+    pub fn restricted_principal(&self) -> Option<&Option<Principal>> {
         self.read_access.as_ref().map(|it| &it.principal)
     }
 
     /// Returns whether `action` is allowed on all objects.
-    pub(crate) fn is_allowed(&self, action: Action) -> bool {
+    pub fn is_allowed(&self, action: Action) -> bool {
         self.read_access.as_ref().is_none_or(|it| {
             it.authorizer
                 .is_authorized(it.principal.as_ref(), action, None)
@@ -111,22 +111,22 @@ impl Approver {
     }
 
     /// Returns whether the client may view a role.
-    pub(crate) fn can_view_role(&self, role: &str) -> bool {
+    pub fn can_view_role(&self, role: &str) -> bool {
         self.is_allowed_for(Action::ViewRoles, role)
     }
 
     /// Returns whether the client may view a role's quota.
-    pub(crate) fn can_view_quota(&self, role: &str) -> bool {
+    pub fn can_view_quota(&self, role: &str) -> bool {
         self.is_allowed_for(Action::GetQuotas, role)
     }
 
     /// Returns whether the client may view frameworks that run as `user`.
-    pub(crate) fn can_view_framework(&self, user: &str) -> bool {
+    pub fn can_view_framework(&self, user: &str) -> bool {
         self.is_allowed_for(Action::ViewFrameworks, effective_user(user))
     }
 
     /// Returns whether the client may view tasks that run as `user`.
-    pub(crate) fn can_view_task(&self, user: &str) -> bool {
+    pub fn can_view_task(&self, user: &str) -> bool {
         self.is_allowed_for(Action::ViewTasks, effective_user(user))
     }
 
@@ -136,7 +136,7 @@ impl Approver {
     }
 
     /// Removes the resources that are reserved or allocated to roles that the client may not view.
-    pub(crate) fn filter_resources(&self, resources: &mut Vec<wire::Resource>) {
+    pub fn filter_resources(&self, resources: &mut Vec<wire::Resource>) {
         if self.read_access.is_some() {
             resources.retain(|it| resource_roles(it).all(|it| self.can_view_role(it)));
         }
@@ -156,63 +156,63 @@ mod field {
 }
 
 fn string_field(message: &[u8], field: u32) -> Option<String> {
-    let bytes = raw::fields(message, field).last()?;
+    let bytes = fields(message, field).last()?;
     Some(String::from_utf8_lossy(bytes).into_owned())
 }
 
 /// Returns the user set in an encoded `TaskInfo`, by its command or else by its executor's.
-pub(crate) fn user_of_task(info: &[u8]) -> Option<String> {
+pub fn user_of_task(info: &[u8]) -> Option<String> {
     user_of_command(info).or_else(|| {
-        let executor = raw::fields(info, field::EXECUTOR).last()?;
+        let executor = fields(info, field::EXECUTOR).last()?;
         user_of_command(executor)
     })
 }
 
 /// Returns whether an encoded `TaskInfo` has an `executor`. Tasks of a task group do not: their
 /// executor is specified separately.
-pub(crate) fn has_executor_info(info: &[u8]) -> bool {
-    raw::fields(info, field::EXECUTOR).last().is_some()
+pub fn has_executor_info(info: &[u8]) -> bool {
+    fields(info, field::EXECUTOR).last().is_some()
 }
 
 /// Returns `command.user` of an encoded `TaskInfo` or `ExecutorInfo`.
-pub(crate) fn user_of_command(info: &[u8]) -> Option<String> {
-    let command = raw::fields(info, field::COMMAND).last()?;
+pub fn user_of_command(info: &[u8]) -> Option<String> {
+    let command = fields(info, field::COMMAND).last()?;
     string_field(command, field::COMMAND_USER)
 }
 
 /// Returns the framework's user, which is the default for its tasks.
-pub(crate) fn user_of_framework(record: &log::Framework) -> String {
+pub fn user_of_framework(record: &log::Framework) -> String {
     string_field(&record.info_payload, field::FRAMEWORK_USER).unwrap_or_default()
 }
 
 /// A view filtered by the permissions of one client.
 #[derive(Debug, Clone)]
-pub(crate) struct AuthorizedView {
+pub struct AuthorizedView {
     view: Arc<View>,
     /// The client's permissions.
-    pub(crate) approver: Approver,
+    pub approver: Approver,
 }
 
 impl AuthorizedView {
     /// Filters `view` through `approver`.
-    pub(crate) fn new(view: Arc<View>, approver: Approver) -> AuthorizedView {
+    pub fn new(view: Arc<View>, approver: Approver) -> AuthorizedView {
         AuthorizedView { view, approver }
     }
 
     /// Returns the unfiltered view. Use it only for cluster-wide totals and for details of an
     /// object that the client may view.
-    pub(crate) fn unfiltered(&self) -> &View {
+    pub fn unfiltered(&self) -> &View {
         &self.view
     }
 
     /// Returns the visible frameworks that are not completed.
-    pub(crate) fn frameworks(&self) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
+    pub fn frameworks(&self) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
         let all = self.view.state().frameworks();
         all.filter(|(_, record)| self.is_framework_visible(record))
     }
 
     /// Returns the visible completed frameworks.
-    pub(crate) fn completed_frameworks(
+    pub fn completed_frameworks(
         &self,
     ) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
         let all = self.view.state().completed_frameworks();
@@ -220,13 +220,13 @@ impl AuthorizedView {
     }
 
     /// Returns whether the client may view a framework.
-    pub(crate) fn is_framework_visible(&self, record: &log::Framework) -> bool {
+    pub fn is_framework_visible(&self, record: &log::Framework) -> bool {
         self.approver.read_access.is_none()
             || self.approver.can_view_framework(&user_of_framework(record))
     }
 
     /// Returns the visible tasks of a framework that are not completed, including unreachable ones.
-    pub(crate) fn tasks(
+    pub fn tasks(
         &self,
         id: &FrameworkId,
         framework: &log::Framework,
@@ -238,7 +238,7 @@ impl AuthorizedView {
     }
 
     /// Returns the visible completed tasks of a framework that are still retained.
-    pub(crate) fn completed_tasks(
+    pub fn completed_tasks(
         &self,
         id: &FrameworkId,
         framework: &log::Framework,
@@ -249,7 +249,7 @@ impl AuthorizedView {
     }
 
     /// Returns the visible executors of a framework.
-    pub(crate) fn executors(
+    pub fn executors(
         &self,
         id: &FrameworkId,
         framework: &log::Framework,

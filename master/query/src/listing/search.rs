@@ -7,7 +7,7 @@ use super::{
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
     tables::{ListRow, ListingTables},
 };
-use crate::{render::json::JsonWriter, view::authorization::Approver};
+use crate::{json::JsonWriter, view::authorization::Approver};
 
 /// Maximum number of search results.
 const MAX_RESULTS: usize = 20;
@@ -82,7 +82,7 @@ fn search_list<'a, R: ListRow>(
 }
 
 /// Returns the objects that match `query`, as JSON.
-pub(crate) fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -> String {
+pub fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -> String {
     let query = query.trim();
     let mut hits = Vec::new();
     if !query.is_empty() {

@@ -27,9 +27,11 @@ const MAX_FIRST_LINE_BYTES: u64 = 64 << 10;
 
 /// Retention limits of the event history.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RetentionLimits {
-    pub(crate) max_age: Duration,
-    pub(crate) max_bytes: u64,
+pub struct RetentionLimits {
+    /// Segments whose events are all older than this are removed.
+    pub max_age: Duration,
+    /// The oldest segments are removed while the total size exceeds this.
+    pub max_bytes: u64,
 }
 
 impl RetentionLimits {

@@ -5,8 +5,8 @@
 //! client. [`totals`] computes resource sums, which neither the records nor the state machine
 //! maintain for readers. [`authorization`] filters out what a reader may not see.
 
-pub(crate) mod authorization;
-pub(crate) mod totals;
+pub mod authorization;
+pub mod totals;
 
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use std::{collections::BTreeMap, sync::Arc};
@@ -25,32 +25,39 @@ use tepui_state::{AgentRecord, ClusterState};
 
 /// Connection state of a framework in this term.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FrameworkConnection {
-    pub(crate) connected: bool,
-    pub(crate) active: bool,
+pub struct FrameworkConnection {
+    /// Whether the framework is connected.
+    pub connected: bool,
+    /// Whether the framework is active.
+    pub active: bool,
     /// Per-framework metrics.
-    pub(crate) metrics: Option<Arc<FrameworkMetrics>>,
+    pub metrics: Option<Arc<FrameworkMetrics>>,
 }
 
 /// Connection state of an agent in this term.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct AgentConnection {
-    pub(crate) connected: bool,
-    pub(crate) active: bool,
+pub struct AgentConnection {
+    /// Whether the agent is connected.
+    pub connected: bool,
+    /// Whether the agent is active.
+    pub active: bool,
 }
 
 /// A framework's response to an inverse offer, for `/maintenance/status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InverseOfferResponse {
+pub enum InverseOfferResponse {
+    /// The framework has not responded.
     Unknown,
+    /// The framework accepted the inverse offer.
     Accepted,
+    /// The framework declined the inverse offer.
     Declined,
 }
 
 /// All state that read endpoints can query. Clones share unchanged data, so cloning is cheap
 /// however many agents there are.
 #[derive(Debug, Clone)]
-pub(crate) struct View {
+pub struct View {
     state: ClusterState,
     agents: OrdMap<AgentId, AgentConnection>,
     frameworks: OrdMap<FrameworkId, FrameworkConnection>,
@@ -67,7 +74,7 @@ pub(crate) struct View {
 
 impl View {
     /// Creates the view at the start of a term, with no connections and no offers.
-    pub(crate) fn new(mut state: ClusterState) -> View {
+    pub fn new(mut state: ClusterState) -> View {
         // Only the committed state is compared with other masters', so the view needs no tracking.
         state.stop_tracking();
         View {
@@ -84,7 +91,7 @@ impl View {
     }
 
     /// Creates a view for stale reads on a follower. Connection states are inferred from the log.
-    pub(crate) fn for_follower(state: ClusterState) -> View {
+    pub fn for_follower(state: ClusterState) -> View {
         let mut view = View::new(state);
         let agents = view.admitted_agents();
         let connected = agents.filter(|(_, record)| record.disconnected_at_ns.is_none());
@@ -114,7 +121,7 @@ impl View {
     }
 
     /// Returns the committed state.
-    pub(crate) fn state(&self) -> &ClusterState {
+    pub fn state(&self) -> &ClusterState {
         &self.state
     }
 
@@ -122,19 +129,19 @@ impl View {
     ///
     /// # Errors
     /// Fails if the entry cannot be decoded or applied, which is fatal for the replica.
-    pub(crate) fn apply_entry(&mut self, entry: &[u8]) -> Result<(), tepui_state::ApplyError> {
+    pub fn apply_entry(&mut self, entry: &[u8]) -> Result<(), tepui_state::ApplyError> {
         let entry = tepui_state::EncodedEntry::parse(entry)?;
         self.state.apply_encoded(&entry, |_, _, _| {})
     }
 
     /// Replaces the view's records with the equivalent ones of `state`, to share their memory.
-    pub(crate) fn adopt_state(&mut self, mut state: ClusterState) {
+    pub fn adopt_state(&mut self, mut state: ClusterState) {
         state.stop_tracking();
         self.state = state;
     }
 
     /// Applies a change to the volatile state of the term.
-    pub(crate) fn apply_change(&mut self, change: &ViewChange) {
+    pub fn apply_change(&mut self, change: &ViewChange) {
         match change {
             ViewChange::OfferAdded(offer) => {
                 self.offers_by_agent
@@ -230,12 +237,12 @@ impl View {
     }
 
     /// Returns the connection state of an agent, or `None` if it has not connected in this term.
-    pub(crate) fn agent_connection(&self, id: &AgentId) -> Option<AgentConnection> {
+    pub fn agent_connection(&self, id: &AgentId) -> Option<AgentConnection> {
         self.agents.get(id).copied()
     }
 
     /// Returns an agent's total resources, including oversubscribed ones.
-    pub(crate) fn total_resources(&self, id: &AgentId, record: &AgentRecord) -> Resources {
+    pub fn total_resources(&self, id: &AgentId, record: &AgentRecord) -> Resources {
         let mut total = record.resources();
         if let Some(oversubscribed) = self.oversubscribed.get(id) {
             total.add(oversubscribed);
@@ -244,12 +251,12 @@ impl View {
     }
 
     /// Returns the connection state of a framework.
-    pub(crate) fn framework_connection(&self, id: &FrameworkId) -> FrameworkConnection {
+    pub fn framework_connection(&self, id: &FrameworkId) -> FrameworkConnection {
         self.frameworks.get(id).cloned().unwrap_or_default()
     }
 
     /// Returns whether the framework is known from an earlier term and has not resubscribed.
-    pub(crate) fn is_recovered(&self, id: &FrameworkId) -> bool {
+    pub fn is_recovered(&self, id: &FrameworkId) -> bool {
         !self.frameworks.contains_key(id)
     }
 
@@ -262,7 +269,7 @@ impl View {
     }
 
     /// Returns the outstanding offers of a framework.
-    pub(crate) fn offers_of_framework(
+    pub fn offers_of_framework(
         &self,
         id: &FrameworkId,
     ) -> impl Iterator<Item = &Arc<Offer>> + use<'_> {
@@ -282,7 +289,7 @@ impl View {
     }
 
     /// Returns all outstanding offers.
-    pub(crate) fn offers(&self) -> impl ExactSizeIterator<Item = &Arc<Offer>> {
+    pub fn offers(&self) -> impl ExactSizeIterator<Item = &Arc<Offer>> {
         self.offers.values()
     }
 
@@ -299,7 +306,7 @@ impl View {
     }
 
     /// Returns the frameworks' responses to inverse offers for an agent.
-    pub(crate) fn inverse_offer_responses<'a>(
+    pub fn inverse_offer_responses<'a>(
         &'a self,
         id: &'a AgentId,
     ) -> impl Iterator<Item = (&'a FrameworkId, InverseOfferResponse)> {
@@ -310,7 +317,7 @@ impl View {
     }
 
     /// Returns the admitted agents that have connected in this term.
-    pub(crate) fn registered_agents(
+    pub fn registered_agents(
         &self,
     ) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>, AgentConnection)> {
         self.admitted_agents()
@@ -318,7 +325,7 @@ impl View {
     }
 
     /// Returns the admitted agents that have not reregistered in this term.
-    pub(crate) fn recovered_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>)> {
+    pub fn recovered_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>)> {
         self.admitted_agents()
             .filter(|(id, _)| !self.agents.contains_key(*id))
     }

@@ -1,9 +1,9 @@
 //! The event history. Every master derives the events from the replicated log, so they survive a
 //! leader change.
 //!
-//! [`collector`] inspects each entry on the Raft thread before it is applied and queues the notable
-//! changes. A dedicated thread formats them ([`describe`]), merges repeated failures ([`coalesce`])
-//! and writes them to disk ([`segments`]), under `history` in the work directory. Each cluster
+//! `collector` inspects each entry on the Raft thread before it is applied and queues the notable
+//! changes. A dedicated thread formats them (`describe`), merges repeated failures (`coalesce`)
+//! and writes them to disk (`segments`), under `history` in the work directory. Each cluster
 //! incarnation has its own subdirectory, because a restored cluster numbers its entries anew.
 //!
 //! Entries that are reapplied after a restart are deduplicated by log position. A master that
@@ -17,9 +17,10 @@ mod event;
 mod format;
 mod segments;
 
-pub(crate) use collector::EventCollector;
-pub(crate) use event::{EventLevel, HistoryEvent, LogPosition};
-pub(crate) use segments::RetentionLimits;
+pub use collector::{EntryEvents, EventCollector};
+pub(crate) use event::EventLevel;
+pub use event::{HistoryEvent, LogPosition};
+pub use segments::RetentionLimits;
 
 use coalesce::FailureCoalescer;
 use collector::RawEventBatch;
@@ -60,7 +61,7 @@ struct HistoryState {
 
 /// This master's event history.
 #[derive(Debug, Default)]
-pub(crate) struct EventHistory {
+pub struct EventHistory {
     state: Mutex<HistoryState>,
     latest_position: watch::Sender<LogPosition>,
 }
@@ -81,7 +82,7 @@ impl EventHistory {
     /// # Errors
     /// An I/O error occurs or the thread cannot be spawned. Also fails if the history has an
     /// unsupported format version; nothing is written or removed in that case.
-    pub(crate) fn open(
+    pub fn open(
         self: &Arc<Self>,
         work_dir: &Path,
         cluster: &str,
@@ -110,13 +111,13 @@ impl EventHistory {
 
     /// Returns a receiver for the position of the latest event. It changes whenever events are
     /// added.
-    pub(crate) fn watch_latest_position(&self) -> watch::Receiver<LogPosition> {
+    pub fn watch_latest_position(&self) -> watch::Receiver<LogPosition> {
         self.latest_position.subscribe()
     }
 
     /// Returns the cached events at or after `since`, newest first. Does not read the disk, so it
     /// suits only the last few minutes.
-    pub(crate) fn recent_since(&self, since: f64) -> Vec<Arc<HistoryEvent>> {
+    pub fn recent_since(&self, since: f64) -> Vec<Arc<HistoryEvent>> {
         let state = self.lock();
         let recent = state.recent.iter().rev().take_while(|it| it.at >= since);
         recent.cloned().collect()
@@ -124,7 +125,7 @@ impl EventHistory {
 
     /// Returns up to `limit` events in the time range `from..=to`, newest first. Reads the disk if
     /// the cache does not cover the range.
-    pub(crate) fn query_range(&self, from: f64, to: f64, limit: usize) -> Vec<Arc<HistoryEvent>> {
+    pub fn query_range(&self, from: f64, to: f64, limit: usize) -> Vec<Arc<HistoryEvent>> {
         let (recent, segments) = {
             let state = self.lock();
             let recent: Vec<_> = state.recent.iter().cloned().collect();

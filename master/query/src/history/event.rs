@@ -8,7 +8,7 @@ use std::fmt;
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub(crate) struct LogPosition(pub(crate) u64, pub(crate) u32);
+pub struct LogPosition(pub(crate) u64, pub(crate) u32);
 
 impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -39,18 +39,18 @@ impl EventLevel {
 /// A history event, stored as one line of JSON. String fields that do not apply are empty.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct HistoryEvent {
+pub struct HistoryEvent {
     pub(crate) place: LogPosition,
     /// The position formatted as a string. Clients use it as the event's ID.
     #[serde(skip)]
     pub(crate) key: Box<str>,
     /// Seconds since the Unix epoch, by the leader's clock.
-    pub(crate) at: f64,
+    pub at: f64,
     /// The event type, such as `task_failed`.
-    pub(crate) event: Box<str>,
+    pub event: Box<str>,
     pub(crate) level: EventLevel,
     pub(crate) text: Box<str>,
-    /// The framework ID. `task` and `agent` are also IDs.
+    /// The framework ID. `task` is also an ID.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) framework: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -60,11 +60,12 @@ pub(crate) struct HistoryEvent {
     /// The task name.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) name: Box<str>,
+    /// The agent ID.
     #[serde(skip_serializing_if = "str::is_empty")]
-    pub(crate) agent: Box<str>,
+    pub agent: Box<str>,
     /// The agent's hostname.
     #[serde(skip_serializing_if = "str::is_empty")]
-    pub(crate) host: Box<str>,
+    pub host: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) role: Box<str>,
     /// The principal that requested the change.
@@ -72,7 +73,7 @@ pub(crate) struct HistoryEvent {
     pub(crate) principal: Box<str>,
     /// The number of coalesced events that this one represents, if more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) count: Option<u32>,
+    pub count: Option<u32>,
     /// The user that the framework's tasks run as; `task_user` is set if the task overrides it.
     /// They are stored because ACLs match on users, and the records may be deleted before the event
     /// is read.
@@ -84,7 +85,7 @@ pub(crate) struct HistoryEvent {
 
 impl HistoryEvent {
     /// Returns whether the event reports a task failure.
-    pub(crate) fn is_task_failure(&self) -> bool {
+    pub fn is_task_failure(&self) -> bool {
         !self.task.is_empty() && self.level == EventLevel::Error
     }
 

@@ -8,7 +8,7 @@ use super::{
     rows::AgentRow,
     tables::{ListRow, ListingTables},
 };
-use crate::render::json::JsonWriter;
+use crate::json::JsonWriter;
 use tepui_master_machine::model::Scalar;
 use tepui_service::http::routing::query_param;
 
@@ -17,7 +17,7 @@ const MAX_AGENTS_PER_GROUP: usize = 100;
 
 /// The resource amounts to place, and a filter on agents.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct FitQuery {
+pub struct FitQuery {
     size: ColumnAmounts,
     filter: String,
 }
@@ -27,7 +27,7 @@ impl FitQuery {
     ///
     /// # Errors
     /// An amount is invalid, or no nonzero amount is given.
-    pub(crate) fn parse(query: Option<&str>) -> Result<FitQuery, InvalidQuery> {
+    pub fn parse(query: Option<&str>) -> Result<FitQuery, InvalidQuery> {
         let mut size = ColumnAmounts::default();
         for (name, amount) in RESOURCE_NAMES.into_iter().zip(&mut size.0) {
             let Some(value) = query_param(query, name).filter(|it| !it.is_empty()) else {
@@ -57,7 +57,7 @@ impl FitQuery {
 ///
 /// # Errors
 /// `where` is invalid.
-pub(crate) fn render_fit(tables: &ListingTables, query: &FitQuery) -> Result<String, InvalidQuery> {
+pub fn render_fit(tables: &ListingTables, query: &FitQuery) -> Result<String, InvalidQuery> {
     let filter = RowFilter::<AgentRow>::parse(&query.filter, tables.timestamp)?;
     let mut groups: [(&str, Vec<&AgentRow>); 4] =
         ["now", "empty", "never", "closed"].map(|it| (it, Vec::new()));

@@ -87,7 +87,7 @@ pub(super) struct RawEventBatch {
 
 /// The Raft thread's end of the queue to the history writer.
 #[derive(Debug)]
-pub(crate) struct EventCollector {
+pub struct EventCollector {
     queue: flume::Sender<RawEventBatch>,
     dropped: usize,
     last_position: LogPosition,
@@ -107,7 +107,7 @@ impl EventCollector {
 
     /// Starts collecting the events of an entry. The caller must pass each operation to
     /// [`EntryEvents::observe`] before applying it.
-    pub(crate) fn begin_entry(&mut self, index: u64, entry: &mut log::Entry) -> EntryEvents {
+    pub fn begin_entry(&mut self, index: u64, entry: &mut log::Entry) -> EntryEvents {
         self.last_position = LogPosition(index, OUT_OF_BAND_SEQUENCE_BASE);
         EntryEvents {
             index,
@@ -123,7 +123,7 @@ impl EventCollector {
     }
 
     /// Queues the events of an entry for the writer. Never blocks.
-    pub(crate) fn submit(&mut self, entry_events: EntryEvents) {
+    pub fn submit(&mut self, entry_events: EntryEvents) {
         if entry_events.events.is_empty() {
             return;
         }
@@ -139,7 +139,7 @@ impl EventCollector {
     }
 
     /// Records that the master at `address` was added to or removed from the cluster.
-    pub(crate) fn record_membership_change(&mut self, address: String, is_added: bool) {
+    pub fn record_membership_change(&mut self, address: String, is_added: bool) {
         self.record_out_of_band(match is_added {
             true => RawEventKind::MasterAdded(address),
             false => RawEventKind::MasterRemoved(address),
@@ -147,7 +147,7 @@ impl EventCollector {
     }
 
     /// Records a gap in the history, for example after a snapshot has replaced the local state.
-    pub(crate) fn record_missing_history(&mut self) {
+    pub fn record_missing_history(&mut self) {
         self.record_out_of_band(RawEventKind::HistoryMissing);
     }
 
@@ -172,7 +172,7 @@ impl EventCollector {
 
 /// The events collected so far from one log entry.
 #[derive(Debug, Default)]
-pub(crate) struct EntryEvents {
+pub struct EntryEvents {
     index: u64,
     timestamp: f64,
     authors: Vec<log::Author>,
@@ -184,7 +184,7 @@ pub(crate) struct EntryEvents {
 
 impl EntryEvents {
     /// Collects the events for one operation. `state` must not include the operation yet.
-    pub(crate) fn observe(&mut self, state: &ClusterState, operation_index: usize, kind: &Kind) {
+    pub fn observe(&mut self, state: &ClusterState, operation_index: usize, kind: &Kind) {
         match kind {
             Kind::UpdateTask(it) => self.observe_task_update(state, operation_index, it),
             Kind::KillTask(it) => {

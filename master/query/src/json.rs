@@ -40,19 +40,20 @@ fn write_double(value: f64, out: &mut String) {
 
 /// Writes JSON directly into a string and inserts commas automatically.
 #[derive(Debug, Default)]
-pub(crate) struct JsonWriter {
+pub struct JsonWriter {
     out: String,
     /// Whether the next value in the innermost object or array must be preceded by a comma.
     needs_comma: bool,
 }
 
 impl JsonWriter {
-    pub(crate) fn new() -> Self {
+    /// Creates an empty writer.
+    pub fn new() -> Self {
         Self::default()
     }
 
     /// Returns the JSON written so far.
-    pub(crate) fn finish(self) -> String {
+    pub fn finish(self) -> String {
         self.out
     }
 
@@ -72,17 +73,17 @@ impl JsonWriter {
     }
 
     /// Writes an object whose fields are written by `content`.
-    pub(crate) fn object(&mut self, content: impl FnOnce(&mut Self)) {
+    pub fn object(&mut self, content: impl FnOnce(&mut Self)) {
         self.nested('{', '}', content);
     }
 
     /// Writes an array whose elements are written by `content`.
-    pub(crate) fn array(&mut self, content: impl FnOnce(&mut Self)) {
+    pub fn array(&mut self, content: impl FnOnce(&mut Self)) {
         self.nested('[', ']', content);
     }
 
     /// Writes a string.
-    pub(crate) fn string(&mut self, value: &str) {
+    pub fn string(&mut self, value: &str) {
         self.before_value();
         write_string(value, &mut self.out);
     }
@@ -94,14 +95,14 @@ impl JsonWriter {
     }
 
     /// Writes a value that is already serialized as JSON.
-    pub(crate) fn raw(&mut self, json: &str) {
+    pub fn raw(&mut self, json: &str) {
         self.before_value();
         self.out.push_str(json);
     }
 
     /// Writes an encoded protobuf message of type `type_name` as JSON, or `{}` if it cannot be
     /// decoded.
-    pub(crate) fn protobuf(&mut self, type_name: &str, encoded: &[u8]) {
+    pub fn protobuf(&mut self, type_name: &str, encoded: &[u8]) {
         let mut text = String::new();
         match json::encode_wire(type_name, encoded, &mut text) {
             Ok(()) => self.raw(&text),
@@ -110,7 +111,7 @@ impl JsonWriter {
     }
 
     /// Writes the key for the next value.
-    pub(crate) fn key(&mut self, name: &str) -> &mut Self {
+    pub fn key(&mut self, name: &str) -> &mut Self {
         self.before_value();
         write_string(name, &mut self.out);
         self.out.push(':');
@@ -119,32 +120,32 @@ impl JsonWriter {
     }
 
     /// Writes a string field.
-    pub(crate) fn string_field(&mut self, name: &str, value: &str) {
+    pub fn string_field(&mut self, name: &str, value: &str) {
         self.key(name).string(value);
     }
 
     /// Writes a float field.
-    pub(crate) fn double_field(&mut self, name: &str, value: f64) {
+    pub fn double_field(&mut self, name: &str, value: f64) {
         self.key(name).double(value);
     }
 
     /// Writes an integer field.
-    pub(crate) fn integer_field(&mut self, name: &str, value: u64) {
+    pub fn integer_field(&mut self, name: &str, value: u64) {
         self.key(name).raw(&value.to_string());
     }
 
     /// Writes a boolean field.
-    pub(crate) fn bool_field(&mut self, name: &str, value: bool) {
+    pub fn bool_field(&mut self, name: &str, value: bool) {
         self.key(name).raw(if value { "true" } else { "false" });
     }
 
     /// Writes an object field.
-    pub(crate) fn object_field(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
+    pub fn object_field(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
         self.key(name).object(content);
     }
 
     /// Writes an array field.
-    pub(crate) fn array_field(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
+    pub fn array_field(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
         self.key(name).array(content);
     }
 }

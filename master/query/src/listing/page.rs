@@ -7,7 +7,7 @@ use super::{
     top_k::TopK,
     value::{FieldValue, ListField},
 };
-use crate::{render::json::JsonWriter, view::authorization::Approver};
+use crate::{history::HistoryEvent, json::JsonWriter, view::authorization::Approver};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::model::offer::Offer;
 use tepui_service::http::routing::query_param;
@@ -21,16 +21,22 @@ const MAX_OFFSET: usize = 100_000;
 
 /// The kinds of objects that can be listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ListKind {
+pub enum ListKind {
+    /// One row per agent.
     Agents,
+    /// One row per task.
     Tasks,
+    /// One row per framework.
     Frameworks,
+    /// One row per role.
     Roles,
+    /// One row per offer.
     Offers,
 }
 
 impl ListKind {
-    pub(crate) const ALL: [(&'static str, ListKind); 5] = [
+    /// Every list, with its name in URLs.
+    pub const ALL: [(&'static str, ListKind); 5] = [
         ("agents", ListKind::Agents),
         ("tasks", ListKind::Tasks),
         ("frameworks", ListKind::Frameworks),
@@ -39,7 +45,7 @@ impl ListKind {
     ];
 
     /// Returns the list with the given name.
-    pub(crate) fn from_name(name: &str) -> Option<ListKind> {
+    pub fn from_name(name: &str) -> Option<ListKind> {
         let found = ListKind::ALL.iter().find(|(it, _)| *it == name);
         found.map(|(_, list)| *list)
     }
@@ -48,7 +54,7 @@ impl ListKind {
     ///
     /// # Errors
     /// The query is invalid.
-    pub(crate) fn build_page(
+    pub fn build_page(
         self,
         tables: &ListingTables,
         approver: &Approver,
@@ -66,7 +72,7 @@ impl ListKind {
 
 /// The query parameters of a list request, as documented in docs/web-api.md.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct PageQuery {
+pub struct PageQuery {
     pub(crate) filter: String,
     sort: String,
     columns: String,
@@ -81,7 +87,7 @@ impl PageQuery {
     ///
     /// # Errors
     /// `limit` or `offset` is not a number or exceeds its maximum.
-    pub(crate) fn parse(query: Option<&str>) -> Result<PageQuery, InvalidQuery> {
+    pub fn parse(query: Option<&str>) -> Result<PageQuery, InvalidQuery> {
         let param = |name| query_param(query, name).unwrap_or_default();
         let number = |name, default| match param(name) {
             empty if empty.is_empty() => Ok(default),
@@ -117,9 +123,11 @@ impl PageQuery {
 
 /// A row serialized as JSON, with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RenderedRow {
-    pub(crate) key: String,
-    pub(crate) json: String,
+pub struct RenderedRow {
+    /// Identifies the row for its lifetime.
+    pub key: String,
+    /// The row as a JSON object.
+    pub json: String,
 }
 
 /// Page size in bytes after which further rows contain only their short fields. Labels can make a
@@ -130,14 +138,15 @@ const MAX_SHORT_FIELD_BYTES: usize = 1024;
 
 /// One page of a list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ListPage {
-    pub(crate) rows: Vec<RenderedRow>,
+pub struct ListPage {
+    /// The rows, in sort order.
+    pub rows: Vec<RenderedRow>,
     /// Number of rows that match the filter.
-    pub(crate) matched: usize,
+    pub matched: usize,
     /// Number of rows that the reader may see.
-    pub(crate) total: usize,
+    pub total: usize,
     /// The `after` cursor for the next page, if there is one.
-    pub(crate) next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// Returns a row's key parts, joined by slashes.
@@ -407,6 +416,18 @@ fn build_grouped_page<'a, R: ListRow>(
         matched,
         ..ListPage::default()
     })
+}
+
+/// Builds a page of the history events in `tables`.
+///
+/// # Errors
+/// The query is invalid for history events.
+pub fn build_history_page(
+    tables: &ListingTables,
+    approver: &Approver,
+    query: &PageQuery,
+) -> Result<ListPage, InvalidQuery> {
+    build_page::<std::sync::Arc<HistoryEvent>>(tables, approver, query)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::{
         FieldValue, ListField,
     },
 };
-use crate::{render::tasks, view::authorization::Approver};
+use crate::{records, view::authorization::Approver};
 use std::{borrow::Cow, sync::Arc};
 use tepui_master_machine::{
     auth::acls::Action,
@@ -154,7 +154,7 @@ impl ListRow for TaskRow {
         }),
         ListField::new("over", Text, |_, it| FieldValue::Bool(it.record.completed)),
         ListField::new("labels", TextMap, |_, it| {
-            let labels = tasks::label_pairs(it.record.info_payload()).into_iter();
+            let labels = records::label_pairs(it.record.info_payload()).into_iter();
             let labels = labels.map(|(name, value)| (name.into(), value.into()));
             match labels.collect::<Vec<_>>() {
                 none if none.is_empty() => FieldValue::Null,
@@ -535,7 +535,7 @@ mod tests {
     use crate::history::HistoryEvent;
 
     fn assert_fields_documented<R: ListRow>(title: &str) {
-        let doc = include_str!("../../../docs/web-api.md");
+        let doc = include_str!("../../../../docs/web-api.md");
         let start = doc.find(&format!("\n### {title}\n")).expect(title);
         let section = doc[start + 1..].split("\n#").next().unwrap();
         let lines = section.lines().filter_map(|it| it.strip_prefix("| `"));

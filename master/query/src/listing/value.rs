@@ -1,7 +1,7 @@
 //! Field definitions, field values and their sort order.
 
 use super::tables::ListingTables;
-use crate::render::json::JsonWriter;
+use crate::json::JsonWriter;
 use std::{borrow::Cow, cmp::Ordering};
 
 /// The type of a field, which determines the operators and values that `where` accepts for it.

@@ -12,8 +12,8 @@ use super::{
     value::ListField,
 };
 use crate::{
+    agent_reports::{MeasuredUsage, ReportsByAgent},
     history::HistoryEvent,
-    shell::agent_reports::{MeasuredUsage, ReportsByAgent},
     view::{View, authorization::Approver},
 };
 use std::cmp::Ordering;
@@ -70,12 +70,12 @@ pub(crate) trait ListRow: Send + Sync + Sized + 'static {
 
 /// The rows of all lists at one point in time.
 #[derive(Debug)]
-pub(crate) struct ListingTables {
+pub struct ListingTables {
     pub(crate) view: Arc<View>,
     /// When the tables were built, in seconds since the epoch.
-    pub(crate) timestamp: f64,
+    pub timestamp: f64,
     /// The CPU time that building the tables took.
-    pub(crate) build_time: Duration,
+    pub build_time: Duration,
     /// History events, newest first. Empty unless the tables come from
     /// [`ListingTables::from_events`].
     pub(crate) events: Vec<Arc<HistoryEvent>>,
@@ -124,7 +124,7 @@ impl ListingTables {
 
     /// Builds tables that contain only history events. Events need no lookups, since each records
     /// the details of its subject.
-    pub(crate) fn from_events(events: Vec<Arc<HistoryEvent>>) -> ListingTables {
+    pub fn from_events(events: Vec<Arc<HistoryEvent>>) -> ListingTables {
         let empty_view = View::new(ClusterState::new());
         ListingTables {
             events,
@@ -323,8 +323,8 @@ fn roll_up_roles(direct: BTreeMap<Role, RoleRow>) -> Vec<RoleRow> {
 mod tests {
     use super::*;
     use crate::{
+        agent_reports::AgentReports,
         listing::page::{ListKind, PageQuery},
-        shell::agent_reports::AgentReports,
     };
     use rand::{Rng, SeedableRng, rngs::StdRng};
     use tepui_master_machine::{input::ConnectionId, model::wire, output::ViewChange};

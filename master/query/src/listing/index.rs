@@ -9,7 +9,7 @@ use super::{
     rows::{ParsedAgentInfo, ParsedFrameworkInfo, TaskRow},
 };
 use crate::{
-    shell::agent_reports::{AgentReport, AgentUsage, MeasuredUsage, ReportsByAgent},
+    agent_reports::{AgentReport, AgentUsage, MeasuredUsage, ReportsByAgent},
     view::View,
 };
 use imbl::{OrdMap, ordmap::DiffItem};

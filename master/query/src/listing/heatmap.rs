@@ -21,7 +21,7 @@ const UNREACHABLE: u8 = 255;
 ///
 /// # Errors
 /// `of` is not a known resource, or `where` is invalid.
-pub(crate) fn render_heatmap(
+pub fn render_heatmap(
     tables: &ListingTables,
     query: Option<&str>,
 ) -> Result<Vec<u8>, InvalidQuery> {

@@ -1,6 +1,7 @@
 //! Resource totals per agent, framework and role, computed for each response.
 
 use super::View;
+use crate::records;
 use std::collections::BTreeMap;
 use tepui_master_machine::model::{
     Quantities, Resources, Role, Scalar,
@@ -12,23 +13,23 @@ use tepui_state::TaskRecord;
 
 /// Used and offered resources.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ResourceTotals {
+pub struct ResourceTotals {
     /// Resources used by tasks and executors.
-    pub(crate) used: Resources,
+    pub used: Resources,
     /// Resources in outstanding offers.
-    pub(crate) offered: Resources,
+    pub offered: Resources,
 }
 
 /// Decodes the resources of a stored record. They were validated before entering the log, so no
 /// error is expected.
-pub(crate) fn decode_resources(wire: &[wire::Resource]) -> Resources {
+pub fn decode_resources(wire: &[wire::Resource]) -> Resources {
     Resources::from_wire(wire).unwrap_or_default()
 }
 
 /// Caches the last decoded task resources, so that consecutive tasks with the same resources are
 /// decoded once.
 #[derive(Debug, Default)]
-pub(crate) struct TaskResourcesCache<'a> {
+pub struct TaskResourcesCache<'a> {
     last: Option<(&'a [u8], Resources)>,
 }
 
@@ -63,7 +64,7 @@ pub(crate) fn holds_resources(task: &TaskRecord) -> bool {
 }
 
 /// Returns the used and offered resources of an agent.
-pub(crate) fn agent_totals(view: &View, id: &AgentId) -> ResourceTotals {
+pub fn agent_totals(view: &View, id: &AgentId) -> ResourceTotals {
     let (mut totals, mut cache) = (ResourceTotals::default(), TaskResourcesCache::default());
     for (_, _, task) in view.state().tasks_of_agent(id) {
         if holds_resources(task) {
@@ -80,7 +81,7 @@ pub(crate) fn agent_totals(view: &View, id: &AgentId) -> ResourceTotals {
 }
 
 /// Returns the used and offered resources of a framework.
-pub(crate) fn framework_totals(view: &View, id: &FrameworkId) -> ResourceTotals {
+pub fn framework_totals(view: &View, id: &FrameworkId) -> ResourceTotals {
     let (mut totals, mut cache) = (ResourceTotals::default(), TaskResourcesCache::default());
     for (_, task) in view.state().tasks_of_framework(id) {
         if holds_resources(task) {
@@ -98,28 +99,31 @@ pub(crate) fn framework_totals(view: &View, id: &FrameworkId) -> ResourceTotals 
 
 /// Resource quantities of one role, including its descendants.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RoleTotals {
-    pub(crate) allocated: Quantities,
-    pub(crate) offered: Quantities,
-    pub(crate) reserved: Quantities,
+pub struct RoleTotals {
+    /// Resources allocated to tasks and executors.
+    pub allocated: Quantities,
+    /// Resources in outstanding offers.
+    pub offered: Quantities,
+    /// Reserved resources, whether allocated or not.
+    pub reserved: Quantities,
     /// Reserved resources that are not allocated. They count as consumed quota.
     pub(crate) reserved_unallocated: Quantities,
     /// Resources allocated or offered to the role itself, excluding its descendants.
-    pub(crate) direct_usage: Quantities,
+    pub direct_usage: Quantities,
     /// Frameworks that are subscribed to the role or have resources allocated to it.
-    pub(crate) frameworks: Vec<FrameworkId>,
+    pub frameworks: Vec<FrameworkId>,
 }
 
 impl RoleTotals {
     /// Returns the sum of allocated and offered resources.
-    pub(crate) fn in_use(&self) -> Quantities {
+    pub fn in_use(&self) -> Quantities {
         let mut totals = self.allocated.clone();
         totals.add(&self.offered);
         totals
     }
 
     /// Returns the consumed quota: allocations plus unallocated reservations.
-    pub(crate) fn consumed(&self) -> Quantities {
+    pub fn consumed(&self) -> Quantities {
         let mut totals = self.allocated.clone();
         totals.add(&self.reserved_unallocated);
         totals
@@ -128,7 +132,7 @@ impl RoleTotals {
 
 /// Returns the totals of every known role: those with a subscriber, an allocation, a reservation, a
 /// weight or a quota, and their ancestors.
-pub(crate) fn role_totals(view: &View) -> BTreeMap<Role, RoleTotals> {
+pub fn role_totals(view: &View) -> BTreeMap<Role, RoleTotals> {
     let mut roles: BTreeMap<Role, RoleTotals> = BTreeMap::new();
     let state = view.state();
     for (role, _) in state.weights() {
@@ -138,7 +142,7 @@ pub(crate) fn role_totals(view: &View) -> BTreeMap<Role, RoleTotals> {
         roles.entry(Role::from(role)).or_default();
     }
     for (id, record) in state.frameworks() {
-        for role in super::super::render::frameworks::subscribed_roles(record) {
+        for role in records::subscribed_roles(record) {
             let frameworks = &mut roles.entry(role).or_default().frameworks;
             if !frameworks.contains(id) {
                 frameworks.push(id.clone());

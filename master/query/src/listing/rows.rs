@@ -3,8 +3,8 @@
 
 use super::amounts::{AllocationTotals, ColumnAmounts};
 use crate::{
-    render::{agents, frameworks},
-    shell::agent_reports::{AgentUsage, MeasuredUsage},
+    agent_reports::{AgentUsage, MeasuredUsage},
+    records,
     view::{
         AgentConnection, FrameworkConnection,
         authorization::{user_of_framework, user_of_task},
@@ -102,7 +102,7 @@ impl ParsedAgentInfo {
     }
 
     fn parse(record: &Arc<AgentRecord>) -> ParsedAgentInfo {
-        let info = agents::decode_info(record);
+        let info = records::decode_agent_info(record);
         let mut reserved: BTreeMap<&str, ColumnAmounts> = BTreeMap::new();
         let total = record.total();
         for it in &total {
@@ -114,7 +114,7 @@ impl ParsedAgentInfo {
         let domain = info.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
         ParsedAgentInfo {
             host: info.hostname.as_str().into(),
-            attributes: agents::attributes_as_strings(&info.attributes).into(),
+            attributes: records::attributes_as_strings(&info.attributes).into(),
             domain: domain.map(|it| {
                 let (region, zone) = (it.region.name.as_str(), it.zone.name.as_str());
                 (region.into(), zone.into())
@@ -192,7 +192,7 @@ pub(crate) struct ParsedFrameworkInfo {
 
 impl ParsedFrameworkInfo {
     pub(super) fn new(record: &Arc<log::Framework>) -> ParsedFrameworkInfo {
-        let info = frameworks::decode_info(record);
+        let info = records::decode_framework_info(record);
         // Truncated because these strings are repeated in the row of each of the framework's tasks.
         let truncate = |text: &str| truncate_str(text, MAX_NAME).into_owned();
         ParsedFrameworkInfo {
@@ -201,7 +201,7 @@ impl ParsedFrameworkInfo {
             host: truncate(info.hostname()).into(),
             url: info.webui_url().into(),
             failover_timeout: info.failover_timeout(),
-            roles: frameworks::subscribed_roles(record),
+            roles: records::subscribed_roles(record),
             record: record.clone(),
         }
     }

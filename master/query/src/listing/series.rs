@@ -4,7 +4,7 @@
 //! so a new leader has gaps in those series for the time it was a follower.
 
 use super::{amounts::RESOURCE_NAMES, query::InvalidQuery, tables::ListingTables};
-use crate::render::json::JsonWriter;
+use crate::json::JsonWriter;
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::{Mutex, MutexGuard, PoisonError},
@@ -48,7 +48,7 @@ const SERIES_NAMES: [&str; 26] = [
 type SeriesSample = [f64; SERIES_NAMES.len()];
 
 /// Samples the current values. `failed` is the number of task failures in the last minute.
-pub(crate) fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u64) -> SeriesSample {
+pub fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u64) -> SeriesSample {
     let if_leader = |it: f64| if is_leader { it } else { f64::NAN };
     let totals = tables.resource_totals();
     let mut values = Vec::with_capacity(SERIES_NAMES.len());
@@ -103,7 +103,7 @@ pub(crate) fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u6
 
 /// The samples of the last 24 hours, keyed by minute since the epoch.
 #[derive(Debug, Default)]
-pub(crate) struct ClusterTimeSeries(Mutex<VecDeque<(u64, SeriesSample)>>);
+pub struct ClusterTimeSeries(Mutex<VecDeque<(u64, SeriesSample)>>);
 
 impl ClusterTimeSeries {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, SeriesSample)>> {
@@ -112,7 +112,7 @@ impl ClusterTimeSeries {
     }
 
     /// Records a sample. `timestamp` is in seconds since the epoch.
-    pub(crate) fn record(&self, timestamp: f64, sample: SeriesSample) {
+    pub fn record(&self, timestamp: f64, sample: SeriesSample) {
         let minute = timestamp as u64 / SECS_PER_MINUTE;
         let mut samples = self.lock();
         // If the clock went backward, discard the samples from this minute on.
@@ -133,7 +133,7 @@ impl ClusterTimeSeries {
     ///
     /// # Errors
     /// `step` is invalid, or a name is unknown.
-    pub(crate) fn render(&self, from: f64, step: u64, names: &str) -> Result<String, InvalidQuery> {
+    pub fn render(&self, from: f64, step: u64, names: &str) -> Result<String, InvalidQuery> {
         if step == 0
             || !step.is_multiple_of(SECS_PER_MINUTE)
             || step > SECS_PER_MINUTE * RETENTION_MINUTES as u64
