@@ -3,17 +3,26 @@
 mod chart;
 mod ratios;
 
+pub(crate) use ratios::comparison;
+
 use super::{
     compare, format,
-    result::{MetricSamples, MetricUnit, RunResults, write_atomically},
+    result::{MetricUnit, RunResults, write_atomically},
     statistics::{fit_power_law, sorted},
 };
 use anyhow::{Result, bail};
-use chart::{Chart, Scale, Series, Style};
+use chart::{Chart, ChartKind, Series};
 use std::path::PathBuf;
 
 /// Maximum number of series per chart; more would be indistinguishable.
 const MAX_SERIES: usize = 10;
+/// Each unit has its own chart, in this order.
+const UNITS: [MetricUnit; 4] = [
+    MetricUnit::Seconds,
+    MetricUnit::PerSecond,
+    MetricUnit::Bytes,
+    MetricUnit::Count,
+];
 
 /// Options of `tepui-bench plot`.
 #[derive(Debug, clap::Args)]
@@ -81,10 +90,10 @@ pub(crate) fn run(options: &PlotOptions) -> Result<()> {
 }
 
 /// Returns a metric's legend label, prefixed with the file name if several results are plotted.
-fn label(all: &[(String, RunResults)], file: &str, metric: &MetricSamples) -> String {
+fn label(all: &[(String, RunResults)], file: &str, metric: &str) -> String {
     match all.len() {
-        1 => metric.name.clone(),
-        _ => format!("{file}: {}", metric.name),
+        1 => metric.to_owned(),
+        _ => format!("{file}: {metric}"),
     }
 }
 
@@ -109,12 +118,7 @@ fn environment_summary(all: &[(String, RunResults)]) -> String {
 /// one chart per unit, times first. Returns an empty string if there is no data.
 pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
     let mut charts = Vec::new();
-    for unit in [
-        MetricUnit::Seconds,
-        MetricUnit::PerSecond,
-        MetricUnit::Bytes,
-        MetricUnit::Count,
-    ] {
+    for unit in UNITS {
         let mut series: Vec<Series> = Vec::new();
         for (file, results) in all {
             for (name, points) in curves(results, unit) {
@@ -123,10 +127,7 @@ pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
                     true => format!(", size^{:.2} ± {:.2}", it.exponent, it.error),
                     false => format!(", size^{:.2}", it.exponent),
                 });
-                let name = match all.len() {
-                    1 => format!("{name}{exponent}"),
-                    _ => format!("{file}: {name}{exponent}"),
-                };
+                let name = label(all, file, &name) + &exponent;
                 let line = fit.map(|it| {
                     let at = |x: f64| (x, it.factor * x.powf(it.exponent));
                     vec![at(points[0].0), at(points[points.len() - 1].0)]
@@ -135,7 +136,6 @@ pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
                     name,
                     points,
                     fit: line.unwrap_or_default(),
-                    style: Style::Dots,
                 });
             }
         }
@@ -143,14 +143,11 @@ pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
         let size = all.first().and_then(|(_, it)| it.size_parameter.clone());
         if !series.is_empty() {
             charts.push(Chart {
+                kind: ChartKind::Growth,
                 title: format!("{}: growth", heading(all)),
                 subtitle: environment_summary(all),
-                x: (
-                    size.unwrap_or_else(|| "size".into()),
-                    Scale::Logarithmic,
-                    MetricUnit::Count,
-                ),
-                y: ("median".into(), Scale::Logarithmic, unit),
+                x: (size.unwrap_or_else(|| "size".into()), MetricUnit::Count),
+                y: ("median".into(), unit),
                 series,
             });
         }
@@ -162,7 +159,9 @@ pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
 fn curves(results: &RunResults, unit: MetricUnit) -> Vec<(String, Vec<(f64, f64)>)> {
     let mut all: Vec<(String, Vec<(f64, f64)>)> = Vec::new();
     for point in &results.points {
-        let Some(size) = point.size else { continue };
+        let Some(size @ 1..) = point.size else {
+            continue;
+        };
         let metrics = point.metrics.iter().filter(|it| it.unit == unit);
         for it in metrics.filter(|it| it.median() > 0.0) {
             let at = (size as f64, it.median());
@@ -180,12 +179,7 @@ fn curves(results: &RunResults, unit: MetricUnit) -> Vec<(String, Vec<(f64, f64)
 /// no metric has several samples.
 pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
     let mut charts = Vec::new();
-    for unit in [
-        MetricUnit::Seconds,
-        MetricUnit::PerSecond,
-        MetricUnit::Bytes,
-        MetricUnit::Count,
-    ] {
+    for unit in UNITS {
         let mut series = Vec::new();
         for (file, results) in all {
             let metrics = results.points.last().into_iter().flat_map(|it| &it.metrics);
@@ -200,12 +194,11 @@ pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
                 series.push(Series {
                     name: format!(
                         "{}, median {}",
-                        label(all, file, it),
+                        label(all, file, &it.name),
                         format::value(it.median(), unit)
                     ),
                     points: positive.iter().enumerate().map(part).collect(),
                     fit: Vec::new(),
-                    style: Style::Steps,
                 });
             }
         }
@@ -216,14 +209,11 @@ pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
                 format!(" at {}", format::number(it as f64))
             });
             charts.push(Chart {
+                kind: ChartKind::Distribution,
                 title: format!("{}: distribution{size}", heading(all)),
                 subtitle: environment_summary(all),
-                x: ("sample".into(), Scale::Logarithmic, unit),
-                y: (
-                    "fraction of samples".into(),
-                    Scale::Linear,
-                    MetricUnit::Count,
-                ),
+                x: ("sample".into(), unit),
+                y: ("fraction of samples".into(), MetricUnit::Count),
                 series,
             });
         }
@@ -231,15 +221,10 @@ pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
     chart::render(&charts)
 }
 
-/// Plots the ratios between two sides with their confidence intervals.
-pub(crate) fn comparison(report: &compare::ComparisonReport) -> String {
-    ratios::render(report)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::harness::result::SizeResult;
+    use crate::harness::result::{MetricSamples, SizeResult};
 
     fn results(sizes: &[u64]) -> RunResults {
         let point = |size: &u64| SizeResult {
@@ -279,16 +264,55 @@ mod tests {
         assert!(open.is_empty(), "{open:?}");
     }
 
+    /// Returns the center of each circle, in drawing order.
+    fn circles(svg: &str) -> Vec<(i32, i32)> {
+        let center = |tag: &str| {
+            let mut values = tag.split('"').filter_map(|it| it.parse().ok());
+            (values.next().unwrap(), values.next().unwrap())
+        };
+        svg.split("<circle").skip(1).map(center).collect()
+    }
+
+    fn assert_has_labels(svg: &str, labels: &[&str]) {
+        assert_well_formed(svg);
+        assert!(svg.contains("cycle &lt;&amp;&gt; &quot;all&quot;"), "{svg}");
+        for label in labels {
+            assert!(svg.contains(label), "{label}: {svg}");
+        }
+    }
+
     #[test]
-    fn every_plot_kind_is_well_formed_svg() {
-        let all = [("a".to_owned(), results(&[10, 100, 1000]))];
-        let curves = growth_curves(&all);
-        assert_well_formed(&curves);
-        assert!(curves.contains("size^1.00") && curves.contains("&lt;&amp;&gt;"));
-        assert_well_formed(&distributions(&all));
-        let report = compare::compare_results(&all[0].1, &results(&[10, 100]), "a", "b").unwrap();
-        assert_well_formed(&comparison(&report));
+    fn growth_plot_has_logarithmic_axes_and_the_exponent() {
+        let svg = growth_curves(&[("a".into(), results(&[10, 100, 1000]))]);
+        assert_has_labels(&svg, &["size^1.00", "\n1,000\n", "\n1 ms\n"]);
+        let [a, b, c] = circles(&svg)[..] else {
+            panic!("{svg}")
+        };
+        assert!(a.0 < b.0 && (a.0 + c.0 - 2 * b.0).abs() <= 2, "{svg}");
+        assert!(a.1 > b.1 && (a.1 + c.1 - 2 * b.1).abs() <= 2, "{svg}");
         assert_eq!(growth_curves(&[("a".into(), results(&[10]))]), "");
+    }
+
+    #[test]
+    fn distribution_plot_labels_a_range_within_one_decade() {
+        let mut narrow = results(&[10]);
+        narrow.points[0].metrics[0].samples = vec![0.003, 0.004, 0.005];
+        let svg = distributions(&[("a".into(), narrow)]);
+        assert_has_labels(&svg, &["median 4 ms", "\n3 ms\n", "\n5 ms\n"]);
         assert_eq!(distributions(&[("a".into(), RunResults::default())]), "");
+    }
+
+    #[test]
+    fn comparison_plot_shows_ratios_and_intervals() {
+        let a = results(&[10, 100]);
+        let mut b = a.clone();
+        b.points[1].metrics = results(&[1000]).points.remove(0).metrics;
+        let svg = comparison(&compare::compare_results(&a, &b, "a", "b").unwrap());
+        assert_has_labels(&svg, &["no significant difference", "900.0 % slower"]);
+        let [equal, slower] = circles(&svg)[..] else {
+            panic!("{svg}")
+        };
+        assert!(equal.0 < slower.0 && equal.1 < slower.1, "{svg}");
+        assert_eq!(svg.matches("stroke-width=\"3\"").count(), 2, "{svg}");
     }
 }

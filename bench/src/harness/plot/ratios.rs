@@ -1,96 +1,64 @@
-//! Two sides: a row a metric with the ratio, and the interval where it is.
+//! Comparison plot: one row per metric, with the ratio `b / a` and its confidence interval.
 
-use super::chart::{begin, line, text};
-use crate::harness::compare::{
-    ComparisonOutcome, ComparisonReport, MetricComparison, describe_outcome,
+use super::chart::{GRAY, GREEN, ORANGE, draw_heading, font, render_svg};
+use crate::harness::compare::{ComparisonOutcome, ComparisonReport, describe_outcome};
+use plotters::{
+    prelude::*,
+    style::text_anchor::{HPos, Pos, VPos},
 };
-use std::fmt::Write;
 
-const WIDTH: f64 = 860.0;
-const NAMES: f64 = 250.0;
-const WORDS: f64 = 620.0;
-const ROW: f64 = 26.0;
-const TOP: f64 = 78.0;
+const ROW_HEIGHT: i32 = 26;
+/// Width of the columns beside the plot: metric names on the left, outcomes on the right.
+const TEXT_WIDTH: i32 = 250;
 
-/// As SVG text.
-pub(super) fn render(report: &ComparisonReport) -> String {
-    let drawn = |it: &&MetricComparison| it.ratio.is_finite() && it.ratio > 0.0;
-    let rows: Vec<&MetricComparison> = report.comparisons.iter().filter(drawn).collect();
-    // Symmetric around one, on a logarithmic axis.
-    let ends = rows.iter().flat_map(|it| [it.low, it.high, it.ratio]);
-    let ends = ends.filter(|it| it.is_finite() && *it > 0.0);
-    let reach = ends.map(|it| it.ln().abs()).fold(0.05, f64::max) * 1.1;
-    let place = |ratio: f64| {
-        let part = ratio.max(1e-9).ln() / reach;
-        (NAMES + WORDS) / 2.0 + part.clamp(-1.0, 1.0) * (WORDS - NAMES - 30.0) / 2.0
-    };
-    let height = TOP + ROW * rows.len() as f64 + 20.0;
-    let mut out = String::new();
-    begin(&mut out, WIDTH, height);
-    let title = format!("{}: b / a", report.workload);
-    text(
-        &mut out,
-        16.0,
-        22.0,
-        "start",
-        "font-size=\"15\" font-weight=\"600\"",
-        &title,
-    );
-    let sides = format!("a = {}, b = {}", report.a, report.b);
-    text(&mut out, 16.0, 40.0, "start", "fill=\"#666\"", &sides);
-    for tick in [-1.0, -0.5, 0.0, 0.5, 1.0] {
-        let ratio = (tick * reach / 1.1_f64).exp();
-        let at = place(ratio);
-        let stroke = if tick == 0.0 {
-            "stroke=\"#333\""
-        } else {
-            "stroke=\"#e4e4e4\""
-        };
-        line(&mut out, (at, TOP - 10.0), (at, height - 16.0), stroke);
-        let label = format!("{ratio:.2}");
-        text(&mut out, at, TOP - 16.0, "middle", "fill=\"#333\"", &label);
-    }
-    for (at, it) in rows.iter().enumerate() {
-        let middle = TOP + ROW * (at as f64 + 0.5);
-        let colour = match it.finding {
-            ComparisonOutcome::Better => "#009e73",
-            ComparisonOutcome::Worse => "#d55e00",
-            ComparisonOutcome::NoneSeen | ComparisonOutcome::TooFew => "#777777",
-        };
-        let size = it.size.map_or(String::new(), |it| format!(" at {it}"));
-        let name = format!("{}{size}", it.metric);
-        text(
-            &mut out,
-            NAMES - 8.0,
-            middle + 4.0,
-            "end",
-            "fill=\"#111\"",
-            &name,
-        );
-        if it.low.is_finite() && it.high.is_finite() {
-            let stroke = format!("stroke=\"{colour}\" stroke-width=\"3\" opacity=\"0.6\"");
-            line(
-                &mut out,
-                (place(it.low), middle),
-                (place(it.high), middle),
-                &stroke,
-            );
+/// Plots the ratios between two sides with their confidence intervals.
+pub(crate) fn comparison(report: &ComparisonReport) -> String {
+    let is_plottable = |ratio: &f64| ratio.is_finite() && *ratio > 0.0;
+    let rows = report.comparisons.iter();
+    let rows: Vec<_> = rows.filter(|row| is_plottable(&row.ratio)).collect();
+    // The axis is logarithmic and symmetric around 1.
+    let ratios = rows.iter().flat_map(|row| [row.low, row.high, row.ratio]);
+    let ratios = ratios.filter(is_plottable).map(|it| it.max(it.recip()));
+    let limit = ratios.fold(1.05, f64::max);
+    let ticks = [-1.0, -0.5, 0.0, 0.5, 1.0].map(|exponent| limit.powf(exponent));
+    let x_axis = (limit.powf(-1.1)..limit.powf(1.1)).log_scale();
+    let row_count = rows.len().max(1) as f64;
+    render_svg(84 + ROW_HEIGHT * row_count as i32, |root| {
+        let sides = format!("a = {}, b = {}", report.a, report.b);
+        draw_heading(root, &format!("{}: b / a", report.workload), &sides)?;
+        let mut plot = ChartBuilder::on(root)
+            .margin_top(54)
+            .margin_left(TEXT_WIDTH)
+            .margin_right(TEXT_WIDTH)
+            .x_label_area_size(30)
+            .build_cartesian_2d(x_axis.with_key_points(ticks.into()), 0.0..row_count)?;
+        plot.configure_mesh()
+            .disable_y_mesh()
+            .label_style(font(BLACK))
+            .x_label_formatter(&|ratio| format!("{ratio:.2}"))
+            .draw()?;
+        plot.draw_series(LineSeries::new([(1.0, 0.0), (1.0, row_count)], BLACK))?;
+        let (x_pixels, _) = plot.plotting_area().get_pixel_range();
+        for (index, row) in rows.iter().enumerate() {
+            let y = row_count - index as f64 - 0.5;
+            let color = match row.finding {
+                ComparisonOutcome::Better => GREEN,
+                ComparisonOutcome::Worse => ORANGE,
+                ComparisonOutcome::NoneSeen | ComparisonOutcome::TooFew => GRAY,
+            };
+            if row.low.is_finite() && row.high.is_finite() {
+                let style = color.mix(0.6).stroke_width(3);
+                plot.draw_series(LineSeries::new([(row.low, y), (row.high, y)], style))?;
+            }
+            plot.draw_series([Circle::new((row.ratio, y), 5, color.filled())])?;
+            let (_, y_pixel) = plot.backend_coord(&(1.0, y));
+            let size = row.size.map_or(String::new(), |size| format!(" at {size}"));
+            let name = format!("{}{size}", row.metric);
+            let style = font(BLACK).pos(Pos::new(HPos::Right, VPos::Center));
+            root.draw_text(&name, &style, (x_pixels.start - 8, y_pixel))?;
+            let style = font(color).pos(Pos::new(HPos::Left, VPos::Center));
+            root.draw_text(&describe_outcome(row), &style, (x_pixels.end + 8, y_pixel))?;
         }
-        let _ = writeln!(
-            out,
-            "<circle cx=\"{:.1}\" cy=\"{middle:.1}\" r=\"5\" fill=\"{colour}\"/>",
-            place(it.ratio)
-        );
-        let fill = format!("fill=\"{colour}\"");
-        text(
-            &mut out,
-            WORDS + 8.0,
-            middle + 4.0,
-            "start",
-            &fill,
-            &describe_outcome(it),
-        );
-    }
-    out += "</svg>\n";
-    out
+        Ok(())
+    })
 }
