@@ -29,16 +29,21 @@ pub(crate) fn format_workloads(workloads: &[&Workload]) -> String {
     let mut output = String::new();
     for workload in workloads {
         output += &format!("{}\n  {}\n", workload.name, workload.description);
+        let mut parameters = Table::new();
+        parameters.load_style(NOTHING);
         for parameter in workload.parameters {
             let name = match workload.size == Some(parameter.name) {
                 true => format!("{} (--sizes)", parameter.name),
                 false => parameter.name.to_owned(),
             };
-            output += &format!(
-                "    {name:24} {:32} {}\n",
+            parameters.add_row([
+                name,
                 parameter.describe_allowed_values(),
-                parameter.help
-            );
+                parameter.help.into(),
+            ]);
+        }
+        for line in parameters.lines() {
+            output += &format!("   {}\n", line.trim_end());
         }
         for goal in workload.goals {
             let must = match goal.must == NO_LIMIT {
