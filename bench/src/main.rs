@@ -18,7 +18,6 @@ mod failover;
 mod harness;
 mod http_client;
 mod large_state;
-mod launch;
 mod noop_agent;
 mod replay;
 mod snapshot;
@@ -27,6 +26,7 @@ mod system_calls;
 mod trace;
 
 use clap::{Parser, Subcommand};
+use cluster_workloads::launch_command;
 use harness::{compare, memory, plot, report as page, runner, table, workload::Workload};
 use std::process::exit;
 
@@ -59,8 +59,8 @@ enum BenchCommand {
     GenerateTrace(trace::GenerateTraceOptions),
     /// Drive a standalone allocator with commands in JSON lines
     Replay(replay::ReplayOptions),
-    /// Measure task launches from ACCEPT to acknowledged TASK_RUNNING, with no-op agents
-    Launch(launch::LaunchOptions),
+    /// Run the `launch` workload with no-op agents and print its totals as JSON
+    Launch(launch_command::LaunchOptions),
     /// Measure the time from leader failure to the next offer, by cluster size
     Failover(failover::FailoverOptions),
     /// Measure writes committed by a quorum of masters, compared with raw disk appends
@@ -115,7 +115,7 @@ fn run(arguments: BenchCli) -> anyhow::Result<i32> {
             replay::run(&options)?;
             0
         }
-        BenchCommand::Launch(options) => run_json_benchmark(launch::run(options))?,
+        BenchCommand::Launch(options) => run_json_benchmark(launch_command::run(options))?,
         BenchCommand::Failover(options) => run_json_benchmark(failover::run(options))?,
         BenchCommand::Commit(options) => run_json_benchmark(commit::run(options))?,
         BenchCommand::Snapshot(options) => run_json_benchmark(snapshot::run(options))?,

@@ -34,6 +34,8 @@ pub(super) enum FrameworkEvent {
 pub(super) struct FrameworkClient {
     pub(super) calls: FrameworkCalls,
     events: EventSource,
+    /// Whether to let the session reconnect instead of failing. Ignored by the JSON transport.
+    pub(super) allow_reconnect: bool,
 }
 
 /// Sends scheduler calls. Cheap to clone.
@@ -97,6 +99,7 @@ impl FrameworkClient {
         Ok(FrameworkClient {
             calls: FrameworkCalls::Session(driver),
             events: EventSource::Session(events),
+            allow_reconnect: false,
         })
     }
 
@@ -110,7 +113,9 @@ impl FrameworkClient {
             Event::Offers(offers) => Ok(FrameworkEvent::Offers(offers)),
             Event::Rescind(id) => Ok(FrameworkEvent::Rescind(id)),
             Event::Update(status) => Ok(FrameworkEvent::Update(status)),
-            Event::Disconnected { cause } => Err(anyhow!("disconnected: {cause}")),
+            Event::Disconnected { cause } if !self.allow_reconnect => {
+                Err(anyhow!("disconnected: {cause}"))
+            }
             _ => Ok(FrameworkEvent::Other),
         }
     }
@@ -199,6 +204,7 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Fr
         return Ok(FrameworkClient {
             calls: FrameworkCalls::Json(calls),
             events: EventSource::Json(events),
+            allow_reconnect: false,
         });
     }
     bail!("too many redirects from {master}: the masters disagree on the leader")

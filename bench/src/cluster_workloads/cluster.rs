@@ -77,6 +77,8 @@ pub(super) fn estimate_memory(values: &ParameterValues, tasks: u64) -> u64 {
 pub(super) struct BenchCluster {
     /// Addresses, TLS settings and credentials for the masters.
     pub(super) context: Context,
+    /// The masters that the no-op agents register with. Empty with `-p master=`.
+    pub(super) addresses: Vec<SocketAddr>,
     // Declared before the masters, so that the agents are dropped first and do not see them exit.
     agents: JoinSet<()>,
     local_masters: Option<LocalMasters>,
@@ -92,6 +94,16 @@ impl BenchCluster {
         measure: &mut Measurement,
         kind: impl Fn(u64) -> AgentProfile,
     ) -> Result<BenchCluster> {
+        BenchCluster::start_with(measure, &[], kind).await
+    }
+
+    /// Like [`Self::start`], but if `running_masters` is not empty, starts no masters and registers
+    /// the no-op agents with those.
+    pub(super) async fn start_with(
+        measure: &mut Measurement,
+        running_masters: &[SocketAddr],
+        kind: impl Fn(u64) -> AgentProfile,
+    ) -> Result<BenchCluster> {
         let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
         let round_trip = baseline::round_trip(2000)?;
         measure.record_duration(ROUND_TRIP_METRIC, round_trip);
@@ -100,6 +112,7 @@ impl BenchCluster {
         if !external_masters.is_empty() {
             return Ok(BenchCluster {
                 context: measure.access.clone().connect(&external_masters).await?,
+                addresses: Vec::new(),
                 agents: JoinSet::new(),
                 local_masters: None,
                 counters: Arc::default(),
@@ -107,11 +120,18 @@ impl BenchCluster {
             });
         }
         let count = measure.number("masters") as usize;
-        let local_masters = LocalMasters::start(temp_dir.path(), count).await?;
+        let local_masters = match running_masters {
+            [] => Some(LocalMasters::start(temp_dir.path(), count).await?),
+            _ => None,
+        };
+        let addresses = local_masters
+            .as_ref()
+            .map_or(running_masters, LocalMasters::addresses);
         let mut cluster = BenchCluster {
-            context: local_context(local_masters.addresses()),
+            context: local_context(addresses),
+            addresses: addresses.to_vec(),
             agents: JoinSet::new(),
-            local_masters: Some(local_masters),
+            local_masters,
             counters: Arc::default(),
             _temp_dir: temp_dir,
         };
@@ -125,10 +145,7 @@ impl BenchCluster {
         kind: impl Fn(u64) -> AgentProfile,
     ) -> Result<()> {
         let count = measure.number("agents");
-        let addresses = self
-            .local_masters
-            .as_ref()
-            .map_or(&[][..], LocalMasters::addresses);
+        let addresses = &self.addresses;
         let connections = Arc::new(ConnectionPool::new(addresses, count as usize)?);
         let counters = self.counters.clone();
         measure.begin_phase("registering agents", count);

@@ -18,7 +18,7 @@ use crate::{
 use anyhow::{Result, bail};
 use std::{
     sync::{Arc, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use tokio::task::JoinSet;
 
@@ -26,12 +26,12 @@ const LAUNCH_RATE: &str = "launches";
 const LEADER_CPU: &str = "leader's CPU a launch";
 const MASTERS_CPU: &str = "CPU of all masters a launch";
 const HARNESS_CPU: &str = "CPU of agents and frameworks a launch";
-const SYNCED_APPEND: &str = "synced append of an ACCEPT";
+pub(super) const SYNCED_APPEND: &str = "synced append of an ACCEPT";
 const BASELINE_RATE: &str = "launches by synced appends";
-const MASTER_MEMORY: &str = "private memory of the largest master";
+pub(super) const MASTER_MEMORY: &str = "private memory of the largest master";
 
 /// Seconds of warm-up before the first sample.
-const WARM_UP_SECS: u64 = 3;
+pub(super) const WARM_UP_SECS: u64 = 3;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "launch",
@@ -89,6 +89,23 @@ pub(super) static WORKLOAD: Workload = Workload {
 };
 
 async fn run(measure: &mut Measurement) -> Result<()> {
+    measure_baselines(measure)?;
+    let cluster = BenchCluster::start(measure, profile).await?;
+    let settings = LaunchSettings {
+        warm_up_secs: WARM_UP_SECS,
+        allow_reconnect: false,
+    };
+    measure_launches(measure, &cluster, settings).await?;
+    Ok(())
+}
+
+/// Returns the profile of every agent in this workload.
+pub(super) fn profile(_index: u64) -> AgentProfile {
+    AgentProfile::with_task_lifetime(TaskLifetime::Immediate)
+}
+
+/// Measures synced appends of the size of one ACCEPT.
+pub(super) fn measure_baselines(measure: &mut Measurement) -> Result<()> {
     let per_accept = measure.number("tasks_per_accept");
     let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let bytes = load::task_bytes();
@@ -101,10 +118,22 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     measure.record_count(SYNCED_APPEND, "bytes", (bytes as u64 * per_accept) as f64);
     measure.mark_as_baseline(SYNCED_APPEND);
     measure.mark_as_baseline(BASELINE_RATE);
-    let cluster = BenchCluster::start(measure, |_| {
-        AgentProfile::with_task_lifetime(TaskLifetime::Immediate)
-    })
-    .await?;
+    Ok(())
+}
+
+/// The settings that differ between the workload and its alias, [`super::launch_command`].
+pub(super) struct LaunchSettings {
+    pub(super) warm_up_secs: u64,
+    /// Whether frameworks reconnect after a leader change instead of failing the run.
+    pub(super) allow_reconnect: bool,
+}
+
+/// Runs the load frameworks and samples their throughput. Returns `None` if interrupted.
+pub(super) async fn measure_launches(
+    measure: &mut Measurement,
+    cluster: &BenchCluster,
+    settings: LaunchSettings,
+) -> Result<Option<Throughput>> {
     let (pace, counts) = (
         Arc::new(LaunchRateLimit::default()),
         Arc::new(LoadCounters::default()),
@@ -117,7 +146,9 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         };
         let name = format!("load-{index}");
         let transport = measure.values.text("transport");
-        let client = FrameworkClient::subscribe(&cluster.context, transport, &name, "*").await?;
+        let mut client =
+            FrameworkClient::subscribe(&cluster.context, transport, &name, "*").await?;
+        client.allow_reconnect = settings.allow_reconnect;
         frameworks.spawn(load::run_load_framework(
             client,
             name,
@@ -126,53 +157,88 @@ async fn run(measure: &mut Measurement) -> Result<()> {
             counts.clone(),
         ));
     }
-    let metrics = ThroughputMetrics::default();
-    measure.begin_phase(LAUNCH_RATE, WARM_UP_SECS + measure.repeats);
-    sample_throughput(measure, &cluster, &counts, &mut frameworks, &metrics).await?;
+    let options = SamplingOptions {
+        rate_metric: LAUNCH_RATE,
+        warm_up_secs: settings.warm_up_secs,
+        record_cpu: true,
+    };
+    measure.begin_phase(LAUNCH_RATE, settings.warm_up_secs + measure.repeats);
+    let totals = sample_throughput(measure, cluster, &counts, &mut frameworks, options).await?;
     cluster.measure_memory(measure, MASTER_MEMORY)?;
     frameworks.shutdown().await;
-    Ok(())
+    Ok(totals)
 }
 
-/// Selects the metrics that [`sample_throughput`] records.
-pub(super) struct ThroughputMetrics {
-    pub(super) rate: String,
+/// Options of [`sample_throughput`].
+pub(super) struct SamplingOptions<'a> {
+    pub(super) rate_metric: &'a str,
+    pub(super) warm_up_secs: u64,
     pub(super) record_cpu: bool,
 }
 
-impl Default for ThroughputMetrics {
-    fn default() -> ThroughputMetrics {
-        ThroughputMetrics {
-            rate: LAUNCH_RATE.to_owned(),
-            record_cpu: true,
+/// Launches and CPU time in one interval.
+pub(super) struct Throughput {
+    pub(super) seconds: f64,
+    /// Acknowledged TASK_RUNNING updates.
+    pub(super) running: u64,
+    pub(super) tasks_per_accept: f64,
+    /// CPU time of the busiest master; `None` for external masters.
+    pub(super) leader_cpu_secs: Option<f64>,
+    pub(super) masters_cpu_secs: f64,
+    pub(super) harness_cpu_secs: f64,
+}
+
+/// All counters at one point in time.
+#[derive(Clone)]
+struct CounterSample {
+    at: Instant,
+    running: u64,
+    launched: u64,
+    accepts: u64,
+    master_cpu: Vec<Duration>,
+    harness_cpu: Duration,
+}
+
+impl CounterSample {
+    fn take(cluster: &BenchCluster, counts: &LoadCounters) -> Result<CounterSample> {
+        Ok(CounterSample {
+            at: Instant::now(),
+            running: counts.running.load(Ordering::Relaxed),
+            launched: counts.launched.load(Ordering::Relaxed),
+            accepts: counts.accepts.load(Ordering::Relaxed),
+            master_cpu: cluster.master_cpu_times()?,
+            harness_cpu: cpu::process_cpu_time(std::process::id())?,
+        })
+    }
+
+    fn since(&self, before: &CounterSample) -> Throughput {
+        let masters = self.master_cpu.iter().zip(&before.master_cpu);
+        let master_cpu = masters.map(|(after, before)| *after - *before);
+        let accepts = (self.accepts - before.accepts).max(1);
+        let harness_cpu = self.harness_cpu.saturating_sub(before.harness_cpu);
+        Throughput {
+            seconds: (self.at - before.at).as_secs_f64(),
+            running: self.running - before.running,
+            tasks_per_accept: (self.launched - before.launched) as f64 / accepts as f64,
+            leader_cpu_secs: master_cpu.clone().max().map(|it| it.as_secs_f64()),
+            masters_cpu_secs: master_cpu.sum::<Duration>().as_secs_f64(),
+            harness_cpu_secs: harness_cpu.as_secs_f64(),
         }
     }
 }
 
-/// Samples the launch rate once per second. Returns whether the run should continue.
+/// Samples the launch rate once per second. Returns the totals after the warm-up, or `None` if the
+/// run was interrupted.
 pub(super) async fn sample_throughput(
     measure: &mut Measurement,
     cluster: &BenchCluster,
     counts: &LoadCounters,
     frameworks: &mut JoinSet<Result<()>>,
-    metrics: &ThroughputMetrics,
-) -> Result<bool> {
-    let read_counters = || -> Result<_> {
-        let harness_cpu = cpu::process_cpu_time(std::process::id())?;
-        let running = counts.running.load(Ordering::Relaxed);
-        let launched = counts.launched.load(Ordering::Relaxed);
-        let accepts = counts.accepts.load(Ordering::Relaxed);
-        Ok((
-            running,
-            launched,
-            accepts,
-            cluster.master_cpu_times()?,
-            harness_cpu,
-        ))
-    };
-    let mut before = read_counters()?;
-    for second in 0..WARM_UP_SECS + measure.repeats {
-        let started_at = tokio::time::Instant::now();
+    options: SamplingOptions<'_>,
+) -> Result<Option<Throughput>> {
+    let mut before = CounterSample::take(cluster, counts)?;
+    let mut first = before.clone();
+    for second in 0..options.warm_up_secs + measure.repeats {
         tokio::select! {
             () = tokio::time::sleep(Duration::from_secs(1)) => {}
             Some(result) = frameworks.join_next() => {
@@ -180,36 +246,34 @@ pub(super) async fn sample_throughput(
                 bail!("a framework exited during the measurement");
             }
         }
-        let seconds = started_at.elapsed().as_secs_f64();
-        let now = read_counters()?;
-        if second >= WARM_UP_SECS {
-            let running = (now.0 - before.0) as f64;
-            let tasks = (now.1 - before.1) as f64;
-            let accepts = (now.2 - before.2) as f64;
-            measure.record_sample(&metrics.rate, MetricUnit::PerSecond, running / seconds);
-            measure.record_count(&metrics.rate, "tasks an ACCEPT", tasks / accepts.max(1.0));
-            measure.record_count(&metrics.rate, "bytes a task", load::task_bytes() as f64);
-            let masters = now.3.iter().zip(&before.3);
-            let used: Vec<Duration> = masters.map(|(after, before)| *after - *before).collect();
-            if metrics.record_cpu && running > 0.0 {
-                if let Some(busiest) = used.iter().max() {
-                    let total: Duration = used.iter().sum();
-                    let per_launch = |it: Duration| it.as_secs_f64() / running;
-                    measure.record_sample(LEADER_CPU, MetricUnit::Seconds, per_launch(*busiest));
-                    measure.record_sample(MASTERS_CPU, MetricUnit::Seconds, per_launch(total));
+        let now = CounterSample::take(cluster, counts)?;
+        if second < options.warm_up_secs {
+            first = now.clone();
+        } else {
+            let (metric, sample) = (options.rate_metric, now.since(&before));
+            let running = sample.running as f64;
+            measure.record_sample(metric, MetricUnit::PerSecond, running / sample.seconds);
+            measure.record_count(metric, "tasks an ACCEPT", sample.tasks_per_accept);
+            measure.record_count(metric, "bytes a task", load::task_bytes() as f64);
+            if options.record_cpu && running > 0.0 {
+                let mut record = |name, secs: f64| {
+                    measure.record_sample(name, MetricUnit::Seconds, secs / running)
+                };
+                if let Some(leader_cpu_secs) = sample.leader_cpu_secs {
+                    record(LEADER_CPU, leader_cpu_secs);
+                    record(MASTERS_CPU, sample.masters_cpu_secs);
                 }
-                let harness_cpu = now.4.saturating_sub(before.4).as_secs_f64();
-                measure.record_sample(HARNESS_CPU, MetricUnit::Seconds, harness_cpu / running);
+                record(HARNESS_CPU, sample.harness_cpu_secs);
             }
         }
         before = now;
         if !measure.finish_step() {
-            return Ok(false);
+            return Ok(None);
         }
     }
     let failed = counts.failed.load(Ordering::Relaxed);
     if failed > 0 {
         measure.add_note(format!("{failed} tasks reported an unexpected state"));
     }
-    Ok(true)
+    Ok(Some(before.since(&first)))
 }

@@ -3,7 +3,7 @@
 use super::{
     client::FrameworkClient,
     cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
-    launch::{ThroughputMetrics, sample_throughput},
+    launch::{SamplingOptions, WARM_UP_SECS, sample_throughput},
     load::{self, LaunchRateLimit, LoadCounters, LoadLimits},
 };
 use crate::{
@@ -96,17 +96,17 @@ async fn measure_at_fill_level(
         pace,
         counts.clone(),
     ));
-    let names = ThroughputMetrics {
-        rate: metric.to_owned(),
+    let options = SamplingOptions {
+        rate_metric: metric,
+        warm_up_secs: WARM_UP_SECS,
         record_cpu: false,
     };
     measure.begin_phase(metric, measure.repeats);
-    let should_continue =
-        sample_throughput(measure, &cluster, &counts, &mut frameworks, &names).await?;
+    let totals = sample_throughput(measure, &cluster, &counts, &mut frameworks, options).await?;
     let tasks = full_agents * measure.number("tasks_per_agent");
     measure.record_count(metric, "tasks that stay", tasks as f64);
     frameworks.shutdown().await;
-    Ok(should_continue)
+    Ok(totals.is_some())
 }
 
 /// Starts a cluster and fills its first `full_agents` agents. Also returns the framework that owns

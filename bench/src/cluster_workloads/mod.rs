@@ -11,6 +11,7 @@ mod hostile;
 mod jobs;
 mod latency;
 mod launch;
+pub(crate) mod launch_command;
 mod launch_scaling;
 mod load;
 mod offers;

@@ -148,6 +148,11 @@ impl ParameterValues {
         Ok(values)
     }
 
+    /// Sets an integer parameter without checking its range.
+    pub(crate) fn set_unchecked(&mut self, name: &'static str, value: u64) {
+        self.0.insert(name, ParameterValue::Number(value));
+    }
+
     /// Returns the value of an integer parameter.
     ///
     /// # Panics
