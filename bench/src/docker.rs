@@ -12,6 +12,7 @@ use bollard::{
         CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
     },
 };
+use clap::builder::RangedU64ValueParser;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ use tepui_scheduler_api::{Driver, Event, Events, Session, task, v1};
 #[derive(Debug, clap::Args)]
 pub(crate) struct DockerOptions {
     /// Number of launches per method (direct and through the agent)
-    #[arg(long, default_value_t = 20)]
+    #[arg(long, default_value_t = 20, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     launches: usize,
     /// Image to run; it must already be present and contain `sleep`
     #[arg(long, default_value = "tepui-test:1")]
