@@ -4,85 +4,96 @@
 use anyhow::Result;
 use tepui_tests::doc_tables::{SupportPage, SupportRule};
 
-const STATUSES: &str = "frameworks/chronos/machine/tests/api.rs statuses_are_those_of_the_original";
+const STATUSES: &str = "frameworks/chronos/machine/tests/api.rs status_codes_match_chronos";
 const SEARCH: &str =
-    "frameworks/chronos/machine/tests/api.rs jobs_are_found_by_parts_of_their_names_and_commands";
+    "frameworks/chronos/machine/tests/api.rs search_matches_substrings_of_name_and_command";
 const REPARENTING: &str =
-    "frameworks/chronos/machine/tests/api.rs children_take_over_what_their_parent_ran_after";
+    "frameworks/chronos/machine/tests/api.rs children_inherit_trigger_of_deleted_parent";
 const ASYNC: &str =
-    "frameworks/chronos/machine/tests/api.rs an_async_job_has_ended_when_somebody_says_so";
-const DEFINITIONS: &str = "frameworks/chronos/machine/tests/definitions/recorded.rs definitions_are_taken_and_shown_as_chronos_does";
-const VALIDATION: &str = "frameworks/chronos/machine/tests/definitions/extensions.rs every_problem_is_told_with_its_field_and_what_would_be_right";
-const VALUES: &str = "frameworks/chronos/machine/src/job/parse/coerce.rs values_of_other_kinds_are_taken_as_jackson_takes_them";
-const GRAPH: &str =
-    "frameworks/chronos/machine/src/graph/export.rs lines_are_those_of_the_original";
-const KILLED: &str = "frameworks/chronos/machine/tests/runs.rs who_is_killed_is_not_tried_again";
+    "frameworks/chronos/machine/tests/api.rs async_run_ends_when_result_is_reported";
+const DEFINITIONS: &str =
+    "frameworks/chronos/machine/tests/definitions/recorded.rs definition_responses_match_chronos";
+const VALIDATION: &str = "frameworks/chronos/machine/tests/definitions/extensions.rs each_error_names_field_and_expected_value";
+const VALUES: &str = "frameworks/chronos/machine/src/job/parse/coerce.rs coercion_matches_jackson";
+const GRAPH: &str = "frameworks/chronos/machine/src/graph/export.rs output_matches_chronos";
+const KILLED: &str = "frameworks/chronos/machine/tests/runs.rs killed_run_is_not_retried";
 const SOFT_ERRORS: &str =
-    "frameworks/chronos/machine/tests/runs.rs children_run_after_soft_errors_and_not_after_others";
+    "frameworks/chronos/machine/tests/runs.rs children_run_after_soft_errors_but_not_hard_errors";
 const RUN_TIMEOUT: &str =
-    "frameworks/chronos/machine/tests/runs.rs a_run_that_takes_too_long_has_failed";
-const MAIL: &str = "tests/tests/jobs.rs owners_hear_of_runs_that_fail";
-const LIBRARY: &str = "tests/tests/chronos_clients.rs programs_for_chronos_run_unmodified";
-const SALT: &str = "tests/tests/chronos_clients.rs salt_keeps_a_job_as_it_is_configured";
-const INDIGO: &str = "tests/tests/chronos_clients.rs the_orchestrator_of_indigo_runs_a_template";
-const CLUES: &str = "tests/tests/chronos_clients.rs clues_sees_what_waits_for_machines";
-const RESPONSES: &str = "tests/tests/chronos_clients.rs answers_and_tasks_have_what_chronos_has";
-const CUSTOM_EXECUTOR: &str =
-    "tests/tests/chronos_clients.rs runs_may_bring_an_executor_of_their_own";
-const MANUAL_OPERATIONS: &str =
-    "tests/tests/chronos_clients.rs what_is_done_by_hand_has_its_effect";
-const FLAGS: &str = "frameworks/chronos/src/config.rs what_does_not_go_together_is_said";
+    "frameworks/chronos/machine/tests/runs.rs run_exceeding_max_completion_time_fails";
+const MAIL: &str = "tests/tests/jobs.rs owners_are_notified_of_failed_runs";
+const LIBRARY: &str = "tests/tests/chronos_clients.rs chronos_python_client_runs_unmodified";
+const SALT: &str = "tests/tests/chronos_clients.rs salt_state_converges_job_to_its_configuration";
+const INDIGO: &str = "tests/tests/chronos_clients.rs indigo_orchestrator_runs_a_template";
+const CLUES: &str = "tests/tests/chronos_clients.rs clues_autoscaler_sees_queued_jobs";
+const RESPONSES: &str =
+    "tests/tests/chronos_clients.rs responses_and_task_environment_match_chronos";
+const CUSTOM_EXECUTOR: &str = "tests/tests/chronos_clients.rs job_can_use_custom_executor";
+const MANUAL_OPERATIONS: &str = "tests/tests/chronos_clients.rs manual_job_operations_take_effect";
+const FLAGS: &str = "frameworks/chronos/src/config.rs invalid_flags_are_reported";
 
 const RULES: &[SupportRule] = &[
-    ("base", "*", "*", "works, as `/v1/scheduler` does", SALT),
-    ("endpoint", "/ping", "*", "works", STATUSES),
-    ("endpoint", "/metrics", "*", "works", RESPONSES),
+    ("base", "*", "*", "supported, as is `/v1/scheduler`", SALT),
+    ("endpoint", "/ping", "*", "supported", STATUSES),
+    ("endpoint", "/metrics", "*", "supported", RESPONSES),
     ("endpoint", "/logging", "*", "404", RESPONSES),
+    ("endpoint", "/", "*", "Tepui's web UI, at `/ui/`", RESPONSES),
+    ("endpoint", "/s/iso8601", "PUT", "supported", LIBRARY),
+    ("endpoint", "/s/iso8601", "*", "supported", DEFINITIONS),
+    ("endpoint", "/s/dependency", "PUT", "supported", LIBRARY),
+    ("endpoint", "/s/dependency", "*", "supported", DEFINITIONS),
+    ("endpoint", "/s/jobs", "*", "supported", DEFINITIONS),
+    ("endpoint", "/s/jobs/search", "*", "supported", INDIGO),
+    ("endpoint", "/s/jobs/summary", "*", "supported", RESPONSES),
     (
         "endpoint",
-        "/",
-        "*",
-        "pages of our own, at `/ui/`",
-        RESPONSES,
+        "/s/job/{name}",
+        "DELETE",
+        "supported",
+        REPARENTING,
     ),
-    ("endpoint", "/s/iso8601", "PUT", "works", LIBRARY),
-    ("endpoint", "/s/iso8601", "*", "works", DEFINITIONS),
-    ("endpoint", "/s/dependency", "PUT", "works", LIBRARY),
-    ("endpoint", "/s/dependency", "*", "works", DEFINITIONS),
-    ("endpoint", "/s/jobs", "*", "works", DEFINITIONS),
-    ("endpoint", "/s/jobs/search", "*", "works", INDIGO),
-    ("endpoint", "/s/jobs/summary", "*", "works", RESPONSES),
-    ("endpoint", "/s/job/{name}", "DELETE", "works", REPARENTING),
-    ("endpoint", "/s/job/{name}", "GET", "works", DEFINITIONS),
-    ("endpoint", "/s/job/{name}", "PUT", "works", LIBRARY),
+    ("endpoint", "/s/job/{name}", "GET", "supported", DEFINITIONS),
+    ("endpoint", "/s/job/{name}", "PUT", "supported", LIBRARY),
     (
         "endpoint",
         "/s/job/success/{name}",
         "*",
-        "works",
+        "supported",
         MANUAL_OPERATIONS,
     ),
-    ("endpoint", "/s/job/stat/{name}", "*", "works", RESPONSES),
+    (
+        "endpoint",
+        "/s/job/stat/{name}",
+        "*",
+        "supported",
+        RESPONSES,
+    ),
     (
         "endpoint",
         "/s/job/{name}/task*",
         "*",
-        "works",
+        "supported",
         MANUAL_OPERATIONS,
     ),
-    ("endpoint", "/s/task/{id}", "*", "works", ASYNC),
-    ("endpoint", "/s/task/all", "*", "works", STATUSES),
-    ("endpoint", "/s/task/kill/{name}", "*", "works", KILLED),
-    ("endpoint", "/s/graph/dot", "*", "works", GRAPH),
-    ("endpoint", "/s/graph/csv", "*", "works", CLUES),
-    ("endpoint", "/s/stats/{percentile}", "*", "works", LIBRARY),
-    ("endpoint", "/s/leader", "*", "works", MANUAL_OPERATIONS),
-    ("query", "/s/jobs/search", "*", "works", SEARCH),
+    ("endpoint", "/s/task/{id}", "*", "supported", ASYNC),
+    ("endpoint", "/s/task/all", "*", "supported", STATUSES),
+    ("endpoint", "/s/task/kill/{name}", "*", "supported", KILLED),
+    ("endpoint", "/s/graph/dot", "*", "supported", GRAPH),
+    ("endpoint", "/s/graph/csv", "*", "supported", CLUES),
+    (
+        "endpoint",
+        "/s/stats/{percentile}",
+        "*",
+        "supported",
+        LIBRARY,
+    ),
+    ("endpoint", "/s/leader", "*", "supported", MANUAL_OPERATIONS),
+    ("query", "/s/jobs/search", "*", "supported", SEARCH),
     (
         "query",
         "/s/job/{name}",
         "arguments",
-        "works",
+        "supported",
         MANUAL_OPERATIONS,
     ),
     ("header", "*", "*", "never sent", RESPONSES),
@@ -90,58 +101,70 @@ const RULES: &[SupportRule] = &[
         "error",
         "*",
         "500",
-        "400, with the same body: what a client can do better is no fault of the server",
+        "400 with the same body, because these are client errors",
         VALIDATION,
     ),
-    ("error", "*", "404", "works", RESPONSES),
-    ("error", "*", "*", "works", STATUSES),
-    ("field", "Job", "executor*", "works", CUSTOM_EXECUTOR),
-    ("field", "Job", "gpus", "works", DEFINITIONS),
-    ("field", "Job", "async", "works below `/scheduler`", ASYNC),
+    ("error", "*", "404", "supported", RESPONSES),
+    ("error", "*", "*", "supported", STATUSES),
+    ("field", "Job", "executor*", "supported", CUSTOM_EXECUTOR),
+    ("field", "Job", "gpus", "supported", DEFINITIONS),
+    (
+        "field",
+        "Job",
+        "async",
+        "supported under `/scheduler`",
+        ASYNC,
+    ),
     (
         "field",
         "Job",
         "epsilon",
-        "kept for clients below `/scheduler`; `misfireWindow` says how late a run may be",
+        "stored for clients of `/scheduler`; `misfireWindow` sets how late a run may start",
         DEFINITIONS,
     ),
-    ("field", "Job", "softError", "works", SOFT_ERRORS),
-    ("field", "Job", "maxCompletionTime", "works", RUN_TIMEOUT),
-    ("field", "JobSummary", "*", "works", RESPONSES),
-    ("field", "JobStat", "*", "works", RESPONSES),
-    ("field", "TaskStat", "*", "works", RESPONSES),
-    ("field", "*", "*", "works", DEFINITIONS),
+    ("field", "Job", "softError", "supported", SOFT_ERRORS),
+    (
+        "field",
+        "Job",
+        "maxCompletionTime",
+        "supported",
+        RUN_TIMEOUT,
+    ),
+    ("field", "JobSummary", "*", "supported", RESPONSES),
+    ("field", "JobStat", "*", "supported", RESPONSES),
+    ("field", "TaskStat", "*", "supported", RESPONSES),
+    ("field", "*", "*", "supported", DEFINITIONS),
     (
         "rule",
         "Job",
         "*",
-        "works, and the form and `preview` say what was taken for what",
+        "supported; the job form and `preview` report how values were coerced",
         VALUES,
     ),
-    ("rule", "taskenv", "*", "works", RESPONSES),
-    ("taskenv", "*", "*", "works", RESPONSES),
-    ("id", "*", "*", "works", RESPONSES),
+    ("rule", "taskenv", "*", "supported", RESPONSES),
+    ("taskenv", "*", "*", "supported", RESPONSES),
+    ("id", "*", "*", "supported", RESPONSES),
     (
         "notification",
         "raven",
         "*",
-        "refused at the start: `--http_notification_url` can lead there",
+        "rejected at startup: use `--http_notification_url` instead",
         FLAGS,
     ),
-    ("notification", "*", "*", "works", MAIL),
+    ("notification", "*", "*", "supported", MAIL),
 ];
 
 const KINDS: &[(&str, &str)] = &[
-    ("base", "Prefix"),
+    ("base", "Path prefix"),
     ("endpoint", "Endpoints"),
     ("query", "Parameters"),
     ("header", "Headers"),
     ("error", "Errors"),
     ("field", "Fields"),
-    ("rule", "Values"),
-    ("taskenv", "Variables of tasks"),
-    ("id", "Ids of tasks"),
-    ("notification", "Messages to owners"),
+    ("rule", "Value handling"),
+    ("taskenv", "Task environment variables"),
+    ("id", "Task IDs"),
+    ("notification", "Notifications"),
 ];
 
 #[test]

@@ -4,64 +4,79 @@
 use anyhow::Result;
 use tepui_tests::doc_tables::{SupportPage, SupportRule};
 
-const LIFECYCLE_TEST: &str = "tests/tests/services.rs a_service_lives_as_long_as_it_is_wanted";
-const EVENTS_TEST: &str =
-    "frameworks/marathon/machine/tests/api.rs events_are_told_as_marathon_tells_them";
+const LIFECYCLE_TEST: &str = "tests/tests/services.rs service_lifecycle_survives_scheduler_crash";
+const EVENTS_TEST: &str = "frameworks/marathon/machine/tests/api.rs event_json_matches_marathon";
 const PLAN_FORMAT_TEST: &str =
-    "frameworks/marathon/machine/tests/api.rs plans_are_heavy_for_those_who_ask";
-const KILL_TEST: &str = "frameworks/marathon/machine/tests/api.rs tasks_are_killed_by_name";
+    "frameworks/marathon/machine/tests/api.rs only_heavy_plans_include_the_target_group";
+const KILL_TEST: &str = "frameworks/marathon/machine/tests/api.rs tasks_are_killed_by_id";
 const LOCK_TEST: &str =
-    "frameworks/marathon/machine/tests/api.rs a_lock_names_the_deployments_that_hold_it";
-const EMBED_TEST: &str = "frameworks/marathon/machine/src/api/embed.rs words_have_any_prefix";
+    "frameworks/marathon/machine/tests/api.rs lock_conflict_lists_the_blocking_deployments";
+const EMBED_TEST: &str =
+    "frameworks/marathon/machine/src/api/embed.rs parses_values_with_any_known_prefix";
 const LABEL_SELECTOR_TEST: &str =
-    "frameworks/marathon/machine/src/api/selector.rs selectors_are_read_as_marathon_reads_them";
-const METRICS_TEST: &str = "frameworks/marathon/src/api/metrics.rs metrics_have_marathons_names";
-const GOLDEN_TEST: &str = "tests/tests/marathon_golden.rs with_tasks_answers_are_marathons";
-const CLIENT_TEST: &str = "tests/tests/third_party_clients.rs programs_for_marathon_run_unmodified";
+    "frameworks/marathon/machine/src/api/selector.rs parses_marathon_label_selector_syntax";
+const METRICS_TEST: &str = "frameworks/marathon/src/api/metrics.rs metric_names_match_marathon";
+const GOLDEN_TEST: &str =
+    "tests/tests/marathon_golden.rs responses_with_running_tasks_match_marathon";
+const CLIENT_TEST: &str =
+    "tests/tests/third_party_clients.rs marathon_python_client_runs_unmodified";
 const DEFINITIONS_TEST: &str =
-    "frameworks/marathon/machine/tests/definitions/recorded.rs definitions_of_all_kinds";
+    "frameworks/marathon/machine/tests/definitions/recorded.rs definition_corpus_matches_marathon";
 const VERSIONS_TEST: &str =
-    "frameworks/marathon/machine/tests/definitions/recorded.rs apps_and_their_versions";
-const GROUP_ROLLBACK_TEST: &str =
-    "frameworks/marathon/machine/tests/definitions/updates.rs groups_go_back_to_what_they_were";
-const ROLES_TEST: &str = "frameworks/marathon/machine/tests/definitions/updates.rs roles_are_those_of_the_group_or_as_before_1_9";
-const SYSTEM_ENDPOINTS_TEST: &str =
-    "frameworks/marathon/machine/tests/api.rs what_is_about_the_process_has_its_answers";
+    "frameworks/marathon/machine/tests/definitions/recorded.rs apps_and_versions_match_marathon";
+const GROUP_ROLLBACK_TEST: &str = "frameworks/marathon/machine/tests/definitions/updates.rs groups_roll_back_to_an_earlier_version";
+const ROLES_TEST: &str = "frameworks/marathon/machine/tests/definitions/updates.rs group_role_is_enforced_except_in_1_8_compatibility_mode";
+const SYSTEM_ENDPOINTS_TEST: &str = "frameworks/marathon/machine/tests/api.rs system_and_removed_endpoints_return_expected_responses";
 const SCENARIOS_TEST: &str = "frameworks/marathon/machine/tests/scenarios.rs scenarios";
 const LEADER_PROXY_TEST: &str =
-    "frameworks/runtime/src/api/tests.rs the_leader_answers_wherever_one_asks";
+    "frameworks/runtime/src/api/tests.rs follower_forwards_requests_to_the_leader";
 const NO_LEADER_TEST: &str =
-    "frameworks/runtime/src/api/tests.rs without_a_leader_what_was_seen_last_can_be_read";
+    "frameworks/runtime/src/api/tests.rs reads_use_the_last_view_when_there_is_no_leader";
 const AUTH_TEST: &str =
-    "frameworks/runtime/src/api/tests.rs accounts_are_asked_for_where_the_answer_is_made";
-const WEB_UI_TEST: &str = "frameworks/runtime/src/api/web_ui.rs pages_are_served_by_every_process";
-const MIGRATION_TEST: &str = "tests/tests/import.rs a_living_marathon_is_taken_over";
-const OVERLOAD_TEST: &str = "tests/tests/marathon_golden.rs too_many_requests_are_refused";
-const PODS_STATUS: &str = "lists are empty, changes are refused";
+    "frameworks/runtime/src/api/tests.rs serving_process_requires_authentication";
+const WEB_UI_TEST: &str =
+    "frameworks/runtime/src/api/web_ui.rs ui_paths_are_served_by_every_process";
+const MIGRATION_TEST: &str = "tests/tests/import.rs apps_are_imported_from_running_marathon";
+const OVERLOAD_TEST: &str =
+    "tests/tests/marathon_golden.rs requests_over_concurrency_limit_are_rejected";
+const PODS_STATUS: &str = "lists are empty; changes are rejected";
 const GONE_STATUS: &str = "410";
-const UNHEALTHY_KILL_STATUS: &str = "`unhealthy_instance_kill_event`, as since Marathon 1.4";
-const BACKUP_STATUS: &str = "refused: `tepui master backup` saves what is stored";
+const UNHEALTHY_KILL_STATUS: &str =
+    "replaced by `unhealthy_instance_kill_event`, as in Marathon 1.4 and later";
+const BACKUP_STATUS: &str = "rejected: use `tepui master backup` to back up the stored state";
 const DOCKER_CREDENTIALS_STATUS: &str =
-    "refused: accounts of registries are secrets, see `pullConfig`";
+    "rejected: store registry credentials as a secret and use `pullConfig`";
 
 const RULES: &[SupportRule] = &[
-    ("endpoint", "/", "*", "works", SYSTEM_ENDPOINTS_TEST),
-    ("endpoint", "/ui/*", "*", "pages of our own", WEB_UI_TEST),
+    ("endpoint", "/", "*", "supported", SYSTEM_ENDPOINTS_TEST),
+    ("endpoint", "/ui/*", "*", "Tepui's web UI", WEB_UI_TEST),
     (
         "endpoint",
         "/status",
         "*",
-        "404, as since Marathon 1.5",
+        "404, as in Marathon 1.5 and later",
         SYSTEM_ENDPOINTS_TEST,
     ),
-    ("endpoint", "/metrics*", "*", "works", METRICS_TEST),
-    ("endpoint", "/config", "*", "works", SYSTEM_ENDPOINTS_TEST),
-    ("endpoint", "/logging", "*", "works", SYSTEM_ENDPOINTS_TEST),
+    ("endpoint", "/metrics*", "*", "supported", METRICS_TEST),
+    (
+        "endpoint",
+        "/config",
+        "*",
+        "supported",
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    (
+        "endpoint",
+        "/logging",
+        "*",
+        "supported",
+        SYSTEM_ENDPOINTS_TEST,
+    ),
     (
         "endpoint",
         "/v2/plugins/*",
         "*",
-        "404: there are none",
+        "404: plugins are not supported",
         SYSTEM_ENDPOINTS_TEST,
     ),
     (
@@ -90,30 +105,42 @@ const RULES: &[SupportRule] = &[
         "endpoint",
         "/v2/leader",
         "DELETE",
-        "works",
+        "supported",
         SYSTEM_ENDPOINTS_TEST,
     ),
-    ("endpoint", "/v2/events", "*", "works", CLIENT_TEST),
-    ("endpoint", "/v2/apps", "PUT", "works", DEFINITIONS_TEST),
-    ("endpoint", "/v2/apps*", "PATCH", "works", VERSIONS_TEST),
-    ("endpoint", "/v2/apps/{id}", "*", "works", LIFECYCLE_TEST),
+    ("endpoint", "/v2/events", "*", "supported", CLIENT_TEST),
+    ("endpoint", "/v2/apps", "PUT", "supported", DEFINITIONS_TEST),
+    ("endpoint", "/v2/apps*", "PATCH", "supported", VERSIONS_TEST),
+    (
+        "endpoint",
+        "/v2/apps/{id}",
+        "*",
+        "supported",
+        LIFECYCLE_TEST,
+    ),
     (
         "endpoint",
         "/v2/apps/{id}/versions*",
         "*",
-        "works",
+        "supported",
         VERSIONS_TEST,
     ),
     (
         "endpoint",
         "/v2/groups/{id}/versions/{version}",
         "*",
-        "works",
+        "supported",
         GROUP_ROLLBACK_TEST,
     ),
-    ("endpoint", "/v2/groups/{id}", "PATCH", "works", ROLES_TEST),
-    ("endpoint", "/v2/tasks/delete", "*", "works", KILL_TEST),
-    ("endpoint", "*", "*", "works", GOLDEN_TEST),
+    (
+        "endpoint",
+        "/v2/groups/{id}",
+        "PATCH",
+        "supported",
+        ROLES_TEST,
+    ),
+    ("endpoint", "/v2/tasks/delete", "*", "supported", KILL_TEST),
+    ("endpoint", "*", "*", "supported", GOLDEN_TEST),
     (
         "query",
         "/v2/leader",
@@ -125,39 +152,57 @@ const RULES: &[SupportRule] = &[
         "query",
         "/v2/events",
         "plan-format",
-        "works",
+        "supported",
         PLAN_FORMAT_TEST,
     ),
-    ("query", "/v2/events", "*", "works", CLIENT_TEST),
-    ("query", "*", "embed", "works", EMBED_TEST),
-    ("query", "*", "label", "works", LABEL_SELECTOR_TEST),
-    ("query", "/v2/apps", "cmd", "works", SYSTEM_ENDPOINTS_TEST),
-    ("query", "/v2/apps", "id", "works", SYSTEM_ENDPOINTS_TEST),
-    ("query", "*", "partialUpdate", "works", MIGRATION_TEST),
-    ("query", "*", "*", "works", GOLDEN_TEST),
+    ("query", "/v2/events", "*", "supported", CLIENT_TEST),
+    ("query", "*", "embed", "supported", EMBED_TEST),
+    ("query", "*", "label", "supported", LABEL_SELECTOR_TEST),
+    (
+        "query",
+        "/v2/apps",
+        "cmd",
+        "supported",
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    (
+        "query",
+        "/v2/apps",
+        "id",
+        "supported",
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    ("query", "*", "partialUpdate", "supported", MIGRATION_TEST),
+    ("query", "*", "*", "supported", GOLDEN_TEST),
     ("header", "*", "Access-Control-*", "never sent", GOLDEN_TEST),
-    ("header", "*", "X-Marathon-Via", "works", LEADER_PROXY_TEST),
-    ("header", "*", "Authorization", "works", AUTH_TEST),
-    ("header", "*", "WWW-Authenticate", "works", AUTH_TEST),
-    ("header", "*", "*", "works", GOLDEN_TEST),
+    (
+        "header",
+        "*",
+        "X-Marathon-Via",
+        "supported",
+        LEADER_PROXY_TEST,
+    ),
+    ("header", "*", "Authorization", "supported", AUTH_TEST),
+    ("header", "*", "WWW-Authenticate", "supported", AUTH_TEST),
+    ("header", "*", "*", "supported", GOLDEN_TEST),
     ("error", "*", "Unknown route", "404", SYSTEM_ENDPOINTS_TEST),
-    ("error", "*", "Conflict", "works", LOCK_TEST),
-    ("error", "*", "Unauthorized", "works", AUTH_TEST),
+    ("error", "*", "Conflict", "supported", LOCK_TEST),
+    ("error", "*", "Unauthorized", "supported", AUTH_TEST),
     (
         "error",
         "*",
         "Forbidden",
-        "never: there may be any number of deployments",
+        "never returned: the number of deployments is unlimited",
         SCENARIOS_TEST,
     ),
-    ("error", "*", "No leader*", "works", NO_LEADER_TEST),
-    ("error", "*", "Overload*", "works", OVERLOAD_TEST),
-    ("error", "*", "*", "works", GOLDEN_TEST),
+    ("error", "*", "No leader*", "supported", NO_LEADER_TEST),
+    ("error", "*", "Overload*", "supported", OVERLOAD_TEST),
+    ("error", "*", "*", "supported", GOLDEN_TEST),
     (
         "event",
         "*",
         "pod_*",
-        "never: there are no pods",
+        "never sent: pods are not supported",
         SCENARIOS_TEST,
     ),
     ("event", "*", "scheduler_*", "not sent", SCENARIOS_TEST),
@@ -189,17 +234,29 @@ const RULES: &[SupportRule] = &[
         "not sent",
         SCENARIOS_TEST,
     ),
-    ("event", "*", "status_update_event", "works", EVENTS_TEST),
-    ("event", "*", "instance_changed_event", "works", EVENTS_TEST),
+    (
+        "event",
+        "*",
+        "status_update_event",
+        "supported",
+        EVENTS_TEST,
+    ),
+    (
+        "event",
+        "*",
+        "instance_changed_event",
+        "supported",
+        EVENTS_TEST,
+    ),
     (
         "event",
         "*",
         "deployment_success",
-        "works",
+        "supported",
         PLAN_FORMAT_TEST,
     ),
-    ("event", "*", "event_stream_*", "works", CLIENT_TEST),
-    ("event", "*", "*", "works", SCENARIOS_TEST),
+    ("event", "*", "event_stream_*", "supported", CLIENT_TEST),
+    ("event", "*", "*", "supported", SCENARIOS_TEST),
     (
         "field",
         "DockerCredentials",
@@ -207,7 +264,7 @@ const RULES: &[SupportRule] = &[
         DOCKER_CREDENTIALS_STATUS,
         DEFINITIONS_TEST,
     ),
-    ("field", "*", "*", "works", DEFINITIONS_TEST),
+    ("field", "*", "*", "supported", DEFINITIONS_TEST),
 ];
 
 /// Types that make up app and group definitions.
@@ -259,7 +316,7 @@ const KINDS: &[(&str, &str)] = &[
     ("header", "Headers"),
     ("error", "Errors"),
     ("event", "Events"),
-    ("field", "Fields of definitions"),
+    ("field", "App and group fields"),
 ];
 
 #[test]
