@@ -1,7 +1,7 @@
 #!/bin/sh
 # Plants every bug of sim/mutations, one at a time, in a copy of the sources, and says how many
 # seeds the simulator needs to find it and which checker does. NAMES limits it to some, SEEDS to
-# how many seeds are tried. The table of the last run stands in docs/simulator.md.
+# how many seeds are tried.
 set -eu
 cd "$(dirname "$0")/.."
 cargo=${CARGO:-cargo}

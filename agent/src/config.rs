@@ -31,13 +31,17 @@ use tepui_service::{
     },
     flags::{ParsedFlags, StartupInfo, value::SecretJson},
     named,
-    observability::system::{default_hostname, detect_own_ip, is_local},
-    observability::version,
+    observability::{
+        system::{default_hostname, detect_own_ip, is_local},
+        version,
+    },
     proto::mesos::v1::DeviceWhitelist,
     reload::{Reloadable, Reloader},
-    security::accounts::AuthConfig,
-    security::acl_file,
-    security::tls::{self, ListenerTls},
+    security::{
+        accounts::AuthConfig,
+        acl_file,
+        tls::{self, ListenerTls},
+    },
     startup_errors::StartupErrors,
 };
 

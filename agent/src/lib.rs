@@ -55,8 +55,10 @@ use std::{
 use tepui_agent_machine::{Machine, checkpoint_barrier::CheckpointBarrier, input::AgentInput};
 use tepui_containerizer::{Containerizer, ContainerizerKind};
 use tepui_service::{
-    http::files::AttachedFiles,
-    http::listener::{Listener, ShutdownSignal},
+    http::{
+        files::AttachedFiles,
+        listener::{Listener, ShutdownSignal},
+    },
     named,
     observability::logging,
     security::tls,

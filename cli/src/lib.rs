@@ -145,7 +145,7 @@ enum Command {
     #[command(hide = true)]
     Manual {
         /// Output directory
-        folder: PathBuf,
+        dir: PathBuf,
     },
 }
 
@@ -194,7 +194,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Context(options) => commands::context::run(global, options),
         Command::Completions { shell } => commands::completions::print_script(shell),
         Command::Complete { words } => commands::completions::print_candidates(&words).await,
-        Command::Manual { folder } => commands::completions::write_man_pages(&folder),
+        Command::Manual { dir } => commands::completions::write_man_pages(&dir),
         Command::Hello => commands::service::hello::serve().await,
         Command::Exec { .. } => {
             let message = "exec: running commands inside tasks is planned for a later release; use `tepui \

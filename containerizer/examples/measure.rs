@@ -1,4 +1,4 @@
-//! Benchmarks process tasks: latency from `launch` to `StartedContainer`, tasks per second, and
+//! Benchmarks process tasks: latency from `launch` to `Started`, tasks per second, and
 //! memory per shim.
 //!
 //! `cargo run --release -p tepui-containerizer --example measure -- <path of tepui-shim>`

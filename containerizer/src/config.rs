@@ -85,7 +85,7 @@ impl Default for DockerConfig {
 #[derive(Clone, Debug)]
 pub struct ProcessConfig {
     /// Path of the `tepui-shim` binary. Defaults to the directory of the running program, then to
-    /// `TASK_HELPER_PATH`.
+    /// `PATH`.
     pub shim: PathBuf,
     /// Mount point of the cgroup hierarchies. `None` runs tasks without cgroups: there are no
     /// limits, and usage is measured per process.

@@ -149,7 +149,7 @@ impl TrashShared {
         for name in names {
             if let Err(error) = ContainerDir::new(&self.runtime_dir, name).remove() {
                 // Retried when the agent next starts.
-                tracing::warn!(folder = name, %error, "cannot delete the runtime directory of a finished container");
+                tracing::warn!(dir = name, %error, "cannot delete the runtime directory of a finished container");
             }
         }
     }

@@ -18,12 +18,16 @@ use tepui_service::{
     },
     flags::{ParsedFlags, StartupInfo},
     named,
-    observability::system::{default_hostname, detect_own_ip},
-    observability::version,
+    observability::{
+        system::{default_hostname, detect_own_ip},
+        version,
+    },
     reload::{Reloadable, Reloader},
-    security::accounts::AuthConfig,
-    security::acl_file,
-    security::tls::{self, ListenerTls},
+    security::{
+        accounts::AuthConfig,
+        acl_file,
+        tls::{self, ListenerTls},
+    },
     startup_errors::StartupErrors,
     zookeeper,
 };

@@ -11,7 +11,7 @@ use tepui_service::flags::{
     value::{ByteSize, split_list},
 };
 
-/// A master's Raft address, `HOST:DEFAULT_RAFT_PORT`.
+/// A master's Raft address, `HOST:RAFT_PORT`.
 #[derive(Debug, Clone)]
 pub(crate) struct RaftAddress(pub(crate) String);
 

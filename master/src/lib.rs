@@ -71,12 +71,12 @@ use std::{
 use tepui_master_machine::input::{MasterInput, OperatorRequest};
 use tepui_replication::{RaftStore, Replica, SalvagedStore, StoreIdentity, StoreOpenError};
 use tepui_service::{
-    http::files::AttachedFiles,
-    http::listener::{Listener, ShutdownSignal},
-    http::port_owner,
-    observability::logging,
-    observability::system,
-    observability::version,
+    http::{
+        files::AttachedFiles,
+        listener::{Listener, ShutdownSignal},
+        port_owner,
+    },
+    observability::{logging, system, version},
     proto::tepui::raft::v1::Member,
     security::tls,
     startup,

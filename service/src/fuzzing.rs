@@ -1,7 +1,8 @@
 //! Entry points for the fuzz targets and their corpus tests. Not part of the public API.
 
 use crate::{
-    http::grpc_limits::MessageProgress, links::chunking::ChunkAssembler, links::grpc_framing,
+    http::grpc_limits::MessageProgress,
+    links::{chunking::ChunkAssembler, grpc_framing},
 };
 use axum::body::Body;
 use bytes::Bytes;

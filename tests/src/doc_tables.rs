@@ -47,7 +47,10 @@ impl SupportPage {
         let rows: Vec<Vec<&str>> = rows.map(|it| it.split('\t').collect()).collect();
         let (mut tables, mut used) = (String::new(), vec![false; self.rules.len()]);
         for (kind, title) in self.kinds {
-            write!(tables, "## {title}\n\n| | here | test |\n|---|---|---|\n")?;
+            write!(
+                tables,
+                "## {title}\n\n| Name | Support | Test |\n|---|---|---|\n"
+            )?;
             let is_listed =
                 |row: &&Vec<&str>| row[0] == *kind && !(self.is_covered_elsewhere)(kind, row[1]);
             for (label, rule_index) in self.table_lines(rows.iter().filter(is_listed))? {

@@ -29,6 +29,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["tepui-safe-fs", "tepui-errors", "tepui-replication-node"],
     ),
     ("tepui-tls", &[]),
+    ("tepui-zookeeper", &["tepui-errors"]),
     (
         "tepui-service",
         &[
@@ -37,6 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "tepui-proto",
             "tepui-auth",
             "tepui-tls",
+            "tepui-zookeeper",
         ],
     ),
     ("tepui-scheduler-machine", &["tepui-model", "tepui-proto"]),
@@ -69,11 +71,21 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("tepui-shim", &[]),
     (
+        "tepui-master-query",
+        &[
+            "tepui-master-machine",
+            "tepui-safe-fs",
+            "tepui-service",
+            "tepui-state",
+        ],
+    ),
+    (
         "tepui-master",
         &[
             "tepui-safe-fs",
             "tepui-errors",
             "tepui-master-machine",
+            "tepui-master-query",
             "tepui-state",
             "tepui-replication",
             "tepui-service",
@@ -169,7 +181,7 @@ const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-tests"];
 
 /// Crates that use no tokio, clock, I/O or randomness, with their directories.
 const PURE_CRATES: &[(&str, &str)] = &[
-    ("tepui-errors", "errors"),
+    ("tepui-errors", "util/errors"),
     ("tepui-model", "model"),
     ("tepui-auth", "auth"),
     ("tepui-allocator", "allocator"),

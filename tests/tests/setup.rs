@@ -1,7 +1,7 @@
 //! Tests that `scripts/setup.sh` reports a missing prerequisite in one line, with the command that
 //! fixes it, and that `scripts/build.sh` ends a failed build with the cause.
 //!
-//! A host is simulated by a `RUNS_PATH` directory that holds its programs, with stubs for those
+//! A host is simulated by a `PATH` directory that holds its programs, with stubs for those
 //! that matter.
 
 use anyhow::{Context, Result, ensure};

@@ -31,15 +31,15 @@ use tepui_service::{
         Principal, Realm,
         acls::{Action, Authorizer, Forbidden},
     },
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::common_endpoints::CommonEndpoints,
-    http::files::AttachedFiles,
-    http::respond,
-    observability::system,
-    observability::version,
-    security::access::{Authenticator, ClientIdentity},
-    security::accounts,
+    http::{
+        api_error::ApiError, body::HttpRejection, common_endpoints::CommonEndpoints,
+        files::AttachedFiles, respond,
+    },
+    observability::{system, version},
+    security::{
+        access::{Authenticator, ClientIdentity},
+        accounts,
+    },
 };
 
 /// Maximum number of containers queried for statistics concurrently. More would only compete for

@@ -21,10 +21,12 @@ use tepui_agent_machine::{
     },
 };
 use tepui_service::{
-    http::api_error::ApiError,
-    http::body::{self, HttpRejection},
-    http::respond,
-    http::routing::RoutedRequest,
+    http::{
+        api_error::ApiError,
+        body::{self, HttpRejection},
+        respond,
+        routing::RoutedRequest,
+    },
     proto::{json, media::ContentType, recordio},
 };
 use tokio::time::MissedTickBehavior;

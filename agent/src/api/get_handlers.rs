@@ -7,10 +7,12 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tepui_service::{
     auth::acls::Action,
-    http::body::HttpRejection,
-    http::common_endpoints::run_blocking,
-    http::respond::{self, ResponseOptions},
-    http::routing::{self, RoutedRequest},
+    http::{
+        body::HttpRejection,
+        common_endpoints::run_blocking,
+        respond::{self, ResponseOptions},
+        routing::{self, RoutedRequest},
+    },
 };
 
 /// Serves `/containerizer/debug`. The list of pending operations is always empty.

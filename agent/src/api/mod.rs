@@ -22,10 +22,12 @@ use tepui_service::{
         Realm::{ReadOnly, ReadWrite},
         acls::Action::*,
     },
-    http::body::HttpRejection,
-    http::common_endpoints::{self, STATE_VIEW_ACTIONS},
-    http::respond,
-    http::routing::{Route, RouteTable, RoutedRequest},
+    http::{
+        body::HttpRejection,
+        common_endpoints::{self, STATE_VIEW_ACTIONS},
+        respond,
+        routing::{Route, RouteTable, RoutedRequest},
+    },
     security::access::{
         RequiredPermission::{self, Endpoint, PerObject},
         RouteAccess::{Public, Restricted},

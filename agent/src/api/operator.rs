@@ -11,19 +11,19 @@ use tepui_agent_machine::model::wire::{
 };
 use tepui_service::{
     auth::acls::Action,
-    http::api_error::ApiError,
-    http::body::{self, HttpRejection},
-    http::common_endpoints::{self, run_blocking},
-    http::respond::{self, ResponseOptions},
-    http::routing::RoutedRequest,
-    observability::logging,
-    observability::version,
+    http::{
+        api_error::ApiError,
+        body::{self, HttpRejection},
+        common_endpoints::{self, run_blocking},
+        respond::{self, ResponseOptions},
+        routing::RoutedRequest,
+    },
+    observability::{logging, version},
     proto::{
         json,
         media::{self, ContentType},
     },
-    security::access::ClientIdentity,
-    security::acl_file::resource_roles,
+    security::{access::ClientIdentity, acl_file::resource_roles},
 };
 
 /// Handles one operator call. The checks run in the same order as in Mesos.

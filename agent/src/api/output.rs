@@ -29,12 +29,16 @@ use http::{HeaderValue, StatusCode, header};
 use std::{io, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 use tepui_containerizer::output::{OutputStream, StreamFiles};
 use tepui_service::{
-    http::body::HttpRejection,
-    http::common_endpoints::run_blocking,
-    http::respond,
-    http::routing::{self, RoutedRequest},
-    security::access::{ClientIdentity, deny},
-    security::csrf,
+    http::{
+        body::HttpRejection,
+        common_endpoints::run_blocking,
+        respond,
+        routing::{self, RoutedRequest},
+    },
+    security::{
+        access::{ClientIdentity, deny},
+        csrf,
+    },
 };
 use tokio::time::Instant;
 

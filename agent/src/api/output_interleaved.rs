@@ -26,9 +26,9 @@ use tepui_containerizer::{
     output::{OutputStream, StreamFiles},
     output_interleaved::{InterleavedOutput, OutputChunk, OutputCursor, STREAMS},
 };
-use tepui_service::{
-    http::body::HttpRejection, http::common_endpoints::run_blocking,
-    http::respond::ResponseOptions, http::routing::query_param,
+use tepui_service::http::{
+    body::HttpRejection, common_endpoints::run_blocking, respond::ResponseOptions,
+    routing::query_param,
 };
 
 /// Maximum value of `back`. It leaves space in the response for extending the range to the start of

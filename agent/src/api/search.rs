@@ -27,11 +27,11 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 use tepui_containerizer::output::StreamFiles;
-use tepui_service::{
-    http::body::HttpRejection,
-    http::common_endpoints::run_blocking,
-    http::respond::ResponseOptions,
-    http::routing::{RoutedRequest, query_param},
+use tepui_service::http::{
+    body::HttpRejection,
+    common_endpoints::run_blocking,
+    respond::ResponseOptions,
+    routing::{RoutedRequest, query_param},
 };
 
 /// Default and maximum number of lines per response.

@@ -30,8 +30,7 @@ use tepui_service::{
     },
     flags::value::format_duration,
     reload::Reloadable,
-    security::access::ClientIdentity,
-    security::audit,
+    security::{access::ClientIdentity, audit},
 };
 
 /// Settings shared by all launches.

@@ -24,10 +24,8 @@ use tepui_agent_machine::{
 };
 use tepui_service::{
     http::body::MAX_BODY,
-    links::chunking,
-    links::{LinkOpenError, UpgradedLink},
-    observability::log_throttle::LogThrottle,
-    observability::version,
+    links::{LinkOpenError, UpgradedLink, chunking},
+    observability::{log_throttle::LogThrottle, version},
     proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
     reload::Reloadable,
 };

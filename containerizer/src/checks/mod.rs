@@ -37,7 +37,7 @@ pub(crate) async fn run(
     handle: Arc<ContainerHandle>,
     started: StartedContainer,
 ) {
-    let checkpointer = CheckCheckpointer::new(handle.folder.file("checks"));
+    let checkpointer = CheckCheckpointer::new(handle.container_dir.file("checks"));
     let mut checkpoint = checkpointer.current();
     let runner = CheckRunner {
         inner: &inner,

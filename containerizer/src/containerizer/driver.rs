@@ -126,7 +126,7 @@ impl ContainerizerInner {
             (ContainerizerKind::Docker, Some(engine), _) => {
                 let kill_state = kill.clone();
                 let is_killed = || kill_state.borrow().is_some();
-                let start = || engine.start(spec, &handle.folder, user.as_ref(), is_killed);
+                let start = || engine.start(spec, &handle.container_dir, user.as_ref(), is_killed);
                 // Try to start first: checking for the image beforehand would add an API call to
                 // every launch.
                 let mut result = start().await;
@@ -148,7 +148,9 @@ impl ContainerizerInner {
                 }
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
-                let shim = launcher.start(spec, &handle.folder, user.as_ref()).await?;
+                let shim = launcher
+                    .start(spec, &handle.container_dir, user.as_ref())
+                    .await?;
                 Ok(RunningContainer::Process(Box::new(shim)))
             }
             _ => Err(LaunchError::runtime(
@@ -365,7 +367,7 @@ impl ContainerizerInner {
         end: &ShimExit,
     ) -> Termination {
         let (mut killed, mut limitation) = handle.kill_reason();
-        let progress = handle.folder.read_progress();
+        let progress = handle.container_dir.read_progress();
         killed |= progress.killed;
         limitation = limitation.or(progress.limitation);
         match &self.process {
@@ -393,7 +395,7 @@ impl ContainerizerInner {
             () = send_stop_requests(handle, started_ms, sender) => return None,
         };
         let (mut killed, mut limitation) = handle.kill_reason();
-        let progress = handle.folder.read_progress();
+        let progress = handle.container_dir.read_progress();
         killed |= progress.killed;
         limitation = limitation.or(progress.limitation);
         Some(DockerBackend::build_termination(end, limitation, killed))
@@ -406,9 +408,12 @@ impl ContainerizerInner {
     ) -> Result<(), ContainerizerError> {
         self.release_resources(handle).await?;
         handle
-            .folder
+            .container_dir
             .remove()
-            .map_err(ContainerizerError::file("remove", handle.folder.path()))
+            .map_err(ContainerizerError::file(
+                "remove",
+                handle.container_dir.path(),
+            ))
     }
 
     /// Releases the resources of an exited container and queues its runtime directory for deferred
@@ -419,13 +424,17 @@ impl ContainerizerInner {
     ) -> Result<(), ContainerizerError> {
         // Delete at once if the directory holds the environment of a command check, or if it is on
         // tmpfs.
-        if handle.spec.has_command_check() || self.runtime_dirs.is_in_memory(&handle.folder) {
+        if handle.spec.has_command_check() || self.runtime_dirs.is_in_memory(&handle.container_dir)
+        {
             return self.delete_container(handle).await;
         }
         self.release_resources(handle).await?;
         self.trash
             .discard(&handle.spec.container_id)
-            .map_err(ContainerizerError::file("remove", handle.folder.path()))
+            .map_err(ContainerizerError::file(
+                "remove",
+                handle.container_dir.path(),
+            ))
     }
 
     /// Releases everything that a container holds, except its runtime directory.

@@ -21,7 +21,7 @@ pub(crate) struct ContainerHandle {
     pub(super) amounts: Mutex<ResourceAmounts>,
     /// Disk usage of the sandbox in bytes, as of the last measurement.
     pub(super) disk_used: AtomicU64,
-    pub folder: ContainerDir,
+    pub container_dir: ContainerDir,
     pub(super) kill: watch::Sender<Option<KillRequest>>,
     pub(super) phase: Mutex<ContainerPhase>,
     pub(super) ended: watch::Sender<bool>,
@@ -47,9 +47,9 @@ pub(super) enum ContainerPhase {
 }
 
 impl ContainerHandle {
-    pub(super) fn new(folder: ContainerDir, spec: ContainerSpec) -> ContainerHandle {
+    pub(super) fn new(container_dir: ContainerDir, spec: ContainerSpec) -> ContainerHandle {
         ContainerHandle {
-            folder,
+            container_dir,
             amounts: Mutex::new(spec.amounts.clone()),
             disk_used: AtomicU64::new(0),
             spec,
@@ -105,11 +105,11 @@ impl ContainerHandle {
         &self,
         change: impl FnOnce(&mut crate::runtime::ContainerProgress),
     ) {
-        let mut progress = self.folder.read_progress();
+        let mut progress = self.container_dir.read_progress();
         change(&mut progress);
         // This can fail on a full disk. The kill is then forgotten only if the agent restarts
         // before the container exits.
-        if let Err(error) = self.folder.write_progress(&progress) {
+        if let Err(error) = self.container_dir.write_progress(&progress) {
             tracing::warn!(container = self.spec.container_id, %error, "failed to checkpoint the container's progress");
         }
     }

@@ -156,7 +156,7 @@ impl Containerizer {
     }
 
     /// Starts launching a container. Success only means that the launch is checkpointed and in
-    /// progress; a `StartedContainer` or `LaunchFailed` event follows.
+    /// progress; a `Started` or `LaunchFailed` event follows.
     ///
     /// # Errors
     /// Fails if the id is invalid or in use, the containerizer is unavailable, or the disk is full.
@@ -181,9 +181,9 @@ impl Containerizer {
             }
             containers.insert(id.clone(), handle.clone());
         }
-        if let Err(error) = handle.folder.create(&handle.spec) {
+        if let Err(error) = handle.container_dir.create(&handle.spec) {
             // On a full disk, the directory may have been created without its launch record.
-            let _ = handle.folder.remove();
+            let _ = handle.container_dir.remove();
             lock(&self.inner.containers).remove(&id);
             return Err(error);
         }
@@ -364,7 +364,7 @@ impl ContainerizerInner {
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
                 launcher
-                    .exec(&handle.spec, &handle.folder, command, timeout)
+                    .exec(&handle.spec, &handle.container_dir, command, timeout)
                     .await
             }
             _ => Err("the container's containerizer is unavailable".into()),

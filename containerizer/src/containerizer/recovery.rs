@@ -86,8 +86,8 @@ impl ContainerizerInner {
         if validate_id(&id).is_err() {
             return gone(None);
         }
-        let folder = self.runtime_dirs.find(&id);
-        let spec = match folder.read_spec() {
+        let container_dir = self.runtime_dirs.find(&id);
+        let spec = match container_dir.read_spec() {
             Ok(Some(spec)) => spec,
             other => {
                 if let Err(error) = other {
@@ -101,15 +101,15 @@ impl ContainerizerInner {
                 if let Some(launcher) = &self.process {
                     let _ = launcher.cleanup(&id).await;
                 }
-                let _ = folder.remove();
+                let _ = container_dir.remove();
                 return gone(None);
             }
         };
-        let handle = Arc::new(ContainerHandle::new(folder.clone(), spec));
-        let progress = folder.read_progress();
+        let handle = Arc::new(ContainerHandle::new(container_dir.clone(), spec));
+        let progress = container_dir.read_progress();
         let found = match (handle.spec.kind, &self.docker, &self.process) {
             (ContainerizerKind::Docker, Some(engine), _) => match engine
-                .recover(&handle.spec, &folder)
+                .recover(&handle.spec, &container_dir)
                 .await
             {
                 Ok(docker::RecoveredDockerContainer::Running(attached)) => {
@@ -132,7 +132,7 @@ impl ContainerizerInner {
                 }
             },
             (ContainerizerKind::Process, _, Some(launcher)) => {
-                match launcher.find(&handle.spec, &folder) {
+                match launcher.find(&handle.spec, &container_dir) {
                     Ok(process::RecoveredShim::Running(shim)) => Some(Ok((
                         process::started_event(&shim),
                         RunningContainer::Process(Box::new(shim)),
@@ -165,14 +165,14 @@ impl ContainerizerInner {
             }
             Some(Err(mut termination)) => {
                 termination.last_output = read_last_output(&handle.spec).await;
-                self.trim_launch_record(&folder, &handle);
+                self.trim_launch_record(&container_dir, &handle);
                 *lock(&handle.phase) = ContainerPhase::Ended;
                 let _ = handle.ended.send_replace(true);
                 lock(&self.containers).insert(id.clone(), handle.clone());
                 RecoveredState::Exited(termination)
             }
             Some(Ok((started, running))) => {
-                self.trim_launch_record(&folder, &handle);
+                self.trim_launch_record(&container_dir, &handle);
                 *lock(&handle.phase) = ContainerPhase::Running(started.clone());
                 lock(&self.containers).insert(id.clone(), handle.clone());
                 // Resume a pending kill with the rest of its grace period.
@@ -197,8 +197,8 @@ impl ContainerizerInner {
     }
 
     /// Removes launch-only data that an older agent release may have stored in the launch record.
-    fn trim_launch_record(&self, folder: &ContainerDir, handle: &ContainerHandle) {
-        if let Err(error) = folder.strip_launch_data(&handle.spec) {
+    fn trim_launch_record(&self, container_dir: &ContainerDir, handle: &ContainerHandle) {
+        if let Err(error) = container_dir.strip_launch_data(&handle.spec) {
             let id = &handle.spec.container_id;
             tracing::warn!(container = id, %error, "failed to trim the launch record");
         }
@@ -222,19 +222,19 @@ impl ContainerizerInner {
     /// Kills and removes a container that the agent does not expect.
     async fn remove_orphan(self: Arc<Self>, id: String) {
         tracing::info!(container = id, "removing orphaned container");
-        let folder = self.runtime_dirs.find(&id);
+        let container_dir = self.runtime_dirs.find(&id);
         // A trashed directory holds the spec of a different ID, and a container with that ID may be
         // running again.
-        if let Ok(Some(spec)) = folder.read_spec()
+        if let Ok(Some(spec)) = container_dir.read_spec()
             && spec.container_id == id
         {
-            let handle = ContainerHandle::new(folder.clone(), spec);
+            let handle = ContainerHandle::new(container_dir.clone(), spec);
             if !self.should_remove_orphans(handle.spec.kind) {
                 return;
             }
             if let (ContainerizerKind::Process, Some(launcher)) = (handle.spec.kind, &self.process)
                 && let Ok(process::RecoveredShim::Running(mut shim)) =
-                    launcher.find(&handle.spec, &folder)
+                    launcher.find(&handle.spec, &container_dir)
             {
                 let _ = shim.kill(Duration::ZERO);
                 // A process that is blocked on a failed disk cannot be killed.
@@ -245,7 +245,7 @@ impl ContainerizerInner {
                 tracing::warn!(container = id, %error, "failed to remove orphaned container");
             }
         } else {
-            let _ = folder.remove();
+            let _ = container_dir.remove();
         }
     }
 

@@ -29,7 +29,7 @@ const NOT_FOUND: &str = "credentials not found";
 /// Maximum number of bytes read from each output stream of a helper.
 const MAX_HELPER_OUTPUT: u64 = 64 << 10;
 
-/// `TASK_HELPER_PATH` for helpers named by a task's config.
+/// `PATH` for helpers named by a task's config.
 const TASK_HELPER_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The content of a Docker `config.json`, and the identity under which its helpers run.

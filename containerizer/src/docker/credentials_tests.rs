@@ -108,7 +108,7 @@ async fn invalid_source_is_reported_without_secrets_and_skipped() {
 }
 
 /// Returns a shell command that acts as a credential helper. A real helper cannot be installed for
-/// the test: the agent's `TASK_HELPER_PATH` is process-wide and a task's is fixed.
+/// the test: the agent's `PATH` is process-wide and a task's is fixed.
 fn shell_helper(script: &str) -> (tempfile::TempDir, Command) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("/bin/sh");

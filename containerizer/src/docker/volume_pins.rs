@@ -29,12 +29,12 @@ pub(super) struct VolumePinner {
 impl VolumePinner {
     /// Creates the pinner and removes stale pins left by an agent crash.
     pub fn new(runtime_dir: &Path, socket: &Path) -> VolumePinner {
-        let folder = runtime_dir.join(PINS_DIR);
-        if let Err(error) = PinnedPath::remove_stale(&folder) {
-            tracing::warn!(%error, folder = %folder.display(), "failed to remove stale volume pins");
+        let pins_dir = runtime_dir.join(PINS_DIR);
+        if let Err(error) = PinnedPath::remove_stale(&pins_dir) {
+            tracing::warn!(%error, pins_dir = %pins_dir.display(), "failed to remove stale volume pins");
         }
         VolumePinner {
-            dir: folder,
+            dir: pins_dir,
             engine_socket: socket.to_owned(),
         }
     }

@@ -29,7 +29,7 @@ use std::{path::PathBuf, process::Stdio, time::Duration};
 use tepui_model::wire;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Default `TASK_HELPER_PATH` for tasks whose environment does not set one.
+/// Default `PATH` for tasks whose environment does not set one.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 const DEVICE_FILTER_ERROR: &str = "Failed to restrict the container's device access";
@@ -669,13 +669,13 @@ pub(crate) fn started_event(shim: &Shim) -> StartedContainer {
     }
 }
 
-/// Returns the default `TASK_HELPER_PATH` variable of tasks.
+/// Returns the default `PATH` variable of tasks.
 pub(crate) fn default_path() -> (String, String) {
     ("PATH".into(), DEFAULT_PATH.into())
 }
 
 /// Returns the default path of the shim: next to the running executable, or else looked up in
-/// `TASK_HELPER_PATH`.
+/// `PATH`.
 pub fn default_shim() -> PathBuf {
     std::env::current_exe()
         .ok()

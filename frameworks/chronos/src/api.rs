@@ -32,10 +32,12 @@ use tepui_framework_runtime::{
 };
 use tepui_operator_api::Api;
 use tepui_service::{
-    http::body,
-    http::common_endpoints::run_blocking,
-    http::listener::ShutdownSignal,
-    http::respond::{self, ResponseOptions},
+    http::{
+        body,
+        common_endpoints::run_blocking,
+        listener::ShutdownSignal,
+        respond::{self, ResponseOptions},
+    },
     observability::system,
     web_ui::EmbeddedAssets,
 };

@@ -106,7 +106,7 @@ flags! {
         pub reconciliation_interval: Seconds = "600",
         /// URL of a Slack incoming webhook for notifications.
         pub slack_url: Option<WebhookUrl>,
-        /// Storage quota of this scheduler's principal; set it to the masters' --state_quota. Jobs
+        /// Storage that this scheduler may use; at most the masters' --state_quota. Jobs
         /// that do not fit are rejected, which leaves space for the runs of existing jobs.
         pub state_quota: ByteSize = "64MB",
         /// Default user to run tasks as.

@@ -106,7 +106,7 @@ flags! {
         pub new_group_enforce_role: EnforceRole = "off",
         /// Interval in milliseconds between reconciliations of all tasks with the master.
         pub reconciliation_interval: Millis = "600000",
-        /// Storage quota of this scheduler's principal; set it to the masters' --state_quota.
+        /// Storage that this scheduler may use; at most the masters' --state_quota.
         /// Changes that would exceed it are rejected, which leaves space for the instances of
         /// existing apps.
         pub state_quota: ByteSize = "64MB",

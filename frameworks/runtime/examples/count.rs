@@ -22,8 +22,10 @@ use tepui_framework_runtime::{
 };
 use tepui_service::{
     auth::BasicAuthenticator,
-    http::listener::{Listener, ShutdownSignal},
-    http::respond,
+    http::{
+        listener::{Listener, ShutdownSignal},
+        respond,
+    },
     reload::Reloadable,
 };
 

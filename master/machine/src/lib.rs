@@ -1,27 +1,20 @@
 //! The master's state machine: pure, synchronous and deterministic.
 //!
 //! [`Machine::step`] takes one [`MasterInput`](input::MasterInput) and returns operations for the
-//! log, messages that wait in the [`Outbox`](outbox::Outbox) until those are committed, and changes
-//! to the read view. [`group_commit`] batches the operations of several steps into one log entry.
-//! The I/O shell (`tepui-master`) owns all sockets, clocks and disks.
+//! log, messages that wait in the [`Outbox`](leader::outbox::Outbox) until those are committed, and
+//! changes to the read view. [`leader::group_commit`] batches the operations of several steps into
+//! one log entry. The I/O shell (`tepui-master`) owns all sockets, clocks and disks.
 //!
 //! # Modules
-//! Tables hold the volatile state of one leader term: `agent_table` (connections, pings),
-//! `framework_table` (subscriptions, failover timers; `ack_latency` detects lagging frameworks),
-//! `offer_table`, `inverse_offer_table`, `lease_timers` and `watches`.
+//! Each directory covers one subject: `agents`, `frameworks`, `offers`, `tasks` and
+//! `state_service`. In each, a table holds the volatile state of one leader term (connections,
+//! offers, timers), and handlers are `impl Machine` blocks, one concern per file.
 //!
-//! Handlers are `impl Machine` blocks, one concern per file:
-//!
-//! - Entry points: `scheduler_calls`, `agent_messages` and `operator_calls`. `authorization`
-//!   defines the permissions that each request needs.
-//! - Agents: `registration`, `admission`, `agent_reconcile` (logged against reported tasks),
-//!   `adoption` (tasks unknown to the log), `fast_reregistration` (unchanged agents),
-//!   `unreachable`, `drain`, `maintenance` and `agent_gc`.
-//! - Frameworks: `subscribe` and `framework_failover`.
-//! - Offers: `allocation`, `accept`, `offer_operations`, `operation_status`, `idle_offers`,
-//!   `preemption`, `oversubscription`, `roles` and `explain`.
-//! - Tasks: `launch`, `kill`, `reconcile`, `updates` and `tasks`.
-//! - Others: `variables` (the state service), `panic_recovery`, `tick` (timers) and `invariants`.
+//! - Entry points: `frameworks::scheduler_calls`, `agents::agent_messages` and `operator_calls`.
+//!   `authorization` defines the permissions that each request needs.
+//! - [`flow_control`] decides the order and size of steps.
+//! - [`leader`] surrounds the state machine: group commit, the outbox and panic recovery.
+//! - `tick` runs timers, and `invariants` checks that the tables agree.
 //!
 //! # Invariants
 //! - A step never fails: rejections are outputs, and no client input can cause a panic.

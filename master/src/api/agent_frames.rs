@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 use tepui_service::{
-    links::chunking::ChunkAssembler,
-    links::grpc_framing::MessageReader,
+    links::{chunking::ChunkAssembler, grpc_framing::MessageReader},
     proto::{
         codec,
         tepui::agent::v1::{AgentMessage, Piece, agent_message::Kind},

@@ -16,13 +16,17 @@ use tepui_master_query::view::{
 };
 use tepui_service::{
     auth::{Realm, acls::Action, users::effective_user},
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::respond,
-    http::routing::{RoutedRequest, query_param},
+    http::{
+        api_error::ApiError,
+        body::HttpRejection,
+        respond,
+        routing::{RoutedRequest, query_param},
+    },
     proto::tepui::agent::v1::{Fetch, Header},
-    security::access::{ClientIdentity, authorize, authorize_all, deny},
-    security::accounts,
+    security::{
+        access::{ClientIdentity, authorize, authorize_all, deny},
+        accounts,
+    },
 };
 
 /// The request headers that are forwarded to the agent.

@@ -56,17 +56,16 @@ use tepui_service::{
         Realm,
         acls::{Action, Authorizer, Forbidden},
     },
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::common_endpoints::CommonEndpoints,
-    http::files::AttachedFiles,
-    http::listener::ShutdownSignal,
-    http::respond,
-    http::routing,
+    http::{
+        api_error::ApiError, body::HttpRejection, common_endpoints::CommonEndpoints,
+        files::AttachedFiles, listener::ShutdownSignal, respond, routing,
+    },
     observability::version,
-    security::access::{Authenticator, ClientIdentity, authorize},
-    security::accounts,
-    security::audit::PendingAuditRecord,
+    security::{
+        access::{Authenticator, ClientIdentity, authorize},
+        accounts,
+        audit::PendingAuditRecord,
+    },
     web_ui::SessionCookies,
 };
 use tokio::sync::watch;

@@ -12,10 +12,12 @@ use tepui_master_machine::model::{
     operator::{Explain, Explanation},
 };
 use tepui_service::{
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::respond::{self, ResponseOptions},
-    http::routing::{self, RoutedRequest},
+    http::{
+        api_error::ApiError,
+        body::HttpRejection,
+        respond::{self, ResponseOptions},
+        routing::{self, RoutedRequest},
+    },
     proto::json,
     security::access::ClientIdentity,
 };

@@ -32,8 +32,10 @@ use std::{
     time::Duration,
 };
 use tepui_service::{
-    http::respond,
-    http::routing::{AdmittedRequest, RoutedRequest, query_param},
+    http::{
+        respond,
+        routing::{AdmittedRequest, RoutedRequest, query_param},
+    },
     security::accounts::{VERIFIED_PRINCIPAL, identify, set_verified_principal},
     web_ui::is_ui_request,
 };

@@ -12,10 +12,12 @@ use http::request::Parts;
 use std::sync::Arc;
 use tepui_master_query::view::{View, authorization::AuthorizedView};
 use tepui_service::{
-    http::body::HttpRejection,
-    http::common_endpoints::run_blocking,
-    http::respond::{self, ResponseOptions},
-    http::routing::{self, RoutedRequest},
+    http::{
+        body::HttpRejection,
+        common_endpoints::run_blocking,
+        respond::{self, ResponseOptions},
+        routing::{self, RoutedRequest},
+    },
     proto::json,
     security::access::ClientIdentity,
 };

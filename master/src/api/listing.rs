@@ -25,15 +25,18 @@ use tepui_master_query::{
 };
 use tepui_service::{
     auth::{Principal, Realm},
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::common_endpoints::run_blocking,
-    http::respond::{self, ResponseOptions},
-    http::routing::{RoutedRequest, query_param},
-    observability::system,
-    observability::version,
-    security::access::{Authenticator, ClientIdentity},
-    security::accounts,
+    http::{
+        api_error::ApiError,
+        body::HttpRejection,
+        common_endpoints::run_blocking,
+        respond::{self, ResponseOptions},
+        routing::{RoutedRequest, query_param},
+    },
+    observability::{system, version},
+    security::{
+        access::{Authenticator, ClientIdentity},
+        accounts,
+    },
 };
 
 /// Minimum interval between two polls for changes.

@@ -23,13 +23,14 @@ use std::{
 use tepui_master_machine::input::OperatorRequest;
 use tepui_replication::{MemberChange, NodeId, RaftRole, ReplicaStatus};
 use tepui_service::{
-    http::api_error::ApiError,
-    http::body::{self, HttpRejection},
-    http::respond::{self, ResponseOptions},
-    http::routing::RoutedRequest,
+    http::{
+        api_error::ApiError,
+        body::{self, HttpRejection},
+        respond::{self, ResponseOptions},
+        routing::RoutedRequest,
+    },
     proto::tepui::raft::v1::{Invitation, Member, peer_client::PeerClient},
-    security::access::ClientIdentity,
-    security::audit::record,
+    security::{access::ClientIdentity, audit::record},
 };
 
 /// The magic bytes at the start of a backup. They are followed by the records, as length-delimited

@@ -36,7 +36,8 @@ use tepui_master_query::{
     },
 };
 use tepui_service::{
-    http::common_endpoints::run_blocking, observability::metrics::escape, observability::system,
+    http::common_endpoints::run_blocking,
+    observability::{metrics::escape, system},
 };
 use tepui_state::TaskRecord;
 

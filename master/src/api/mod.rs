@@ -35,8 +35,10 @@ use tepui_service::{
         Realm::{Frameworks, ReadOnly, ReadWrite},
         acls::Action::*,
     },
-    http::common_endpoints::{self, STATE_VIEW_ACTIONS},
-    http::routing::{Route, RouteTable},
+    http::{
+        common_endpoints::{self, STATE_VIEW_ACTIONS},
+        routing::{Route, RouteTable},
+    },
     security::access::{
         RequiredPermission::{self, Global, Nothing, PerObject},
         RouteAccess::{self, Public, Restricted},

@@ -19,13 +19,14 @@ use tepui_master_machine::{
 };
 use tepui_service::{
     auth::acls::Action,
-    http::api_error::ApiError,
-    http::body,
-    http::common_endpoints::{self, run_blocking},
-    http::respond::{self, ResponseOptions},
-    http::routing::RoutedRequest,
-    observability::logging,
-    observability::version,
+    http::{
+        api_error::ApiError,
+        body,
+        common_endpoints::{self, run_blocking},
+        respond::{self, ResponseOptions},
+        routing::RoutedRequest,
+    },
+    observability::{logging, version},
     proto::media::ContentType,
     security::access::{ClientIdentity, authorize, deny},
 };

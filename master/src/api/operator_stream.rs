@@ -19,7 +19,8 @@ use std::{
 use tepui_master_machine::model::wire::master::event;
 use tepui_master_query::view::authorization::AuthorizedView;
 use tepui_service::{
-    http::api_error::ApiError, http::common_endpoints::run_blocking, proto::media::ContentType,
+    http::{api_error::ApiError, common_endpoints::run_blocking},
+    proto::media::ContentType,
     security::access::ClientIdentity,
 };
 use tokio::{

@@ -21,10 +21,12 @@ use tepui_master_machine::{
 };
 use tepui_master_query::view::authorization::AuthorizedView;
 use tepui_service::{
-    http::api_error::ApiError,
-    http::body::{self, HttpRejection},
-    http::respond,
-    http::routing::{self, RoutedRequest},
+    http::{
+        api_error::ApiError,
+        body::{self, HttpRejection},
+        respond,
+        routing::{self, RoutedRequest},
+    },
     proto::json,
 };
 

@@ -32,8 +32,11 @@ use tepui_master_machine::{
     output::MessageBody,
 };
 use tepui_service::{
-    auth::Realm, http::body, proto, proto::tepui::scheduler::v1::CallResponse,
-    security::access::ClientIdentity, security::audit::record,
+    auth::Realm,
+    http::body,
+    proto,
+    proto::tepui::scheduler::v1::CallResponse,
+    security::{access::ClientIdentity, audit::record},
 };
 use tokio::sync::oneshot;
 use tonic::{

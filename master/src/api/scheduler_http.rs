@@ -29,13 +29,14 @@ use tepui_master_machine::{
     output::MessageBody,
 };
 use tepui_service::{
-    http::api_error::ApiError,
-    http::body::{self, DecodedCall},
-    http::respond,
-    http::routing::RoutedRequest,
+    http::{
+        api_error::ApiError,
+        body::{self, DecodedCall},
+        respond,
+        routing::RoutedRequest,
+    },
     proto::{json, media::ContentType, recordio},
-    security::access::ClientIdentity,
-    security::audit::record,
+    security::{access::ClientIdentity, audit::record},
 };
 
 /// Header that carries the subscription's stream ID.

@@ -6,11 +6,11 @@ use crate::api::{context::AppContext, grpc, state_service::StateService};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
-use tepui_service::{
-    http::api_error::ApiError,
-    http::body::{self, HttpRejection},
-    http::respond::ResponseOptions,
-    http::routing::RoutedRequest,
+use tepui_service::http::{
+    api_error::ApiError,
+    body::{self, HttpRejection},
+    respond::ResponseOptions,
+    routing::RoutedRequest,
 };
 use tonic::Status;
 

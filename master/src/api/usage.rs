@@ -8,11 +8,13 @@ use http::StatusCode;
 use std::{sync::Arc, time::Duration};
 use tepui_master_query::listing::{ClusterTimeSeries, collect_sample, render_usage};
 use tepui_service::{
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::common_endpoints::run_blocking,
-    http::respond::{self, ResponseOptions},
-    http::routing::{RoutedRequest, query_param},
+    http::{
+        api_error::ApiError,
+        body::HttpRejection,
+        common_endpoints::run_blocking,
+        respond::{self, ResponseOptions},
+        routing::{RoutedRequest, query_param},
+    },
     observability::system,
 };
 

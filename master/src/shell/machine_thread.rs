@@ -29,10 +29,12 @@ use tepui_master_machine::{
     config::MachineConfig,
     counters::{Counter, MasterCounters},
     input::{ConnectionId, MasterInput},
-    leader::group_commit::{
-        EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart, ViewUpdate,
+    leader::{
+        group_commit::{
+            EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart, ViewUpdate,
+        },
+        outbox::ReadIndexRound,
     },
-    leader::outbox::ReadIndexRound,
     model::{
         Role, link,
         time::{Instant, WallTime},
@@ -42,8 +44,10 @@ use tepui_master_machine::{
 };
 use tepui_safe_fs::ensure_private_dir;
 use tepui_service::{
-    auth::acls::Authorizer, observability::metrics::Timer, observability::system,
-    reload::Reloadable, security::access::ClientIdentity, security::audit,
+    auth::acls::Authorizer,
+    observability::{metrics::Timer, system},
+    reload::Reloadable,
+    security::{access::ClientIdentity, audit},
 };
 use tepui_state::ClusterState;
 use tokio::sync::watch;

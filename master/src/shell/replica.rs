@@ -24,7 +24,7 @@ use std::{
     thread::JoinHandle,
 };
 use tepui_master_machine::{
-    leader::committed_state::CommittedState, leader::outbox::ReadIndexRound,
+    leader::{committed_state::CommittedState, outbox::ReadIndexRound},
     model::log::operation::Kind,
 };
 use tepui_master_query::history::{EventCollector, EventHistory};

@@ -560,7 +560,7 @@ impl<F> FlagTable<F> {
         upstream_flags: &str,
         process: &str,
     ) -> Result<String, String> {
-        let mut table = String::from("| flag | here | |\n|---|---|---|\n");
+        let mut table = String::from("| Flag | Support | Description |\n|---|---|---|\n");
         let mut seen = Vec::new();
         for line in upstream_flags.lines() {
             let mut columns = line.split('\t');

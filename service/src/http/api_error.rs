@@ -1,6 +1,6 @@
 //! Error type for failed API requests.
 
-use crate::{http::body::HttpRejection, http::respond};
+use crate::http::{body::HttpRejection, respond};
 use axum::response::Response;
 use http::StatusCode;
 

@@ -3,8 +3,10 @@
 
 use crate::{
     background_pool,
-    http::body_budget::{BodyBudget, BodyReservation, MIN_TRANSFER_RATE, SlowBodyEvicted},
-    http::respond,
+    http::{
+        body_budget::{BodyBudget, BodyReservation, MIN_TRANSFER_RATE, SlowBodyEvicted},
+        respond,
+    },
 };
 use axum::{body::Body, response::Response};
 use bytes::{Bytes, BytesMut};

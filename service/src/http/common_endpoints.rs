@@ -4,25 +4,24 @@
 use crate::{
     background_pool,
     flags::value,
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::files::{self, AttachedFiles, FileChunk},
-    http::respond::{self, ResponseOptions},
-    http::routing::{self, Route, RoutedRequest},
-    observability::logging,
-    observability::metrics,
-    observability::prometheus,
-    observability::system,
-    observability::version,
-    proto::mesos::v1,
-    security::access::{
-        Authenticator, ClientIdentity, RequiredPermission,
-        RequiredPermission::{Endpoint, Global, PerObject},
-        RouteAccess::{self, Public, Restricted},
-        authorize, deny,
+    http::{
+        api_error::ApiError,
+        body::HttpRejection,
+        files::{self, AttachedFiles, FileChunk},
+        respond::{self, ResponseOptions},
+        routing::{self, Route, RoutedRequest},
     },
-    security::audit,
-    security::csrf,
+    observability::{logging, metrics, prometheus, system, version},
+    proto::mesos::v1,
+    security::{
+        access::{
+            Authenticator, ClientIdentity, RequiredPermission,
+            RequiredPermission::{Endpoint, Global, PerObject},
+            RouteAccess::{self, Public, Restricted},
+            authorize, deny,
+        },
+        audit, csrf,
+    },
 };
 use axum::response::Response;
 use http::{StatusCode, request::Parts};

@@ -8,12 +8,13 @@
 
 use crate::{
     auth::{BasicAuthenticator, Principal},
-    http::respond,
-    http::response_limits::ResponseUsage,
+    http::{respond, response_limits::ResponseUsage},
     observability::log_throttle::LogThrottle,
     reload::Reloadable,
-    security::access::{AccountingKey, ClientIdentity},
-    security::accounts,
+    security::{
+        access::{AccountingKey, ClientIdentity},
+        accounts,
+    },
 };
 use http::HeaderMap;
 use std::{

@@ -5,7 +5,7 @@
 //! that path. Paths are resolved relative to the open directory ([`SafeDir`]), so a task cannot
 //! redirect a lookup by changing the tree concurrently.
 
-use crate::{http::respond, http::respond::ResponseOptions, http::routing};
+use crate::http::{respond, respond::ResponseOptions, routing};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};

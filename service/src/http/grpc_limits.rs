@@ -4,9 +4,9 @@
 //! Request bodies therefore pass through this module first, which fails any stream that exceeds a
 //! limit. A stream may be idle between messages indefinitely.
 
-use crate::{
-    http::body::{BODY_READ_TIMEOUT, LARGE_BODY_BUDGET},
-    http::body_budget::BodyReservation,
+use crate::http::{
+    body::{BODY_READ_TIMEOUT, LARGE_BODY_BUDGET},
+    body_budget::BodyReservation,
 };
 use axum::body::Body;
 use bytes::Bytes;

@@ -10,9 +10,9 @@
 //! when told to stop sending. The body is therefore drained there too.
 
 use crate::{
-    http::connection_limits::ConnectionSlot, http::grpc_limits, http::respond,
-    http::response_limits, links, security::accounts, security::csrf,
-    security::login_throttle::LoginThrottle,
+    http::{connection_limits::ConnectionSlot, grpc_limits, respond, response_limits},
+    links,
+    security::{accounts, csrf, login_throttle::LoginThrottle},
 };
 use axum::{Router, body::Body, extract::ConnectInfo, response::Response};
 use bytes::Bytes;
@@ -258,10 +258,10 @@ async fn drain_body(unread: &UnreadBody, expects_continue: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::{
-        http::body,
-        http::listener::{Listener, ShutdownSignal},
-        http::respond,
+    use crate::http::{
+        body,
+        listener::{Listener, ShutdownSignal},
+        respond,
     };
     use axum::{Router, extract::Request, response::Response};
     use futures_util::FutureExt as _;

@@ -2,17 +2,17 @@
 
 use crate::{
     auth::BasicAuthenticator,
-    http::connection_limits::{ConnectionSlot, ConnectionTracker},
-    http::header_timeout::HeaderTimeoutIo,
-    http::http_middleware::{self, ConnectionContext},
-    http::port_owner,
-    http::protocol_detect::{self, AsyncStream, DetectedConnection},
+    http::{
+        connection_limits::{ConnectionSlot, ConnectionTracker},
+        header_timeout::HeaderTimeoutIo,
+        http_middleware::{self, ConnectionContext},
+        port_owner,
+        protocol_detect::{self, AsyncStream, DetectedConnection},
+    },
     links::AcceptedUpgrade,
-    observability::log_throttle::LogThrottle,
-    observability::system,
+    observability::{log_throttle::LogThrottle, system},
     reload::Reloadable,
-    security::login_throttle::LoginThrottle,
-    security::tls::ListenerTls,
+    security::{login_throttle::LoginThrottle, tls::ListenerTls},
 };
 use axum::Router;
 use hyper::body::Incoming;

@@ -5,8 +5,7 @@
 //! name), and a path with `..` matches no route.
 
 use crate::{
-    http::body::HttpRejection,
-    http::respond,
+    http::{body::HttpRejection, respond},
     security::access::{self, Authenticator, ClientIdentity, RouteAccess},
 };
 use axum::{body::Body, extract, response::Response};

@@ -3,7 +3,10 @@
 //! Every route must declare a [`RouteAccess`], and every request passes through
 //! [`authorize_request`] before it reaches a handler.
 
-use crate::{http::api_error::ApiError, http::body::HttpRejection, security::audit};
+use crate::{
+    http::{api_error::ApiError, body::HttpRejection},
+    security::audit,
+};
 use axum::extract::ConnectInfo;
 use http::{Extensions, HeaderMap, StatusCode, request::Parts};
 use std::{

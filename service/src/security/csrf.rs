@@ -1,7 +1,7 @@
 //! CSRF and DNS-rebinding protection.
 //!
 //! Any web page can make the browser send requests to local services. Cross-site requests are
-//! detected by `Sec-Fetch-Site`, which a page cannot forge, or by `AccountingKey` in browsers that
+//! detected by `Sec-Fetch-Site`, which a page cannot forge, or by `Origin` in browsers that
 //! lack it. The only cross-site request allowed is navigation by a link.
 //!
 //! With DNS rebinding, an attacker's host name resolves first to their server and then to
@@ -10,7 +10,9 @@
 //! Other clients send only `Host`, set to the address they were configured with.
 
 use crate::{
-    http::api_error::ApiError, http::respond, observability::system, web_ui::is_ui_request,
+    http::{api_error::ApiError, respond},
+    observability::system,
+    web_ui::is_ui_request,
 };
 use axum::response::Response;
 use http::{
@@ -111,7 +113,7 @@ fn is_forbidden_cross_site<B>(request: &Request<B>, authority: Option<&Authority
             !(is_navigation && matches!(*request.method(), Method::GET | Method::HEAD))
         }
         (None, Some(origin)) => {
-            // Behind a proxy, `AccountingKey` and `Host` may differ. A cross-site page cannot send
+            // Behind a proxy, `Origin` and `Host` may differ. A cross-site page cannot send
             // the web UI's header without a CORS preflight, which is denied.
             if is_ui_request(request.headers()) {
                 return false;

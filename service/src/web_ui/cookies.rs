@@ -215,7 +215,7 @@ fn set_cookie_value(
     is_tls: bool,
 ) -> Option<HeaderValue> {
     let path = cookie_path(request_headers);
-    // `AccountingKey` has the scheme that the browser sees, even if a proxy terminates TLS.
+    // `Origin` has the scheme that the browser sees, even if a proxy terminates TLS.
     let origin = request_headers
         .get(header::ORIGIN)
         .and_then(|it| it.to_str().ok());

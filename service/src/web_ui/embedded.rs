@@ -5,11 +5,11 @@
 //! is computed from the depth of the request path alone, so the UI works behind a proxy with any
 //! path prefix.
 
-use crate::{
-    http::body::HttpRejection,
-    http::common_endpoints::run_blocking,
-    http::respond::{self, ResponseOptions},
-    http::routing::RoutedRequest,
+use crate::http::{
+    body::HttpRejection,
+    common_endpoints::run_blocking,
+    respond::{self, ResponseOptions},
+    routing::RoutedRequest,
 };
 use axum::response::Response;
 use bytes::Bytes;

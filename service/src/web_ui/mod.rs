@@ -11,14 +11,18 @@ pub use cookies::{SessionCookies, is_ui_request};
 pub use embedded::EmbeddedAssets;
 
 use crate::{
-    http::api_error::ApiError,
-    http::body::HttpRejection,
-    http::respond::{self, ResponseOptions},
-    http::routing::{Route, RoutedRequest},
+    http::{
+        api_error::ApiError,
+        body::HttpRejection,
+        respond::{self, ResponseOptions},
+        routing::{Route, RoutedRequest},
+    },
     observability::system,
-    security::access::{Authenticator, ClientIdentity, RouteAccess::Public},
-    security::accounts::{identify, set_verified_principal},
-    security::audit::record,
+    security::{
+        access::{Authenticator, ClientIdentity, RouteAccess::Public},
+        accounts::{identify, set_verified_principal},
+        audit::record,
+    },
 };
 use axum::{extract, response::Response};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};

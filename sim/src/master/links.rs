@@ -1,7 +1,7 @@
 //! Agent links of a master. An idle link announces the leader. A new leader turns idle links into
 //! sessions, with a limit on outstanding invitations.
 //!
-//! Replaces `master/src/shell/agent_links.rs`.
+//! Replaces `master/src/api/agent_links.rs`.
 
 use super::{MasterEvent, MasterHost, MasterProcess};
 use crate::{

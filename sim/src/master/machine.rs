@@ -17,8 +17,10 @@ use tepui_master_machine::{
     MachineConfig,
     flow_control::fair_queue::{ConnectionClass, FairQueue, QueueTurn},
     input::{ConnectionId, MasterInput},
-    leader::group_commit::{EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart},
-    leader::outbox::ReadIndexRound,
+    leader::{
+        group_commit::{EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart},
+        outbox::ReadIndexRound,
+    },
     model::{log, wire},
     output::OutboxMessage,
 };

@@ -50,7 +50,7 @@ struct TortureArgs {
     #[arg(long)]
     seed: Option<u64>,
     /// Keep state and logs in this directory
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
 }
 

@@ -104,7 +104,7 @@ impl JuteReader {
     }
 }
 
-/// The fields of ZooKeeper's `ZnodeStat` that Tepui uses.
+/// The fields of ZooKeeper's `Stat` that Tepui uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ZnodeStat {
     /// Data version, incremented on every change.

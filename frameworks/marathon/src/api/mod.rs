@@ -38,9 +38,12 @@ use tepui_marathon_machine::{
 };
 use tepui_operator_api::Api;
 use tepui_service::{
-    http::body, http::common_endpoints::run_blocking, http::listener::ShutdownSignal,
-    http::respond::ResponseOptions, observability::logging, observability::system,
-    security::access, security::tls, web_ui::EmbeddedAssets,
+    http::{
+        body, common_endpoints::run_blocking, listener::ShutdownSignal, respond::ResponseOptions,
+    },
+    observability::{logging, system},
+    security::{access, tls},
+    web_ui::EmbeddedAssets,
 };
 use tokio::sync::Semaphore;
 

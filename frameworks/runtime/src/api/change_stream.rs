@@ -12,8 +12,8 @@ use http::{HeaderValue, header, request::Parts};
 use serde_json::json;
 use std::{convert::Infallible, time::Duration};
 use tepui_service::{
-    http::common_endpoints::run_blocking, http::listener::ShutdownSignal,
-    http::respond::ResponseOptions, observability::system,
+    http::{common_endpoints::run_blocking, listener::ShutdownSignal, respond::ResponseOptions},
+    observability::system,
 };
 use tokio::{
     sync::watch,

@@ -10,9 +10,9 @@ use axum::{body::Body, response::Response};
 use http::{HeaderName, StatusCode, header, request::Parts};
 use std::time::Duration;
 use tepui_operator_api::Api;
-use tepui_service::{
-    http::respond::{check_method, text},
-    http::routing::parse_urlencoded,
+use tepui_service::http::{
+    respond::{check_method, text},
+    routing::parse_urlencoded,
 };
 
 /// The agent endpoints that may be read through the proxy.

@@ -10,7 +10,7 @@
 use crate::leader_record::LeaderRecord;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use tepui_service::{security::access::ClientIdentity, security::accounts::VERIFIED_PRINCIPAL};
+use tepui_service::security::{access::ClientIdentity, accounts::VERIFIED_PRINCIPAL};
 
 /// Holds `SECRET ADDRESS` for an anonymous client, or `SECRET ADDRESS PRINCIPAL` for an
 /// authenticated one.

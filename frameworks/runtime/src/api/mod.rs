@@ -33,12 +33,16 @@ use std::{
 };
 use tepui_service::{
     auth::{BasicAuthenticator, Realm},
-    http::body::{self, HttpRejection},
-    http::respond,
+    http::{
+        body::{self, HttpRejection},
+        respond,
+    },
     reload::Reloadable,
-    security::access::ClientIdentity,
-    security::accounts::{self, VERIFIED_PRINCIPAL},
-    security::audit,
+    security::{
+        access::ClientIdentity,
+        accounts::{self, VERIFIED_PRINCIPAL},
+        audit,
+    },
 };
 use tepui_tls::Client as Tls;
 

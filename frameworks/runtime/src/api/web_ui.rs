@@ -8,12 +8,9 @@ use serde_json::{Map, Value};
 use std::{net::SocketAddr, sync::Arc};
 use tepui_service::{
     auth::{BasicAuthenticator, Principal, Realm, acls::Authorizer},
-    http::body::HttpRejection,
-    http::respond,
-    http::routing::RouteTable,
+    http::{body::HttpRejection, respond, routing::RouteTable},
     reload::Reloadable,
-    security::access::Authenticator,
-    security::accounts,
+    security::{access::Authenticator, accounts},
     web_ui::{self, EmbeddedAssets, SessionCookies, WebUiInfo, WebUiService},
 };
 

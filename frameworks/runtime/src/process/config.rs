@@ -17,8 +17,10 @@ use tepui_service::{
     flags::StartupInfo,
     observability::system::{default_hostname, detect_own_ip},
     reload::{Reloadable, Reloader},
-    security::accounts::AuthConfig,
-    security::tls::{self, ListenerTls},
+    security::{
+        accounts::AuthConfig,
+        tls::{self, ListenerTls},
+    },
     startup_errors::StartupErrors,
     zookeeper::LeaderDetector,
 };

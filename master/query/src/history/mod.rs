@@ -35,7 +35,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 use tepui_safe_fs::ensure_private_dir;
-use tepui_service::{observability::log_throttle::LogThrottle, observability::system};
+use tepui_service::observability::{log_throttle::LogThrottle, system};
 use tokio::sync::watch;
 
 /// Number of recent events cached in memory (about 5 MB). Most result pages are served from the

@@ -25,8 +25,10 @@ use std::{
     time::Duration,
 };
 use tepui_service::{
-    http::listener::ShutdownSignal,
-    http::protocol_detect::{PrefixedStream, read_prefix},
+    http::{
+        listener::ShutdownSignal,
+        protocol_detect::{PrefixedStream, read_prefix},
+    },
     reload::{Reloadable, Reloader},
 };
 use tepui_tls as tls;

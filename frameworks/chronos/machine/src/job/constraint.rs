@@ -47,7 +47,7 @@ impl JobConstraint {
             operator,
             value: Some(value.to_owned()),
         };
-        use constraint::ConstraintOperator as Rule;
+        use constraint::ConstraintOperator as Operator;
         // Marathon treats an empty value as missing, whereas Chronos compares it like any other
         // string.
         let pattern = if self.value.is_empty() {
@@ -57,14 +57,14 @@ impl JobConstraint {
         };
         let (first, second) = match self.operator {
             JobConstraintOperator::Equals if self.value.is_empty() => {
-                (rule(Rule::Like, pattern), None)
+                (rule(Operator::Like, pattern), None)
             }
-            JobConstraintOperator::Equals => (rule(Rule::Cluster, &self.value), None),
-            JobConstraintOperator::Like => (rule(Rule::Like, pattern), None),
+            JobConstraintOperator::Equals => (rule(Operator::Cluster, &self.value), None),
+            JobConstraintOperator::Like => (rule(Operator::Like, pattern), None),
             // In Marathon, UNLIKE also matches an agent that lacks the attribute.
             JobConstraintOperator::Unlike => {
-                let has_attribute = rule(Rule::Like, "(?s).*");
-                (rule(Rule::Unlike, pattern), Some(has_attribute))
+                let has_attribute = rule(Operator::Like, "(?s).*");
+                (rule(Operator::Unlike, pattern), Some(has_attribute))
             }
         };
         [first].into_iter().chain(second)

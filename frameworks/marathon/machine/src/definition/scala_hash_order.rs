@@ -63,7 +63,7 @@ pub(crate) fn string_hash(string: &str) -> u32 {
 pub(crate) fn seq_hash(codes: &[u32]) -> u32 {
     let seed = string_hash("Seq");
     match codes {
-        // An arithmetic progression hashes like the equivalent `RangeJson`.
+        // An arithmetic progression hashes like the equivalent `Range`.
         [first, second, rest @ ..] if is_arithmetic_progression(*first, *second, rest) => {
             let last = *rest.last().unwrap_or(second);
             let step = second.wrapping_sub(*first);
