@@ -78,6 +78,8 @@ pub(crate) struct CheckpointLog {
     synced_len: u64,
     /// The last append failed and may have left bytes beyond `synced_len`.
     has_torn_tail: bool,
+    /// The rename of the last compaction is not durable yet, so a crash could restore the old log.
+    needs_dir_sync: bool,
     /// Length at which the next compaction is due.
     compact_at: u64,
     /// The lock is released when this file is closed.
@@ -98,7 +100,9 @@ impl CheckpointLog {
         let _ = std::fs::remove_file(dir.join("checkpoint.new"));
         let path = dir.join("checkpoint.log");
         if !path.exists() {
-            replace_log(&dir, &[]).map_err(file_error("write", &path))?;
+            replace_log(&dir, &[])
+                .and_then(|_| sync_dir(&dir))
+                .map_err(file_error("write", &path))?;
         }
         let mut file = OpenOptions::new()
             .read(true)
@@ -131,6 +135,7 @@ impl CheckpointLog {
             file,
             synced_len,
             has_torn_tail: false,
+            needs_dir_sync: false,
             compact_at: MIN_COMPACTION_BYTES.max(synced_len.saturating_mul(2)),
             _lock: lock,
         };
@@ -151,6 +156,7 @@ impl CheckpointLog {
         if records.is_empty() {
             return Ok(());
         }
+        self.sync_rename()?;
         let frame = encode_frame(records);
         // Truncate only after a failure: even a no-op truncation costs as much as the write.
         if std::mem::replace(&mut self.has_torn_tail, true) {
@@ -194,8 +200,8 @@ impl CheckpointLog {
         self.synced_len > self.compact_at
     }
 
-    /// Replaces the log with one that contains only these records. After an error the old log
-    /// remains valid, and the next compaction is due only once it has grown further.
+    /// Replaces the log with one that contains only these records. After an error the log, old or
+    /// new, remains valid, and the next compaction is due only once it has grown further.
     ///
     /// # Errors
     /// Returns the I/O error.
@@ -203,10 +209,26 @@ impl CheckpointLog {
         // Raise the threshold first, so that a failure is not retried immediately.
         self.compact_at = self.synced_len.saturating_mul(2).max(MIN_COMPACTION_BYTES);
         let (file, length) = replace_log(&self.dir, records)?;
+        self.switch_to(file, length)
+    }
+
+    /// Continues in the file that has replaced the log. This takes effect even if the directory
+    /// sync fails, because the old file is already unlinked.
+    fn switch_to(&mut self, file: File, length: u64) -> io::Result<()> {
         self.file = file;
         self.synced_len = length;
         self.has_torn_tail = false;
         self.compact_at = MIN_COMPACTION_BYTES.max(length.saturating_mul(COMPACTION_GROWTH_FACTOR));
+        self.needs_dir_sync = true;
+        self.sync_rename()
+    }
+
+    /// Makes the rename of the last compaction durable, unless it already is.
+    fn sync_rename(&mut self) -> io::Result<()> {
+        if self.needs_dir_sync {
+            sync_dir(&self.dir)?;
+            self.needs_dir_sync = false;
+        }
         Ok(())
     }
 }
@@ -229,8 +251,8 @@ fn lock_work_dir(dir: &Path, work_dir: &Path) -> Result<File, CheckpointError> {
     }
 }
 
-/// Atomically replaces the log: writes and syncs a temporary file, renames it, and syncs the
-/// directory.
+/// Atomically replaces the log: writes and syncs a temporary file, and renames it. The caller must
+/// sync the directory.
 fn replace_log(dir: &Path, records: &[Record]) -> io::Result<(File, u64)> {
     let temp_path = dir.join("checkpoint.new");
     let mut file = OpenOptions::new()
@@ -248,8 +270,11 @@ fn replace_log(dir: &Path, records: &[Record]) -> io::Result<(File, u64)> {
         }
     };
     std::fs::rename(&temp_path, dir.join("checkpoint.log"))?;
-    File::open(dir)?.sync_all()?;
     Ok((file, length))
+}
+
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
 }
 
 /// Writes a complete log and returns its length. The file is still temporary, so one sync for all
@@ -492,6 +517,23 @@ mod tests {
         assert!(log.needs_compaction());
         log.compact(&[record("snapshot")]).unwrap();
         assert!(!log.needs_compaction());
+        log.append(&[record("later")]).unwrap();
+        drop(log);
+        assert_eq!(reopen(&dir), [record("snapshot"), record("later")]);
+    }
+
+    #[test]
+    fn appends_go_to_the_new_log_after_a_failed_directory_sync() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        log.append(&[record("old")]).unwrap();
+        let (file, length) = replace_log(&log.dir, &[record("snapshot")]).unwrap();
+        // The directory cannot be synced while it has another name.
+        let moved = dir.path().join("moved");
+        std::fs::rename(&log.dir, &moved).unwrap();
+        assert!(log.switch_to(file, length).is_err());
+        assert!(log.append(&[record("not durable")]).is_err());
+        std::fs::rename(&moved, &log.dir).unwrap();
         log.append(&[record("later")]).unwrap();
         drop(log);
         assert_eq!(reopen(&dir), [record("snapshot"), record("later")]);

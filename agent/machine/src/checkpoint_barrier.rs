@@ -70,7 +70,7 @@ pub enum DiskRequest {
     ReleaseReserve,
     /// Allocates the reserved disk space.
     AllocateReserve,
-    /// Replaces the log with these records. On failure, the old log remains valid.
+    /// Replaces the log with these records. On failure, the log (old or new) remains valid.
     Compact(Vec<link::Record>),
 }
 
