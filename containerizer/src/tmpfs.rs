@@ -2,6 +2,7 @@
 
 use rustix::{
     fs::{FsWord, OFlags, statfs},
+    io::Errno,
     process::geteuid,
 };
 use std::{
@@ -32,7 +33,8 @@ pub(crate) fn usable_mount_points() -> impl Iterator<Item = &'static Path> {
 /// Creates a directory with mode 0700, unless the agent already has a private one at that path.
 ///
 /// # Errors
-/// `PermissionDenied` if the path exists and is not a private directory of the agent's user.
+/// `PermissionDenied` if the path exists and is not a private directory of the agent's user. Other
+/// I/O errors keep their kind.
 pub(crate) fn ensure_private_dir(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -60,11 +62,53 @@ pub(crate) fn open_private_dir(dir: &Path) -> io::Result<File> {
         );
         io::Error::new(io::ErrorKind::PermissionDenied, message)
     };
-    let opened = opened.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => error,
-        _ => not_private(),
+    let opened = opened.map_err(|error| match Errno::from_io_error(&error) {
+        // A file, a symlink, or another user's directory.
+        Some(Errno::NOTDIR | Errno::LOOP | Errno::ACCESS) => not_private(),
+        // Errors such as EMFILE and EIO say nothing about the owner.
+        _ => io::Error::new(
+            error.kind(),
+            format!("cannot open {}: {error}", dir.display()),
+        ),
     })?;
     let metadata = opened.metadata()?;
     let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 == 0;
     is_private.then_some(opened).ok_or_else(not_private)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    #[test]
+    fn files_symlinks_and_shared_directories_are_not_private() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let path = |name: &str| dir.path().join(name);
+        ensure_private_dir(&path("private")).expect("create");
+        open_private_dir(&path("private")).expect("open");
+        fs::write(path("file"), "").expect("write");
+        symlink(path("private"), path("link")).expect("symlink");
+        fs::create_dir(path("shared")).expect("create");
+        fs::set_permissions(path("shared"), fs::Permissions::from_mode(0o755)).expect("chmod");
+        for name in ["file", "link", "shared"] {
+            let error = open_private_dir(&path(name)).expect_err(name);
+            assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{name}");
+        }
+    }
+
+    #[test]
+    fn other_open_errors_keep_their_cause() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let too_long = "x".repeat(300);
+        for (name, errno) in [
+            ("missing", Errno::NOENT),
+            (too_long.as_str(), Errno::NAMETOOLONG),
+        ] {
+            let cause = io::Error::from(errno);
+            let error = open_private_dir(&dir.path().join(name)).expect_err(name);
+            assert_eq!(error.kind(), cause.kind());
+            assert!(error.to_string().ends_with(&cause.to_string()), "{error}");
+        }
+    }
 }
