@@ -68,7 +68,7 @@ const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of 404 responses after which such a container is assumed not to exist.
 const CLEANUP_NOT_FOUND_COUNT: u32 = 3;
-/// Maximum number of bytes read from a file that a task names.
+/// Maximum size of a file that a task names.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Delay before the container is inspected again after a stop request or a failed inspect.
 const INSPECT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -925,13 +925,20 @@ fn read_parameter_file(location: &ResolvedPath, user: Option<&User>) -> Result<S
     if !file.metadata().map_err(read_error)?.is_file() {
         return Err("a regular file".into());
     }
-    read_limited(file).map_err(read_error)
+    read_limited(file).map_err(|error| match error.kind() {
+        std::io::ErrorKind::FileTooLarge => format!("a file of at most {MAX_FILE_BYTES} bytes"),
+        _ => read_error(error),
+    })
 }
 
+/// Reads a text file. Fails with `FileTooLarge` if it exceeds [`MAX_FILE_BYTES`].
 fn read_limited(file: File) -> std::io::Result<String> {
-    let mut text = String::new();
-    file.take(MAX_FILE_BYTES).read_to_string(&mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(std::io::ErrorKind::FileTooLarge.into());
+    }
+    String::from_utf8(bytes).map_err(std::io::Error::other)
 }
 
 /// Returns the Docker config that the task fetched into its sandbox, from where `docker pull` would
@@ -1038,6 +1045,32 @@ async fn remove_after_ambiguous_create(client: EngineClient, id: String) {
             Err(error) => {
                 tracing::debug!(container = id, %error, "failed to remove a possibly created container; retrying")
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sandbox_paths::SandboxView;
+
+    #[test]
+    fn parameter_file_over_the_size_limit_is_rejected() {
+        let sandbox = tempfile::tempdir().expect("temporary directory");
+        let path = sandbox.path().join("vars");
+        let resolver = SandboxView::new(sandbox.path(), &[]).expect("no volumes");
+        let read = |location: &ResolvedPath| read_parameter_file(location, None);
+        let files = parameters::ParameterFiles::new(&resolver, &read);
+        let apply =
+            |key: &str| parameters::apply(&mut CreateRequest::default(), key, "vars", &files);
+        let at_limit = "A=1\n#".to_owned() + &"x".repeat(MAX_FILE_BYTES as usize - 5);
+        for key in ["env-file", "label-file"] {
+            std::fs::write(&path, &at_limit).expect("write");
+            assert_eq!(apply(key), Ok(()));
+            std::fs::write(&path, format!("{at_limit}x")).expect("write");
+            let error = apply(key).expect_err(key);
+            let expected = format!("{key}=\"vars\": expected a file of at most 1048576 bytes");
+            assert!(error.ends_with(&expected), "{error}");
         }
     }
 }
