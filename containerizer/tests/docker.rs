@@ -137,10 +137,10 @@ async fn kill_sends_sigterm_then_sigkill_after_grace_period() {
     let spec = env.spec(
         ContainerizerKind::Docker,
         "stubborn",
-        "setsid sleep 100666 & echo up; sleep 100666",
+        "setsid sleep 100921 & echo up; sleep 100921",
     );
     env.launch(&spec).await;
-    eventually("the grandchild runs", || is_running("100666")).await;
+    eventually("the grandchild runs", || is_running("100921")).await;
     let id = &spec.container_id;
     for grace in [Duration::from_secs(3600), Duration::from_millis(50)] {
         env.containerizer.kill(id, Some(grace)).await.expect("kill");
@@ -150,7 +150,7 @@ async fn kill_sends_sigterm_then_sigkill_after_grace_period() {
         (termination.exit, termination.killed),
         (Exit::Code(137), true)
     );
-    assert!(!is_running("100666"), "a grandchild survived");
+    assert!(!is_running("100921"), "a grandchild survived");
 }
 
 #[tokio::test]
@@ -200,11 +200,11 @@ async fn docker_orphans_are_kept_if_kill_orphans_is_off() {
     let mut env = TestEnv::with_config(keep).await;
     let orphan = env.spec(ContainerizerKind::Docker, "kept", "sleep 1000");
     env.launch(&orphan).await;
-    let process = env.spec(ContainerizerKind::Process, "removed", "sleep 100444");
+    let process = env.spec(ContainerizerKind::Process, "removed", "sleep 100922");
     env.launch(&process).await;
     env.restart().await;
     env.containerizer.recover(&[]).await.expect("recover");
-    eventually("the orphaned process is gone", || !is_running("100444")).await;
+    eventually("the orphaned process is gone", || !is_running("100922")).await;
     assert!(
         container_exists(&orphan.docker_name()),
         "the orphan was removed although kill_orphans is off"

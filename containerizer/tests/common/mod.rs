@@ -274,6 +274,9 @@ pub fn read(path: impl AsRef<Path>) -> String {
 }
 
 /// Returns whether a process that is not a zombie has `marker` as one of its arguments.
+///
+/// This searches all processes of the host, so each test needs a marker that no other test binary
+/// uses.
 pub fn is_running(marker: &str) -> bool {
     std::fs::read_dir("/proc")
         .into_iter()
