@@ -133,17 +133,17 @@ impl Machine {
     }
 
     /// Returns the reason, if any, why the agent currently rejects all tasks of a framework.
-    pub(crate) fn launch_rejection(&self, framework_id: &str) -> Option<(Reason, &'static str)> {
+    pub(crate) fn launch_rejection(&self, framework_id: &str) -> Option<(Reason, String)> {
         let framework = self.state.framework_payloads.get(framework_id);
         if framework.is_none_or(bytes::Bytes::is_empty) {
             // Without the `FrameworkInfo`, the user to run the task as is unknown.
             let message = "the master no longer has the FrameworkInfo of the task's framework";
-            Some((Reason::FrameworkRemoved, message))
+            Some((Reason::FrameworkRemoved, message.to_owned()))
         } else if self.state.draining.is_some() {
-            Some((Reason::AgentDraining, "the agent is draining"))
+            Some((Reason::AgentDraining, "the agent is draining".to_owned()))
         } else if !self.writable {
             let message = "the disk that holds the agent's work directory is full";
-            Some((Reason::GcError, message))
+            Some((Reason::GcError, message.to_owned()))
         } else {
             None
         }
@@ -154,16 +154,16 @@ impl Machine {
     pub(crate) fn reject_oversized_tasks(
         &self,
         runs: &mut [log::RunTask],
-    ) -> Option<(Reason, &'static str)> {
+    ) -> Option<(Reason, String)> {
         let framework_id = runs.first().map_or("", |it| &it.framework_id);
-        if self.state.fits_info_size_limits(framework_id, runs) {
-            return None;
-        }
+        let limit = self.state.exceeded_info_size_limit(framework_id, runs)?;
         for run in runs {
             run.task_info_payload = bytes::Bytes::new();
         }
-        let message = "the total TaskInfo size on this agent would exceed the limit; acknowledge the \
-             terminal status updates of finished tasks to free space";
+        let message = format!(
+            "the total TaskInfo size on this agent would exceed the limit of {limit}; acknowledge \
+             the terminal status updates of finished tasks to free space"
+        );
         Some((Reason::ContainerLaunchFailed, message))
     }
 
@@ -177,10 +177,13 @@ impl Machine {
         let size_rejection = self.reject_oversized_tasks(std::slice::from_mut(&mut run));
         let key = self.checkpoint_task(&run);
         match size_rejection.or_else(|| self.launch_rejection(&run.framework_id)) {
-            Some((reason, message)) => self.drop_task(&key, reason, message),
+            Some((reason, message)) => self.drop_task(&key, reason, &message),
             None if id_conflicts => {
-                let message = "the task ID is already in use as an executor ID of this framework";
-                self.drop_task(&key, Reason::TaskInvalid, message);
+                let message = format!(
+                    "the task ID '{}' is already in use as an executor ID of this framework",
+                    run.task_id
+                );
+                self.drop_task(&key, Reason::TaskInvalid, &message);
             }
             None => self.launch_task_container(&key),
         }

@@ -17,6 +17,16 @@ use tepui_model::{
     },
 };
 
+/// Why a task's container is reported as lost.
+#[derive(Clone, Copy)]
+pub(crate) enum LossCause {
+    HostReboot,
+    /// The container was missing at recovery.
+    AgentRestart,
+    /// The executor did not resubscribe in time.
+    ReregistrationTimeout,
+}
+
 /// Maximum size of the container description in a status's `data`. Docker's inspect output is about
 /// 10 KB, and grows with the task's environment.
 const MAX_CONTAINER_DATA_BYTES: usize = 1 << 20;
@@ -333,11 +343,18 @@ impl Machine {
                 self.handle_launch_failure(key, true, LaunchFailureCause::Failed, message);
             }
             (false, false) => self.launch_task_container(key),
-            (true, _) => self.report_container_lost(key),
+            (true, _) => self.report_container_lost(key, LossCause::AgentRestart),
         }
     }
 
-    pub(crate) fn report_container_lost(&mut self, key: &TaskKey) {
+    pub(crate) fn report_container_lost(&mut self, key: &TaskKey, cause: LossCause) {
+        let message = match cause {
+            LossCause::HostReboot => "the container was lost when the agent's host rebooted",
+            LossCause::AgentRestart => "the container was lost when the agent restarted",
+            LossCause::ReregistrationTimeout => {
+                "the executor did not resubscribe within --executor_reregistration_timeout"
+            }
+        };
         let partition_aware = self.framework_has_capability(&key.0, Capability::PartitionAware);
         let state = match partition_aware {
             true => TaskState::TaskGone,
@@ -350,9 +367,7 @@ impl Machine {
                 source: Some(Source::Agent as i32),
                 reason: Some(Reason::ExecutorReregistrationTimeout as i32),
                 executor_id: self.executor_id(key),
-                message: Some(
-                    "the container was lost when the agent or its host restarted".to_owned(),
-                ),
+                message: Some(message.to_owned()),
                 ..Default::default()
             },
         );
@@ -362,7 +377,7 @@ impl Machine {
     /// reboot.
     pub(crate) fn handle_host_reboot(&mut self) {
         for key in self.state.custom_executor_keys() {
-            self.handle_lost_executor(&key);
+            self.handle_lost_executor(&key, LossCause::HostReboot);
         }
         let live: Vec<TaskKey> = self
             .state
@@ -373,7 +388,7 @@ impl Machine {
             .collect();
         for key in live {
             if !self.forget_if_silent(&key) {
-                self.report_container_lost(&key);
+                self.report_container_lost(&key, LossCause::HostReboot);
             }
         }
     }

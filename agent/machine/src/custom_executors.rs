@@ -6,6 +6,7 @@
 //! resubscribes. When it terminates, so do all of its tasks.
 
 use crate::{
+    containers::LossCause,
     executors::ExecutorKey,
     input::{ContainerEvent, ContainerExit, ExecutorCall, LaunchFailureCause, SubscriptionId},
     machine::Machine,
@@ -134,9 +135,9 @@ impl Machine {
                 in_group: group,
                 ..self.new_launched_task(run)
             }));
-            if let Some((reason, message)) = rejection {
+            if let Some((reason, message)) = &rejection {
                 let task = (run.framework_id.clone(), run.task_id.clone());
-                self.drop_task(&task, reason, message);
+                self.drop_task(&task, *reason, message);
             }
         }
         match (rejection, is_new) {
@@ -154,7 +155,7 @@ impl Machine {
         key: &ExecutorKey,
         first: &log::RunTask,
         runs: &[log::RunTask],
-    ) -> Option<(Reason, &'static str)> {
+    ) -> Option<(Reason, String)> {
         if let Some(rejection) = self.launch_rejection(&key.0) {
             return Some(rejection);
         }
@@ -162,14 +163,20 @@ impl Machine {
         let resources = runs.iter().flat_map(|it| &it.resources);
         let mut disks = resources.filter_map(|it| it.disk.as_ref());
         if executor.is_none() && self.state.executors.contains_key(key) {
-            let message = "the executor ID is already in use as the ID of a command task";
+            let message = format!(
+                "the executor ID '{}' is already in use as the ID of a command task",
+                key.1
+            );
             Some((Reason::TaskInvalid, message))
         } else if executor.map_or(first.executor_runs, |it| it.ending) {
-            Some((Reason::ExecutorTerminated, "the executor has terminated"))
+            Some((
+                Reason::ExecutorTerminated,
+                "the executor has terminated".to_owned(),
+            ))
         } else if executor.is_some() && disks.any(|it| it.persistence.is_some()) {
             let message = "cannot add a persistent volume to a running executor; launch the task with a \
                  new executor";
-            Some((Reason::TaskInvalid, message))
+            Some((Reason::TaskInvalid, message.to_owned()))
         } else {
             None
         }
@@ -673,15 +680,15 @@ impl Machine {
             self.launch_executor(key);
             return;
         }
-        self.handle_lost_executor(key);
+        self.handle_lost_executor(key, LossCause::AgentRestart);
     }
 
     /// Handles an executor that disappeared with an unknown exit status: reports its tasks lost and
     /// forgets it.
-    pub(crate) fn handle_lost_executor(&mut self, key: &ExecutorKey) {
+    pub(crate) fn handle_lost_executor(&mut self, key: &ExecutorKey, cause: LossCause) {
         for task in self.state.active_tasks_of(key) {
             if !self.forget_if_silent(&task) {
-                self.report_container_lost(&task);
+                self.report_container_lost(&task, cause);
             }
         }
         self.forget_executor(key, 0);
@@ -832,7 +839,7 @@ impl Machine {
                 match timeout_kind {
                     _ if self.forget_if_silent(&task) => {}
                     ExecutorTimeout::Shutdown => {}
-                    ExecutorTimeout::Reregistration => self.report_container_lost(&task),
+                    ExecutorTimeout::Reregistration => self.report_container_lost(&task, LossCause::ReregistrationTimeout),
                     ExecutorTimeout::Registration => self.enqueue_status_update(
                         &task,
                         wire::TaskStatus {

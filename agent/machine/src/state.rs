@@ -256,9 +256,13 @@ impl AgentState {
         }
     }
 
-    /// Returns whether these tasks fit within the size limits that keep the registration message
-    /// small enough.
-    pub(crate) fn fits_info_size_limits(&self, framework_id: &str, runs: &[log::RunTask]) -> bool {
+    /// Describes the size limit, if any, that these tasks would exceed. The limits keep the
+    /// registration message small enough.
+    pub(crate) fn exceeded_info_size_limit(
+        &self,
+        framework_id: &str,
+        runs: &[log::RunTask],
+    ) -> Option<String> {
         let bytes = |it: &log::RunTask| it.task_info_payload.len() + it.executor_info_payload.len();
         let new_bytes = runs.iter().map(bytes).sum::<usize>();
         let framework_bytes = self
@@ -267,8 +271,16 @@ impl AgentState {
             .copied()
             .unwrap_or(0);
         let total_bytes = self.info_bytes_by_framework.values().sum::<usize>();
-        new_bytes + framework_bytes <= MAX_INFO_BYTES_PER_FRAMEWORK
-            && new_bytes + total_bytes <= MAX_INFO_BYTES
+        if new_bytes + framework_bytes > MAX_INFO_BYTES_PER_FRAMEWORK {
+            Some(format!(
+                "{} MB per framework",
+                MAX_INFO_BYTES_PER_FRAMEWORK >> 20
+            ))
+        } else if new_bytes + total_bytes > MAX_INFO_BYTES {
+            Some(format!("{} MB for all frameworks", MAX_INFO_BYTES >> 20))
+        } else {
+            None
+        }
     }
 
     /// Adds a task to the completed history, evicting the oldest ones beyond the limits.

@@ -156,12 +156,16 @@ impl VolumeManager {
             VolumeCommand::Create(it) => (it, "created"),
             VolumeCommand::Destroy(it) => (it, "destroyed"),
         };
-        let Some((volume, path)) = self.resolve(wire) else {
-            tracing::error!(
-                name = wire.name,
-                "persistent volume cannot be {action}: its path cannot be determined"
-            );
-            return;
+        let (volume, path) = match self.resolve(wire) {
+            Ok(resolved) => resolved,
+            Err(error) => {
+                tracing::error!(
+                    name = wire.name,
+                    %error,
+                    "persistent volume cannot be {action}: its path cannot be determined"
+                );
+                return;
+            }
         };
         let result = match command {
             VolumeCommand::Create(_) => create(&volume, &path),
@@ -175,10 +179,11 @@ impl VolumeManager {
         }
     }
 
-    fn resolve(&self, wire: &wire::Resource) -> Option<(Resource, PathBuf)> {
-        let volume = Resource::from_wire(wire).ok()?;
-        let path = volume_path(&volume, &self.work_dir)?;
-        Some((volume, path))
+    fn resolve(&self, wire: &wire::Resource) -> Result<(Resource, PathBuf), String> {
+        let volume = Resource::from_wire(wire).map_err(|error| error.to_string())?;
+        let path = volume_path(&volume, &self.work_dir)
+            .ok_or("the resource has no persistence ID or is not reserved")?;
+        Ok((volume, path))
     }
 
     fn destroy(&self, volume: &Resource, path: &Path) -> io::Result<()> {
