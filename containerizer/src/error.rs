@@ -14,7 +14,8 @@ pub enum ContainerizerError {
     Duplicate(String),
     /// The ID is not usable as a file name.
     #[error(
-        "container id {0:?} must be 1 to 200 letters, digits, '-', '_' or '.', not starting with '.'"
+        "container id {0:?} must be 1 to 200 letters, digits, '-', '_' or '.', not starting with \
+         '.' or ending in '.gone'"
     )]
     InvalidId(String),
     /// The required containerizer is not available on this agent.
@@ -37,6 +38,9 @@ pub enum ContainerizerError {
     /// The Docker engine rejected a call or did not respond.
     #[error("docker engine: {0}")]
     Engine(String),
+    /// The cgroup of a process task could not be updated or removed.
+    #[error("{0}")]
+    Cgroup(String),
     /// A command could not be run inside a container.
     #[error("failed to run a command in container {0}: {1}")]
     Exec(String, String),

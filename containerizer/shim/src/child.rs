@@ -36,26 +36,29 @@ pub struct StdioFds {
 pub fn open_cgroups(spec: &ShimSpec<'_>) -> Result<Vec<OwnedFd>, (String, io::Error)> {
     let open = |file: &&CStr| {
         let result = sys::openat(libc::AT_FDCWD, file, libc::O_WRONLY, 0);
-        result.map_err(|error| {
-            (
-                format!("cannot join cgroup {}", file.to_string_lossy()),
-                error,
-            )
-        })
+        result.map_err(|error| join_error(file, error))
     };
     spec.cgroups.iter().map(open).collect()
 }
 
 /// Moves this process into the cgroups. Called first, so that all later work is charged to the task
-/// and not to the shim.
-pub fn join_cgroups(cgroups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
-    cgroups.iter().try_for_each(|file| {
-        // "0" stands for the writing process.
-        let result = sys::write(file.as_raw_fd(), b"0");
-        result
-            .map(drop)
-            .map_err(|error| ("cannot join cgroup".into(), error))
-    })
+/// and not to the shim. `cgroups` is the result of [`open_cgroups`] for the same spec.
+pub fn join_cgroups(spec: &ShimSpec<'_>, cgroups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
+    cgroups
+        .iter()
+        .zip(&spec.cgroups)
+        .try_for_each(|(file, path)| {
+            // "0" stands for the writing process.
+            let result = sys::write(file.as_raw_fd(), b"0");
+            result.map(drop).map_err(|error| join_error(path, error))
+        })
+}
+
+fn join_error(path: &CStr, error: io::Error) -> (String, io::Error) {
+    (
+        format!("cannot join cgroup {}", path.to_string_lossy()),
+        error,
+    )
 }
 
 /// Sets `no_new_privs`, so that no program runs with more privileges than its caller. Otherwise
@@ -135,6 +138,33 @@ fn chdir_error(path: &CStr, error: io::Error) -> (String, io::Error) {
     )
 }
 
+/// Describes a failed `setrlimit`, with the name that the resource has in `rlimit_info`.
+fn rlimit_error(resource: u32, error: io::Error) -> (String, io::Error) {
+    let names = [
+        (libc::RLIMIT_AS, "RLMT_AS"),
+        (libc::RLIMIT_CORE, "RLMT_CORE"),
+        (libc::RLIMIT_CPU, "RLMT_CPU"),
+        (libc::RLIMIT_DATA, "RLMT_DATA"),
+        (libc::RLIMIT_FSIZE, "RLMT_FSIZE"),
+        (libc::RLIMIT_LOCKS, "RLMT_LOCKS"),
+        (libc::RLIMIT_MEMLOCK, "RLMT_MEMLOCK"),
+        (libc::RLIMIT_MSGQUEUE, "RLMT_MSGQUEUE"),
+        (libc::RLIMIT_NICE, "RLMT_NICE"),
+        (libc::RLIMIT_NOFILE, "RLMT_NOFILE"),
+        (libc::RLIMIT_NPROC, "RLMT_NPROC"),
+        (libc::RLIMIT_RSS, "RLMT_RSS"),
+        (libc::RLIMIT_RTPRIO, "RLMT_RTPRIO"),
+        (libc::RLIMIT_RTTIME, "RLMT_RTTIME"),
+        (libc::RLIMIT_SIGPENDING, "RLMT_SIGPENDING"),
+        (libc::RLIMIT_STACK, "RLMT_STACK"),
+    ];
+    let known = names
+        .iter()
+        .find(|it| i64::from(it.0) == i64::from(resource));
+    let name = known.map_or_else(|| resource.to_string(), |it| it.1.to_owned());
+    (format!("cannot set rlimit {name}"), error)
+}
+
 fn setup_and_exec(
     spec: &ShimSpec<'_>,
     stdio: &StdioFds,
@@ -184,7 +214,7 @@ fn setup_and_exec(
         };
         // SAFETY: `value` is a valid rlimit; the kernel rejects unknown resources.
         sys::check_errno(unsafe { libc::setrlimit(limit.resource as _, &value) })
-            .map_err(|error| (format!("cannot set rlimit {}", limit.resource), error))?;
+            .map_err(|error| rlimit_error(limit.resource, error))?;
     }
     if let Some((uid, gid)) = spec.user {
         // SAFETY: the slice is valid for its length. Groups are set first, because `setuid` drops

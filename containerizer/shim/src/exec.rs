@@ -59,7 +59,7 @@ fn run_command() -> Result<i32, String> {
                 stdout: null.as_raw_fd(),
                 stderr: null.as_raw_fd(),
             };
-            let (step, error) = (child::join_cgroups(&cgroups).err())
+            let (step, error) = (child::join_cgroups(&spec, &cgroups).err())
                 .unwrap_or_else(|| child::exec_task(&spec, &stdio, None));
             let _ = sys::write(
                 error_writer.as_raw_fd(),

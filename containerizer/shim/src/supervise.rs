@@ -185,7 +185,7 @@ fn launch(
     let child_main = |in_cgroups: bool| {
         let joined = match in_cgroups {
             true => Ok(()),
-            false => child::open_cgroups(spec).and_then(|it| child::join_cgroups(&it)),
+            false => child::open_cgroups(spec).and_then(|it| child::join_cgroups(spec, &it)),
         };
         let recorded = joined.and_then(|()| {
             write_state_file(container_dir, shim_pid)

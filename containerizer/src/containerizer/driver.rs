@@ -454,7 +454,7 @@ impl ContainerizerInner {
                 launcher
                     .cleanup(id)
                     .await
-                    .map_err(ContainerizerError::Engine)?;
+                    .map_err(ContainerizerError::Cgroup)?;
             }
             _ => {}
         }

@@ -90,19 +90,25 @@ impl Containerizer {
         let docker = config.docker.as_ref().map(|it| {
             DockerBackend::new(it, &config.owner, runtime_dirs.disk(), config.logs, shim)
         });
-        match &docker {
+        match docker.as_ref().zip(config.docker.as_ref()) {
             None => {
                 unavailable.insert("docker", "disabled by --containerizers".to_owned());
             }
-            Some(engine) => match tokio::time::timeout(PING_TIMEOUT, engine.ping()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    unavailable.insert("docker", error.to_string());
+            Some((engine, docker_config)) => {
+                match tokio::time::timeout(PING_TIMEOUT, engine.ping()).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => {
+                        unavailable.insert("docker", error.to_string());
+                    }
+                    Err(_) => {
+                        let reason = format!(
+                            "the Docker engine is not responding at --docker_socket={}",
+                            docker_config.socket.display()
+                        );
+                        unavailable.insert("docker", reason);
+                    }
                 }
-                Err(_) => {
-                    unavailable.insert("docker", "the Docker engine is not responding".to_owned());
-                }
-            },
+            }
         }
         let mut process = None;
         match &config.process {
@@ -222,14 +228,16 @@ impl Containerizer {
         let handle = self.inner.handle(id)?;
         handle.require_running()?;
         *lock(&handle.amounts) = amounts.clone();
-        let result = match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
-            (ContainerizerKind::Docker, Some(engine), _) => {
-                engine.resize(&handle.spec, amounts).await
-            }
-            (ContainerizerKind::Process, _, Some(launcher)) => launcher.resize(id, amounts),
+        match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
+            (ContainerizerKind::Docker, Some(engine), _) => engine
+                .resize(&handle.spec, amounts)
+                .await
+                .map_err(ContainerizerError::Engine),
+            (ContainerizerKind::Process, _, Some(launcher)) => launcher
+                .resize(id, amounts)
+                .map_err(ContainerizerError::Cgroup),
             _ => Ok(()),
-        };
-        result.map_err(ContainerizerError::Engine)
+        }
     }
 
     /// Kills a container immediately, without a grace period.
@@ -367,7 +375,10 @@ impl ContainerizerInner {
                     .exec(&handle.spec, &handle.container_dir, command, timeout)
                     .await
             }
-            _ => Err("the container's containerizer is unavailable".into()),
+            (kind, _, _) => {
+                let reason = self.unavailable.get(kind_name(kind)).cloned();
+                Err(ContainerizerError::Unavailable(kind, reason.unwrap_or_default()).to_string())
+            }
         }
     }
 }

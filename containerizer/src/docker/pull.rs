@@ -114,7 +114,8 @@ pub(super) async fn pull_image(
             Ok(None) => return Ok(()),
             Ok(Some(Ok(progress))) => {
                 if let Some(error) = progress.error_detail {
-                    return Err(error.message.unwrap_or_else(|| "refused".into()));
+                    let fallback = "the Docker engine gave no reason; see the engine's log";
+                    return Err(error.message.unwrap_or_else(|| fallback.into()));
                 }
             }
             Ok(Some(Err(error))) => return Err(super::engine::error_message(error)),

@@ -93,18 +93,21 @@ impl ForkClient {
     /// # Errors
     /// No shim can be started.
     pub async fn fork(&self, request: ForkRequest<'_>) -> io::Result<ForkedShim> {
+        let mut last_error = String::new();
         for _ in 0..MAX_ATTEMPTS {
             let server = self.get_or_start_server()?;
-            if let Ok(Ok(reply)) = timeout(FORK_TIMEOUT, server.fork(request)).await {
-                return reply.into_shim();
-            }
+            last_error = match timeout(FORK_TIMEOUT, server.fork(request)).await {
+                Ok(Ok(reply)) => return reply.into_shim(),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no reply within {} s", FORK_TIMEOUT.as_secs()),
+            };
             // The fork server is hung, or was killed and lost its pending requests.
             self.discard_server(&server);
             server.kill();
         }
-        Err(io::Error::other(
-            "the shim fork server repeatedly exited or timed out",
-        ))
+        Err(io::Error::other(format!(
+            "the shim fork server repeatedly exited or timed out; last error: {last_error}"
+        )))
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<ForkServer>>> {

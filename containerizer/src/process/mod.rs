@@ -147,8 +147,20 @@ impl ProcessLauncher {
             missing.push("device filtering (tasks can open any device node that they can reach)");
         }
         if !missing.is_empty() {
+            let lacks_namespaces =
+                self.config.namespaces && !(self.mount_namespace && self.pid_namespace);
+            let namespaces_error = lacks_namespaces.then_some(
+                "cannot create namespaces: the agent needs CAP_SYS_ADMIN, and no seccomp filter \
+                 or security module may block them",
+            );
+            let causes = [
+                namespaces_error,
+                self.cgroups_error.as_deref(),
+                device_filter_error.as_deref(),
+            ];
+            let cause = causes.into_iter().flatten().collect::<Vec<_>>().join("; ");
             tracing::warn!(
-                cause = self.cgroups_error.as_ref().or(device_filter_error.as_ref()),
+                cause = cause.as_str(),
                 "some isolation features are unavailable on this host: process tasks run without \
                  {}",
                 missing.join(", ")
