@@ -839,7 +839,9 @@ impl Machine {
                 match timeout_kind {
                     _ if self.forget_if_silent(&task) => {}
                     ExecutorTimeout::Shutdown => {}
-                    ExecutorTimeout::Reregistration => self.report_container_lost(&task, LossCause::ReregistrationTimeout),
+                    ExecutorTimeout::Reregistration => {
+                        self.report_container_lost(&task, LossCause::ReregistrationTimeout);
+                    }
                     ExecutorTimeout::Registration => self.enqueue_status_update(
                         &task,
                         wire::TaskStatus {
