@@ -16,6 +16,8 @@ mod field_number {
     pub(super) const VOLUMES: u32 = 2;
     /// `ContainerInfo.mesos`
     pub(super) const MESOS: u32 = 5;
+    /// `Volume.image`
+    pub(super) const IMAGE: u32 = 4;
     /// `Volume.source`
     pub(super) const SOURCE: u32 = 5;
     /// `Volume.Source.secret`
@@ -53,9 +55,12 @@ pub fn redact_encoded_container(bytes: &[u8]) -> Cow<'_, [u8]> {
             fields(source, field_number::SECRET).chain(fields(source, field_number::CSI));
         secret_fields.next().is_some()
     };
-    let mut volumes = fields(bytes, field_number::VOLUMES);
+    let has_image_or_secret = |volume: &[u8]| {
+        fields(volume, field_number::IMAGE).next().is_some()
+            || fields(volume, field_number::SOURCE).any(has_secret_source)
+    };
     let may_have_secrets = fields(bytes, field_number::MESOS).next().is_some()
-        || volumes.any(|it| fields(it, field_number::SOURCE).any(has_secret_source));
+        || fields(bytes, field_number::VOLUMES).any(has_image_or_secret);
     redact_encoded(bytes, may_have_secrets, redact_container)
 }
 
@@ -211,5 +216,25 @@ mod tests {
             .encode_to_vec();
         assert!(container.windows(4).any(|it| it == b"host"));
         assert_eq!(*redact_encoded_container(&container), *container);
+    }
+
+    #[test]
+    fn secret_of_an_image_volume_is_redacted() {
+        let container = wire::ContainerInfo {
+            volumes: vec![wire::Volume {
+                image: Some(wire::Image {
+                    docker: Some(image::Docker {
+                        config: secret_value(),
+                        ..Default::default()
+                    }),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let encoded = container.encode_to_vec();
+        assert!(contains_secret(&encoded));
+        assert!(!contains_secret(&redact_encoded_container(&encoded)));
     }
 }
