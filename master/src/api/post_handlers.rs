@@ -146,8 +146,8 @@ pub(crate) async fn quota(
     let body = body::read(&parts.headers, body).await?;
     if parts.method == Method::DELETE {
         // The role is the rest of the path, because hierarchical roles contain slashes.
-        let write_request =
-            operator::remove_quota_request(&app, &client, &percent_decode(&subpath)).await;
+        let role = routing::percent_decode(&subpath);
+        let write_request = operator::remove_quota_request(&app, &client, &role).await;
         let write_request = write_request.map_err(|error| {
             let path = parts.uri.path();
             ApiError::new(error.status, format!("DELETE {path}: {}", error.message))
@@ -170,13 +170,6 @@ pub(crate) async fn quota(
         },
     );
     Ok(respond::empty(status?))
-}
-
-fn percent_decode(text: &str) -> String {
-    routing::parse_urlencoded(&text.replace('+', "%2B"))
-        .next()
-        .map(|(key, _)| key)
-        .unwrap_or_default()
 }
 
 fn decode_json<M: prost::Message + prost::Name + Default>(body: &[u8]) -> Result<M, ApiError> {

@@ -194,14 +194,16 @@ pub fn query_param(query: Option<&str>, name: &str) -> Option<String> {
         .map(|(_, value)| value)
 }
 
+/// Decodes the `%XX` escapes in a path. Unlike in a form, `+`, `=` and `&` are ordinary characters.
+pub fn percent_decode(encoded: &str) -> String {
+    percent_encoding::percent_decode_str(encoded)
+        .decode_utf8_lossy()
+        .into_owned()
+}
+
 /// Parses a URL-encoded query string or form into decoded key-value pairs.
 pub fn parse_urlencoded(encoded: &str) -> impl Iterator<Item = (String, String)> {
-    let decode = |part: &str| {
-        let spaced = part.replace('+', " ");
-        percent_encoding::percent_decode_str(&spaced)
-            .decode_utf8_lossy()
-            .into_owned()
-    };
+    let decode = |part: &str| percent_decode(&part.replace('+', " "));
     encoded
         .split('&')
         .filter(|pair| !pair.is_empty())
@@ -285,5 +287,13 @@ mod tests {
         assert_eq!(query_param(query, "a").as_deref(), Some("x y z"));
         assert_eq!(query_param(query, "b").as_deref(), Some(""));
         assert_eq!(query_param(query, "c"), None);
+    }
+
+    #[test]
+    fn path_decoding_keeps_form_separators() {
+        for role in ["a=b", "a&b", "&a", "a+b", "a/b"] {
+            assert_eq!(percent_decode(role), role);
+        }
+        assert_eq!(percent_decode("a%3Db%2Fc"), "a=b/c");
     }
 }
