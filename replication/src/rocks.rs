@@ -62,9 +62,8 @@ fn open(path: &Path, create: bool) -> Result<Arc<DB>, DbOpenError> {
     result.map_err(|error| {
         let kind = error.kind();
         let message = error.into_string();
-        let locked = message.contains("lock");
         match kind {
-            rocksdb::ErrorKind::IOError if locked => DbOpenError::Locked,
+            rocksdb::ErrorKind::IOError if is_lock_error(&message) => DbOpenError::Locked,
             rocksdb::ErrorKind::Corruption => DbOpenError::Corrupted(RocksDbError(message)),
             // A file that the database refers to is missing.
             rocksdb::ErrorKind::IOError if message.contains("No such file") => {
@@ -73,6 +72,12 @@ fn open(path: &Path, create: bool) -> Result<Arc<DB>, DbOpenError> {
             _ => DbOpenError::Other(RocksDbError(message)),
         }
     })
+}
+
+/// Returns whether an I/O error says that another process, or this one, holds the `LOCK` file.
+/// RocksDB has no error code for that.
+fn is_lock_error(message: &str) -> bool {
+    message.contains("While lock file: ") || message.contains("lock hold by current process")
 }
 
 fn write_options(sync: bool) -> WriteOptions {
@@ -321,5 +326,26 @@ impl StateDb {
         }
         write.put(META_KEY, meta);
         Ok(self.0.write_opt(write, &write_options(true))?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_lock_error;
+
+    #[test]
+    fn only_a_held_lock_file_is_a_lock_error() {
+        for message in [
+            "IO error: While lock file: /a/LOCK: Resource temporarily unavailable",
+            "IO error: lock hold by current process, acquire time 1 acquiring thread 2: /a/LOCK",
+        ] {
+            assert!(is_lock_error(message), "{message}");
+        }
+        for message in [
+            "IO error: While appending to file: /mnt/block/000004.log: Input/output error",
+            "IO error: while open a file for lock: /a/LOCK: Permission denied",
+        ] {
+            assert!(!is_lock_error(message), "{message}");
+        }
     }
 }
