@@ -106,11 +106,15 @@ impl LoginThrottle {
     pub(crate) fn record_failure(&self, attempt: LoginAttempt, now: Instant) {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         if failures.len() >= MAX_ENTRIES && !failures.contains_key(&attempt.key) {
-            // Evict entries with a single failure. They are not brute-force attacks, or come from
-            // an attacker who floods the table with names to flush its own entry.
-            failures.retain(|_, it| it.decayed_count(now) > 1.0);
-            if failures.len() >= MAX_ENTRIES {
-                failures.clear();
+            // Evict the quarter with the fewest failures, so that a client cannot flush a throttled
+            // entry by filling the table with made-up accounts.
+            let counts = failures
+                .iter()
+                .map(|(key, it)| (it.decayed_count(now), *key));
+            let mut counts: Vec<(f64, u64)> = counts.collect();
+            counts.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+            for (_, key) in counts.into_iter().take(MAX_ENTRIES / 4) {
+                failures.remove(&key);
             }
         }
         let entry = failures.entry(attempt.key).or_insert(LoginFailures {
@@ -220,5 +224,19 @@ mod tests {
         let failures = fixture.throttle.failures.lock().unwrap();
         assert!(failures.len() < MAX_ENTRIES);
         assert!(failures.contains_key(&0));
+    }
+
+    #[test]
+    fn full_table_keeps_throttled_entries() {
+        let Fixture { throttle, start } = Fixture::new();
+        let record = |key, secret| throttle.record_failure(LoginAttempt { key, secret }, start);
+        (0..30).for_each(|secret| record(0, secret));
+        for key in 1..=2 * MAX_ENTRIES as u64 {
+            record(key, 10);
+            record(key, 20);
+        }
+        let attempt = LoginAttempt { key: 0, secret: 0 };
+        assert!(throttle.reject_if_throttled(attempt, start).is_some());
+        assert!(throttle.failures.lock().unwrap().len() <= MAX_ENTRIES);
     }
 }
