@@ -25,12 +25,15 @@ pub mod users;
 /// An error in a credentials file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// The content is in neither of the Mesos formats: JSON, or `principal secret` lines.
+    /// The content starts with `{` but is not in the JSON format of Mesos.
     #[error(
         "credentials: expected {{\"credentials\": [{{\"principal\": \"...\", \"secret\": \
          \"...\"}}]}} or one `principal secret` pair per line: {0}"
     )]
     Syntax(String),
+    /// The line with this number, counted from 1, is not a `principal secret` pair.
+    #[error("line {0}: expected \"principal secret\"")]
+    InvalidLine(usize),
     /// A principal is listed more than once.
     #[error("credentials: principal {0:?} is listed twice")]
     DuplicatePrincipal(String),
@@ -133,9 +136,9 @@ fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
 }
 
 fn parse_lines(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    lines
+    text.lines()
         .enumerate()
+        .filter(|(_, line)| !line.trim().is_empty())
         .map(|(index, line)| {
             // The error must not quote the line, which may contain a secret.
             let mut words = line.split_whitespace();
@@ -143,10 +146,7 @@ fn parse_lines(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
                 (Some(principal), Some(secret), None) => {
                     Ok((principal.to_owned(), secret.to_owned()))
                 }
-                _ => Err(CredentialsError::Syntax(format!(
-                    "entry {} must have two fields",
-                    index + 1
-                ))),
+                _ => Err(CredentialsError::InvalidLine(index + 1)),
             }
         })
         .collect()
@@ -369,8 +369,8 @@ mod tests {
         for (text, expected) in [
             ("", "found 0"),
             ("a hidden\nb hidden", "found 2"),
-            ("hidden", "two fields"),
-            ("a b hidden", "two fields"),
+            ("hidden", r#"line 1: expected "principal secret""#),
+            ("\n \na b hidden", "line 3: "),
             (r#"{"principal": "a"}"#, "secret is not a string"),
             (r#"{"principal": "", "secret": "hidden"}"#, "empty"),
         ] {

@@ -60,7 +60,8 @@ pub fn print_check_report(binary: &str, start: &StartupInfo, errors: &StartupErr
     match messages.len() {
         0 => output.push_str(&format!("{binary}: configuration is valid\n")),
         count => {
-            output.push_str(&format!("{binary}: {count} configuration error(s)\n"));
+            let noun = if count == 1 { "error" } else { "errors" };
+            output.push_str(&format!("{binary}: {count} configuration {noun}\n"));
             for message in messages {
                 output.push_str(&format!("  {message}\n"));
             }

@@ -252,10 +252,16 @@ fn source_shell_files(files: &[std::path::PathBuf]) -> Result<Vec<(String, Strin
     .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
     .stdin(Stdio::null())
     .output()
-    .map_err(|error| error.to_string())?;
+    .map_err(|error| format!("cannot start a shell to source these files: {error}"))?;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    if !output.status.success() || !stderr.trim().is_empty() {
+    if !stderr.trim().is_empty() {
         return Err(format!("cannot source these files: {}", stderr.trim()));
+    }
+    if !output.status.success() {
+        let status = output.status;
+        return Err(format!(
+            "cannot source these files: the shell failed ({status})"
+        ));
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let pairs = text.split('\0').filter_map(|it| it.split_once('='));

@@ -227,7 +227,7 @@ impl ConnectionTracker {
     /// completed their request headers within `header_timeout`.
     pub(crate) fn close_timed_out(&self, stall_timeout: Duration, header_timeout: Duration) {
         let mut table = self.lock();
-        let timed_out = table.connections.iter().filter(|(_, it)| {
+        let timed_out = table.connections.iter().filter_map(|(id, it)| {
             let (usage, headers_started_ms) =
                 (&it.state.usage, it.state.headers_started_ms.load(Relaxed));
             // A pipelined request is not read until the response in progress has ended, so it
@@ -235,15 +235,17 @@ impl ConnectionTracker {
             let is_slow = headers_started_ms > 0
                 && !usage.has_active_response()
                 && self.elapsed_since(headers_started_ms) > header_timeout;
-            is_slow
-                || usage.has_sized_response()
-                    && self.elapsed_since(usage.last_progress_ms()) > stall_timeout
+            if is_slow {
+                return Some((*id, "the request headers timed out"));
+            }
+            let is_stalled = usage.has_sized_response()
+                && self.elapsed_since(usage.last_progress_ms()) > stall_timeout;
+            is_stalled.then_some((*id, "the client is not reading responses"))
         });
-        for id in timed_out.map(|(id, _)| *id).collect::<Vec<_>>() {
+        for (id, cause) in timed_out.collect::<Vec<_>>() {
             if let Some(state) = table.close(id) {
                 let (peer, bytes) = (state.peer, state.usage.buffered_bytes());
-                tracing::info!(%peer, bytes, "closing connection: the client is not reading responses, or its request \
-                     headers timed out");
+                tracing::info!(%peer, bytes, "closing connection: {cause}");
             }
         }
     }

@@ -32,7 +32,9 @@ pub enum AuthConfigError {
         source: tepui_auth::CredentialsError,
     },
     /// A realm requires authentication, but no credentials are configured.
-    #[error("--{realm_flag} requires --{flag}, the path of a credentials file")]
+    #[error(
+        "--{realm_flag} requires --{flag}, the path of a credentials file, or --tls_client_certs"
+    )]
     MissingCredentials {
         /// The flag that enables authentication for the realm.
         realm_flag: &'static str,

@@ -5,7 +5,7 @@ use crate::{
     flags::{CommonFlags, FlagValue, FlagValueError},
     reload::{Reloadable, Reloader},
 };
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tepui_tls::{Client, ClientAuth, Server, ServerConfig};
 
 /// Invalid TLS configuration. Each message names the flags involved.
@@ -26,8 +26,23 @@ pub enum Error {
     )]
     MissingCaFile,
     /// A certificate, key or CA file is unreadable or invalid.
-    #[error("cannot load --tls_cert_file, --tls_key_file or --tls_ca_file")]
-    InvalidFiles(#[source] tepui_tls::Error),
+    #[error("cannot load {0}")]
+    InvalidFiles(&'static str, #[source] tepui_tls::Error),
+}
+
+/// Attributes a load error to the flag that names the file.
+fn file_error(error: tepui_tls::Error, certificate: Option<&Path>, key: Option<&Path>) -> Error {
+    use tepui_tls::Error::{Authority, Key, NoCertificate, Unreadable, UnusableKey};
+    let flag = match &error {
+        Unreadable { path, .. } if key == Some(path.as_path()) => "--tls_key_file",
+        Unreadable { path, .. } | NoCertificate(path) if certificate == Some(path.as_path()) => {
+            "--tls_cert_file"
+        }
+        Unreadable { .. } | NoCertificate(_) | Authority(_) => "--tls_ca_file",
+        Key(_) | UnusableKey(_) => "--tls_key_file",
+        _ => "--tls_cert_file, --tls_key_file or --tls_ca_file",
+    };
+    Error::InvalidFiles(flag, error)
 }
 
 impl FlagValue for ClientAuth {
@@ -115,7 +130,12 @@ pub fn listener_config(
         authorities: flags.tls_ca_file.clone(),
     };
     let files = server.files();
-    let read = move || server.settings().map_err(Error::InvalidFiles);
+    let read = move || {
+        let (certificate, key) = (server.certificate.as_path(), server.key.as_path());
+        server
+            .settings()
+            .map_err(|error| file_error(error, Some(certificate), Some(key)))
+    };
     Ok(Some(ListenerTls {
         config: reloader.watch("--tls_cert_file", files, read)?,
         allows_plaintext: flags.tls_support_downgrade,
@@ -139,6 +159,12 @@ pub fn client_config(flags: &CommonFlags) -> Result<Option<Client>, Error> {
         None => client,
     };
     // Report invalid files at startup instead of on the first connection.
-    client.settings(&[]).map_err(Error::InvalidFiles)?;
+    let (certificate, key) = (
+        flags.tls_cert_file.as_deref(),
+        flags.tls_key_file.as_deref(),
+    );
+    client
+        .settings(&[])
+        .map_err(|error| file_error(error, certificate, key))?;
     Ok(Some(client))
 }
