@@ -85,19 +85,14 @@ pub(crate) struct RoleWeights(pub(crate) Vec<(String, u64)>);
 impl FlagValue for RoleWeights {
     fn parse(text: &str) -> Result<RoleWeights, FlagValueError> {
         let parse_pair = |pair: &str| {
-            let invalid = || {
-                format!(
-                    "invalid weight {pair:?}: expected ROLE=WEIGHT with a positive weight, such as \
-                 role=2.5"
-                )
-            };
-            let (name, parse_pair) = pair.split_once('=').with_context(invalid)?;
+            let invalid = |expected: &str| format!("invalid weight {pair:?}: expected {expected}");
+            let (name, weight) = pair
+                .split_once('=')
+                .with_context(|| invalid("ROLE=WEIGHT, such as role=2.5"))?;
             role::validate(name).with_context(|| format!("role {name:?}"))?;
-            let parse_pair: f64 = parse_pair.parse().ok().with_context(invalid)?;
-            Ok((
-                name.to_owned(),
-                weight_to_millionths(parse_pair).with_context(invalid)?,
-            ))
+            let weight = weight.parse::<f64>().ok().and_then(weight_to_millionths);
+            let weight = weight.with_context(|| invalid("a number from 0.000001 to 1000000000"))?;
+            Ok((name.to_owned(), weight))
         };
         split_list(text)
             .map(parse_pair)

@@ -94,8 +94,9 @@ impl MembershipRequest {
         let body = body::read(&parts.headers, body).await?;
         let body = match body.is_empty() {
             true => json!({}),
-            false => serde_json::from_slice(&body)
-                .map_err(|error| ApiError::bad_request(error.to_string()))?,
+            false => serde_json::from_slice(&body).map_err(|error| {
+                ApiError::bad_request(format!("the request body is not valid JSON: {error}"))
+            })?,
         };
         Ok(MembershipRequest {
             client,

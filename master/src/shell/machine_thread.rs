@@ -538,7 +538,9 @@ impl MachineThread {
         let dir = &self.deps.panic_dump_dir;
         if std::fs::read_dir(dir).is_ok_and(|it| it.count() >= MAX_PANIC_DUMPS) {
             tracing::error!(
-                "not dumping the input that caused the panic: the panics directory is full"
+                dir = %dir.display(),
+                "not dumping the input that caused the panic: the panics directory is full; \
+                 delete old dumps"
             );
             return;
         }
@@ -548,10 +550,15 @@ impl MachineThread {
             ensure_private_dir(dir).and_then(|()| std::fs::write(dir.join(&name), content));
         match written {
             Ok(()) => tracing::error!(
+                dir = %dir.display(),
                 file = name,
                 "dumped the input that caused the panic to the panics directory"
             ),
-            Err(error) => tracing::error!(%error, "cannot dump the input that caused the panic"),
+            Err(error) => tracing::error!(
+                dir = %dir.display(),
+                %error,
+                "cannot dump the input that caused the panic"
+            ),
         }
     }
 

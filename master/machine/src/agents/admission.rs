@@ -259,7 +259,8 @@ impl Machine {
             || *hostname != *registration.info.hostname
         {
             return Err(RegistrationRejection::shutdown(format!(
-                "the agent was registered as {hostname} at {}, but is re-registering as {} at {}",
+                "the agent was registered as {hostname} at {}, but is re-registering as {} at {}; \
+                 restart it to register as a new agent",
                 record.address, registration.info.hostname, registration.register.address
             )));
         }
@@ -284,7 +285,8 @@ impl Machine {
             return Ok(());
         }
         Err(RegistrationRejection::shutdown(format!(
-            "the agent's total resources ({total}) do not cover what its tasks use ({used})"
+            "the agent's total resources ({total}) do not cover what its tasks use ({used}); \
+             restart it to register as a new agent"
         )))
     }
 

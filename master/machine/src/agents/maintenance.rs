@@ -121,8 +121,8 @@ impl Machine {
         for (key, mode) in &old_modes {
             if *mode == Mode::Down && !scheduled.contains(key) {
                 return Err(format!(
-                    "machine '{}' ({}) is down and must stay in the schedule until it is up",
-                    key.0, key.1
+                    "machine {} is down and must stay in the schedule until it is up",
+                    describe_machine(key)
                 ));
             }
         }
@@ -149,8 +149,8 @@ impl Machine {
                 Some(Mode::Draining) => {}
                 _ => {
                     return Err(format!(
-                        "machine '{}' ({}) is not in DRAINING mode: schedule it first",
-                        key.0, key.1
+                        "machine {} is not in DRAINING mode: schedule it first",
+                        describe_machine(key)
                     ));
                 }
             }
@@ -172,8 +172,8 @@ impl Machine {
         for key in &keys {
             if modes.get(key) != Some(&Mode::Down) {
                 return Err(format!(
-                    "machine '{}' ({}) is not in DOWN mode",
-                    key.0, key.1
+                    "machine {} is not in DOWN mode",
+                    describe_machine(key)
                 ));
             }
         }
@@ -479,10 +479,21 @@ fn validate_machines(machines: &[wire::MachineId]) -> Result<BTreeSet<MachineKey
     for id in machines {
         let key = validate_machine(id)?;
         if !keys.insert(key.clone()) {
-            return Err(format!("machine '{}' ({}) is listed twice", key.0, key.1));
+            return Err(format!(
+                "machine {} is listed twice",
+                describe_machine(&key)
+            ));
         }
     }
     Ok(keys)
+}
+
+/// Formats a machine for an error message, with the parts of its key that are set.
+fn describe_machine((hostname, ip): &MachineKey) -> String {
+    match (hostname.as_str(), ip.as_str()) {
+        (name, "") | ("", name) => format!("'{name}'"),
+        _ => format!("'{hostname}' ({ip})"),
+    }
 }
 
 fn validate_machine(id: &wire::MachineId) -> Result<MachineKey, String> {
@@ -532,8 +543,8 @@ fn validate_schedule(
             let key = validate_machine(id)?;
             if !keys.insert(key.clone()) {
                 return Err(format!(
-                    "machine '{}' ({}) is scheduled twice",
-                    key.0, key.1
+                    "machine {} is scheduled twice",
+                    describe_machine(&key)
                 ));
             }
         }

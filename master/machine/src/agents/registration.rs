@@ -7,6 +7,7 @@ use tepui_model::id::Principal;
 use tepui_model::link;
 use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::resources::Resources;
+use tepui_model::truncate::{MAX_NAME, truncate_str};
 use tepui_model::wire;
 
 use crate::agents::agent_messages::unissued_command_message;
@@ -148,11 +149,15 @@ impl Machine {
             ))
         })?;
         if !register.principal.is_empty()
-            && principal.is_some_and(|principal| principal.as_str() != register.principal)
+            && let Some(principal) = principal
+            && principal.as_str() != register.principal
         {
-            return Err(RegistrationRejection::retry(
-                "the principal in the registration differs from the authenticated principal",
-            ));
+            return Err(RegistrationRejection::retry(format!(
+                "the principal in the registration differs from the authenticated principal: \
+                 '{}' is not '{}'",
+                truncate_str(&register.principal, MAX_NAME),
+                principal.as_str()
+            )));
         }
         if register.commands_done > MAX_COMMANDS_DONE {
             return Err(RegistrationRejection::retry(unissued_command_message(

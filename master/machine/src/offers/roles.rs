@@ -312,9 +312,11 @@ fn parse_quota(config: &wire::quota::QuotaConfig) -> Result<Quota, String> {
     let guarantees = parse_amounts("guarantees", &config.guarantees)?;
     let limits = parse_amounts("limits", &config.limits)?;
     for (name, guarantee) in guarantees.iter() {
-        if limits.0.get(name).is_some_and(|limit| *limit < guarantee) {
+        if let Some(limit) = limits.0.get(name)
+            && *limit < guarantee
+        {
             return Err(format!(
-                "guarantees of '{}': {name} exceeds the role's limit",
+                "guarantees of '{}': {name} exceeds the role's limit: {guarantee} > {limit}",
                 config.role
             ));
         }

@@ -295,10 +295,14 @@ fn describe_operation(
         }
         Type::ShrinkVolume => {
             let item = operation.shrink_volume.unwrap_or_default();
+            let removed = wire::Resource {
+                scalar: Some(item.subtract),
+                ..item.volume
+            };
             (
                 "volume_shrunk",
-                "shrunk (persistent volume)",
-                vec![item.volume],
+                "removed from a persistent volume",
+                vec![removed],
             )
         }
         _ => ("resources_changed", "changed", Vec::new()),
@@ -347,8 +351,13 @@ fn describe_maintenance(
                 .clone()
                 .map(|it| it.machine_ids.len())
                 .sum::<usize>();
-            let windows = windows.count();
-            format!("the maintenance schedule has {machines} machines in {windows} windows")
+            let counted = |count: usize, noun: &str| match count {
+                1 => format!("1 {noun}"),
+                _ => format!("{count} {noun}s"),
+            };
+            let machines = counted(machines, "machine");
+            let windows = counted(windows.count(), "window");
+            format!("the maintenance schedule has {machines} in {windows}")
         }
         ([], came_up) => format!("{} is up after maintenance", abbreviate_list(came_up)),
         (went_down, _) => format!("{} is down for maintenance", abbreviate_list(went_down)),

@@ -281,7 +281,11 @@ impl PeerSecurity {
                 let stream = TlsConnector::from(configs.current().1.clone())
                     .connect(name, socket)
                     .await
-                    .context("TLS handshake failed: the peer's or this master's certificate was rejected")?;
+                    .context(
+                        "TLS handshake failed: the peer's or this master's certificate was \
+                         rejected (each --peer_tls_cert_file must name its master's host and be \
+                         signed by a CA in the other's --peer_tls_ca_file)",
+                    )?;
                 Ok(PeerConnection(Box::new(stream)))
             }
         }
