@@ -72,12 +72,17 @@ pub fn validate_constraint_regexes(
                 true => expression.len(),
                 false => NON_ASCII_COST_FACTOR * expression.len(),
             };
-            let result = match count <= MAX_REGEXES && bytes <= MAX_TOTAL_REGEX_BYTES {
-                true => check_complexity(expression).and_then(|()| compile(expression)),
-                false => Err(format!(
-                    "exceeds the per-framework limit of {MAX_REGEXES} regular expressions or \
-                     {MAX_TOTAL_REGEX_BYTES} bytes in total"
-                )),
+            let result = if count > MAX_REGEXES {
+                Err(format!(
+                    "exceeds the per-framework limit of {MAX_REGEXES} regular expressions"
+                ))
+            } else if bytes > MAX_TOTAL_REGEX_BYTES {
+                Err(format!(
+                    "exceeds the per-framework limit of {MAX_TOTAL_REGEX_BYTES} bytes in total (a \
+                     pattern with non-ASCII characters counts {NON_ASCII_COST_FACTOR} times)"
+                ))
+            } else {
+                check_complexity(expression).and_then(|()| compile(expression))
             };
             result.map_err(|problem| InvalidRegexError {
                 role: role.clone(),
@@ -235,14 +240,15 @@ impl RoleConstraints {
         Some(keys)
     }
 
-    /// Describes the first constraint of each group that the agent fails.
+    /// Describes the first constraint of each group that the agent fails. The groups are
+    /// alternatives.
     pub(crate) fn describe_mismatch(&self, agent: &AgentSpec) -> String {
         let failing = |group: &Vec<Constraint>| {
             let failing = group.iter().find(|it| !it.is_satisfied_by(agent));
             failing.map_or_else(|| "a constraint".to_owned(), Constraint::describe)
         };
         let all: Vec<String> = self.groups.iter().map(failing).collect();
-        all.join(", and ")
+        all.join(", or ")
     }
 
     pub(crate) fn matches(&self, agent: &AgentSpec) -> bool {

@@ -124,10 +124,11 @@ pub enum SnapshotFetchError {
     #[error("cannot write the received snapshot: {0}")]
     Disk(String),
     /// The received records differ from the ones sent.
-    #[error(
-        "the received snapshot is corrupted: checksum mismatch, got {count} of {expected} records"
-    )]
-    ChecksumMismatch {
+    #[error("the received snapshot is corrupted: checksum mismatch")]
+    ChecksumMismatch,
+    /// The number of records received differs from the number sent.
+    #[error("the received snapshot is corrupted: got {count} of {expected} records")]
+    CountMismatch {
         /// The number of records received.
         count: u64,
         /// The number of records sent.
@@ -212,8 +213,11 @@ impl SnapshotWriter {
         checksum: &[u8],
     ) -> Result<FetchedSnapshot, SnapshotFetchError> {
         let (count, actual) = self.checksum.finish();
-        if count != expected || actual != checksum {
-            return Err(SnapshotFetchError::ChecksumMismatch { count, expected });
+        if count != expected {
+            return Err(SnapshotFetchError::CountMismatch { count, expected });
+        }
+        if actual != checksum {
+            return Err(SnapshotFetchError::ChecksumMismatch);
         }
         let meta = StateDbMeta::WithOrigin {
             origin: self.origin.clone(),

@@ -104,7 +104,12 @@ pub enum StoreOpenError {
         reason: String,
     },
     /// The log exists but the state database does not.
-    #[error("store {} cannot be used: its `rows` directory (the state database) is missing or empty", dir.display())]
+    #[error(
+        "store {} cannot be used: its `rows*` directory (the state database) is missing or empty. \
+         {}",
+        dir.display(),
+        DAMAGED_STORE_REMEDY
+    )]
     StateDbMissing {
         /// The store directory.
         dir: PathBuf,
@@ -140,6 +145,9 @@ pub enum StoreOpenError {
         reason: String,
     },
 }
+
+const DAMAGED_STORE_REMEDY: &str = "Restore it from a backup, or, if other masters have the data, \
+    move the directory away and let this master rejoin the cluster";
 
 /// An open store. It stays locked until this value and any replica started from it are dropped.
 pub struct RaftStore {
@@ -200,7 +208,7 @@ impl RaftStore {
         };
         let inconsistent = |reason: &str| StoreOpenError::Inconsistent {
             dir: dir.clone(),
-            reason: reason.to_owned(),
+            reason: format!("{reason}. {DAMAGED_STORE_REMEDY}"),
         };
         let meta = match state_db.meta().map_err(corrupted)? {
             None => None,
@@ -226,7 +234,7 @@ impl RaftStore {
             }
             (Some(_), Some(_)) => {
                 return Err(inconsistent(
-                    "its `log` and `rows` directories belong to different stores",
+                    "its `log` and `rows*` directories belong to different stores",
                 ));
             }
             (None, Some(_)) => return Err(StoreOpenError::StateDbMissing { dir }),
@@ -525,7 +533,10 @@ impl RaftStore {
         };
         RaftNode::new(config, self.log.clone(), stored).map_err(|it| StoreOpenError::Inconsistent {
             dir: dir(),
-            reason: it.to_string(),
+            reason: match it {
+                tepui_replication_node::NodeStartError::InvalidConfig(_) => it.to_string(),
+                _ => format!("{it}. {DAMAGED_STORE_REMEDY}"),
+            },
         })
     }
 }

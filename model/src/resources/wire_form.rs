@@ -266,7 +266,7 @@ fn parse_reservations(resource: &wire::Resource) -> Result<Vec<Reservation>, Err
     if resource.reservations.len() > MAX_RESERVATIONS {
         return Err(reservation_error(
             "reservations",
-            "has more than 64 elements",
+            &format!("has more than {MAX_RESERVATIONS} elements"),
         ));
     }
     let refined = resource.reservations.len() > 1;

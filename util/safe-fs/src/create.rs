@@ -221,9 +221,9 @@ impl SafeDir {
     fn resolve_for_create(&self, path: &Path) -> Result<EntryLocation<'_>, SafeFsError> {
         let location = PathWalker::new(self, path, true)?.resolve_parent()?;
         match location.is_dir_itself() {
-            true => Err(SafeFsError::Unusable(
-                "the path must name an entry inside the base directory".into(),
-            )),
+            true => Err(SafeFsError::Unusable(format!(
+                "the path must name an entry inside the base directory, not {path:?}"
+            ))),
             false => Ok(location),
         }
     }
@@ -245,9 +245,10 @@ fn unlink_entry(dir_fd: BorrowedFd<'_>, location: &EntryLocation<'_>) -> Result<
         // `unlinkat` returns these errors for a directory.
         Err(Errno::ISDIR | Errno::PERM) => {
             match fs::unlinkat(dir_fd, &location.name, AtFlags::REMOVEDIR) {
-                Err(Errno::NOTEMPTY) => Err(SafeFsError::Unusable(
-                    "a non-empty directory exists at this path".into(),
-                )),
+                Err(Errno::NOTEMPTY) => Err(SafeFsError::Unusable(format!(
+                    "{} exists and is a non-empty directory",
+                    location.name.display()
+                ))),
                 other => Ok(other?),
             }
         }

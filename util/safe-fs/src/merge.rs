@@ -101,9 +101,9 @@ fn move_across_filesystems(
             fs::symlinkat(&target, to, name)?;
         }
         _ => {
-            return Err(SafeFsError::Unusable(
-                "only regular files and symlinks can be moved to another file system".into(),
-            ));
+            return Err(SafeFsError::Unusable(format!(
+                "only regular files and symlinks can be moved to another file system, not {name:?}"
+            )));
         }
     }
     Ok(fs::unlinkat(from, name, AtFlags::empty())?)
