@@ -222,8 +222,10 @@ fn foreign_commands_get_hints_and_errors_set_exit_status() -> Result<()> {
         (
             "task list --where sate=running",
             2,
-            "unknown field \"sate\"",
+            "--where: unknown field \"sate\"",
         ),
+        ("ps --sort sate", 2, "--sort: unknown field"),
+        ("events --columns sate", 2, "--columns: unknown field"),
         (
             "wait task web --timeout 1ms",
             124,

@@ -3,7 +3,7 @@
 //! A stream ends when its master stops. The subscription then reconnects to the next leader and
 //! receives the whole page again, from which [`LivePage`] works out what changed.
 
-use super::pages::{ListQuery, MAX_PAGE_SIZE, check_response};
+use super::pages::{ListQuery, MAX_PAGE_SIZE, check_response, name_flag};
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use std::{
@@ -42,6 +42,8 @@ pub(crate) struct ListSubscription {
     backoff: Duration,
     /// Whether any event was received. Until then, errors are returned instead of retried.
     has_received: bool,
+    /// See [`ListQuery::is_from_flags`].
+    is_from_flags: bool,
 }
 
 impl ListSubscription {
@@ -57,6 +59,7 @@ impl ListSubscription {
             buffer: Vec::new(),
             backoff: RECONNECT_BACKOFF[0],
             has_received: false,
+            is_from_flags: false,
         }
     }
 
@@ -65,7 +68,10 @@ impl ListSubscription {
         let limit = MAX_PAGE_SIZE.to_string();
         let mut query = list_query.to_params();
         query.push(("limit", &limit));
-        ListSubscription::new(api, list_query.path, &query)
+        ListSubscription {
+            is_from_flags: list_query.is_from_flags,
+            ..ListSubscription::new(api, list_query.path, &query)
+        }
     }
 
     /// Returns the next event.
@@ -81,7 +87,9 @@ impl ListSubscription {
                     self.backoff = RECONNECT_BACKOFF[0];
                     return Ok(event);
                 }
-                Err(error) if !self.has_received || is_permanent(&error) => return Err(error),
+                Err(error) if !self.has_received || is_permanent(&error) => {
+                    return Err(name_flag(error, self.is_from_flags));
+                }
                 Err(_) => {
                     self.response = None;
                     tokio::time::sleep(self.backoff).await;

@@ -78,6 +78,7 @@ impl ListOptions {
             sort: self.sort.clone().unwrap_or_default(),
             columns,
             extra_params: Vec::new(),
+            is_from_flags: true,
         }
     }
 
@@ -137,7 +138,8 @@ pub(crate) async fn fetch_related(
         filter: Some(condition),
         ..ListOptions::default()
     };
-    let query = options.to_query(list, false, context.json);
+    let mut query = options.to_query(list, false, context.json);
+    query.is_from_flags = false;
     query.fetch_all(api).await
 }
 

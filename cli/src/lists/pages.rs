@@ -13,6 +13,8 @@ use tepui_operator_api::{Api, Error, Response, StatusCode, error_for_status, is_
 pub(crate) const MAX_PAGE_SIZE: usize = 1000;
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Query parameters that are set by the flag of the same name.
+const FLAG_PARAMS: [&str; 5] = ["where", "sort", "columns", "from", "to"];
 
 /// A query against a list endpoint.
 #[derive(Debug, Clone, Default)]
@@ -25,6 +27,8 @@ pub(crate) struct ListQuery {
     pub(crate) columns: String,
     /// Query parameters specific to this list.
     pub(crate) extra_params: Vec<(&'static str, String)>,
+    /// Whether the user set the parameters with flags, so that errors must name the flags.
+    pub(crate) is_from_flags: bool,
 }
 
 impl ListQuery {
@@ -89,7 +93,8 @@ impl Paginator {
         if !after.is_empty() {
             params.push(("after", &after));
         }
-        let response = get_json(&self.api, self.query.path, &params).await?;
+        let response = get_json(&self.api, self.query.path, &params).await;
+        let response = response.map_err(|it| name_flag(it, self.query.is_from_flags))?;
         self.cursor = response["next"].as_str().map(str::to_owned);
         // Keep the count from the first page; later pages also count rows added in the meantime.
         if after.is_empty() {
@@ -140,7 +145,53 @@ pub(crate) async fn check_response(response: Response, path: &str) -> Result<Res
         })
 }
 
+/// Rewrites the master's rejection of a query parameter to name the flag, if a flag set the
+/// parameter. The master's message starts with the parameter's name. Other errors are unchanged.
+pub(super) fn name_flag(error: anyhow::Error, is_from_flags: bool) -> anyhow::Error {
+    let is_rejection = FailureKind::from_error(&error) == Some(FailureKind::Usage);
+    let message = error.to_string();
+    let param = message.split([' ', ':']).next().unwrap_or_default();
+    match is_from_flags && is_rejection && FLAG_PARAMS.contains(&param) {
+        true => FailureKind::Usage.error(format!("--{message}")),
+        false => error,
+    }
+}
+
 /// Quotes and escapes a value for use in a filter condition.
 pub(crate) fn quote_value(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_parameter_is_reported_as_its_flag() {
+        for message in [
+            "where: unknown field \"sate\"; expected one of id, state",
+            "where has unbalanced quotes: expected a closing \"",
+            "sort has 5 fields: expected at most 4",
+            "columns: unknown field \"x\"; expected one of id, state",
+            "from is \"x\": expected seconds since the epoch",
+        ] {
+            let error = name_flag(FailureKind::Usage.error(message), true);
+            assert_eq!(error.to_string(), format!("--{message}"));
+            assert_eq!(FailureKind::from_error(&error), Some(FailureKind::Usage));
+        }
+    }
+
+    #[test]
+    fn errors_that_no_flag_caused_are_unchanged() {
+        for (kind, message, is_from_flags) in [
+            (FailureKind::Usage, "where has 5000 bytes", false),
+            (FailureKind::Usage, "after is not a valid cursor", true),
+            (FailureKind::Usage, "too many requests", true),
+            (FailureKind::NotFound, "sort not found", true),
+        ] {
+            let error = name_flag(kind.error(message), is_from_flags);
+            assert_eq!(error.to_string(), message);
+            assert_eq!(FailureKind::from_error(&error), Some(kind));
+        }
+    }
 }

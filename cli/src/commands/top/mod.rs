@@ -94,7 +94,10 @@ pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCo
     let mut key_presses = keys::spawn_reader();
     let mut rows = LivePage::default();
     let mut overview = overview.spawn();
-    let mut list_events = ListSubscription::for_list(api.clone(), &state.list_query()).spawn();
+    // The first filter comes from `--where`; later ones are typed at the prompt.
+    let mut first_query = state.list_query();
+    first_query.is_from_flags = true;
+    let mut list_events = ListSubscription::for_list(api.clone(), &first_query).spawn();
     let mut log_reader: Option<TaskLogReader> = None;
     let mut tick = tokio::time::interval(LOG_POLL_INTERVAL);
     loop {
