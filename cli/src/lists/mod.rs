@@ -57,10 +57,7 @@ impl ListOptions {
     /// a condition on `state` or `over`.
     pub(crate) fn to_query(&self, list: &ListSpec, all: bool, json: bool) -> ListQuery {
         let user_filter = self.filter.as_deref().unwrap_or_default();
-        let overrides_default = ["state", "over"]
-            .iter()
-            .any(|it| filters_on(user_filter, it));
-        let filter = match all || overrides_default {
+        let filter = match all || overrides_default_filter(user_filter) {
             true => user_filter.to_owned(),
             false => format!("{} {user_filter}", list.live_filter)
                 .trim()
@@ -117,6 +114,11 @@ impl ListOptions {
         };
         (headings.collect(), rows.iter().map(cells).collect())
     }
+}
+
+/// Returns whether `filter` replaces the default filter, which excludes terminated objects.
+pub(crate) fn overrides_default_filter(filter: &str) -> bool {
+    ["state", "over"].iter().any(|it| filters_on(filter, it))
 }
 
 /// Returns whether `filter` has a condition on `field`.

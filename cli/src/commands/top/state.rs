@@ -3,6 +3,7 @@
 use super::{ClusterOperation, keys::KeyPress};
 use crate::lists::{
     columns::{AGENTS, FRAMEWORKS, ListSpec, ROLES, TASKS, format_field, is_terminated},
+    overrides_default_filter,
     pages::ListQuery,
 };
 use serde_json::Value;
@@ -120,8 +121,7 @@ impl TopState {
     /// Returns the list query for the current view, filter and sort order.
     pub(super) fn list_query(&self) -> ListQuery {
         let list = self.view.list_spec();
-        let filters_on_state = self.filter.contains("state");
-        let filter = match filters_on_state {
+        let filter = match overrides_default_filter(&self.filter) {
             true => self.filter.clone(),
             false => format!("{} {}", list.live_filter, self.filter)
                 .trim()
@@ -413,5 +413,19 @@ mod tests {
         assert_eq!(state.selected, 0);
         state.set_rows(Vec::new(), 0);
         assert_eq!(press_keys(&mut state, "jlex\n"), TopAction::None);
+    }
+
+    #[test]
+    fn only_conditions_on_state_override_the_default_filter() {
+        let sent = |filter: &str| {
+            let state = TopState::new(TopView::Tasks, filter.to_owned(), false);
+            state.list_query().filter
+        };
+        assert_eq!(sent("state=failed"), "state=failed");
+        assert_eq!(sent("over=true"), "over=true");
+        assert_eq!(
+            sent("name~statefulset"),
+            format!("{} name~statefulset", TASKS.live_filter)
+        );
     }
 }
