@@ -343,6 +343,14 @@ fn elide_middle(cell: &mut String, max_width: usize) {
     }
 }
 
+/// Formats a count with a noun that has a regular plural: `1 instance`, `2 instances`.
+pub(crate) fn format_count(count: impl fmt::Display, noun: &str) -> String {
+    match count.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        count => format!("{count} {noun}s"),
+    }
+}
+
 /// Formats the time elapsed since a Unix timestamp, such as `5s`, `3m`, `2h` or `4d`.
 pub(crate) fn format_age(since: Option<f64>) -> String {
     let Some(since) = since.filter(|it| *it > 0.0) else {
@@ -484,5 +492,12 @@ mod tests {
             (format_age(None), format_age(Some(0.0))),
             (String::new(), String::new())
         );
+    }
+
+    #[test]
+    fn only_a_count_of_one_is_singular() {
+        assert_eq!(format_count(0, "task"), "0 tasks");
+        assert_eq!(format_count(1, "task"), "1 task");
+        assert_eq!(format_count("11", "task"), "11 tasks");
     }
 }

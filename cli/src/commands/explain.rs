@@ -106,7 +106,8 @@ async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
     }
     if roles.len() > MAX_ROLES {
         let more = roles.len() - MAX_ROLES;
-        eprintln!("tepui: {more} more roles have waiting frameworks; use --role to explain one");
+        let more = output::format_count(more, "more role");
+        eprintln!("tepui: frameworks are waiting in {more}; use --role to explain one");
     }
     Ok(merged)
 }
@@ -179,7 +180,8 @@ pub(crate) fn format_explanation(
     }
     let (agents, examined) = (explanation.agents, explanation.agents_looked_at);
     if examined < agents {
-        lines.push(format!("{examined} of {agents} agents were examined"));
+        let agents = output::format_count(agents, "agent");
+        lines.push(format!("examined {examined} of {agents}"));
     }
     if !explanation.complete {
         lines.push("an allocation cycle is in progress; these results may change".to_owned());

@@ -158,10 +158,10 @@ pub(crate) async fn show(context: &Context, api: &Api, mut framework: Value) -> 
         (
             "offered",
             format!(
-                "{} cpus, {} MB in {} offers",
+                "{} cpus, {} MB in {}",
                 field("cpus_offered"),
                 field("mem_offered"),
-                field("offers")
+                output::format_count(field("offers"), "offer")
             ),
         ),
         ("roles", field("roles")),

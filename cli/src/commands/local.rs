@@ -8,7 +8,7 @@ use crate::{
     Context,
     commands::{demo, job, service::hello},
     exit_code::FailureKind,
-    output::try_println,
+    output::{format_count, try_println},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{
@@ -92,12 +92,9 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
         (None, false) => "process".to_owned(),
     };
     try_println!(
-        "==> starting {} and {} agents on 127.0.0.1; tasks run {}",
-        match options.masters {
-            1 => "1 master".to_owned(),
-            count => format!("{count} masters"),
-        },
-        options.agents,
+        "==> starting {} and {} on 127.0.0.1; tasks run {}",
+        format_count(options.masters, "master"),
+        format_count(options.agents, "agent"),
         match (options.containerizers.as_deref(), has_docker) {
             (None, false) => "as processes (Docker is not available)",
             (Some("process"), _) => "as processes",
@@ -424,8 +421,9 @@ impl PortAssignment {
         }
         ensure!(
             free.len() == needed,
-            "not enough free ports from {first} for {masters} masters and {agents} agents; \
-             choose a lower --port"
+            "not enough free ports from {first} for {} and {}; choose a lower --port",
+            format_count(masters, "master"),
+            format_count(agents, "agent")
         );
         let mut next_port = free.last().map_or(first, |it| it.saturating_add(1));
         let mut choose_scheduler_port = |default_port: u16, binary: &str| {

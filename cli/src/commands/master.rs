@@ -218,8 +218,11 @@ fn print_offline_result(
         "rows": outcome.record_count,
     });
     let message = format!(
-        "master {} is now the only member of cluster {} (incarnation {}, {} records); {next_steps}",
-        outcome.node_id, outcome.cluster_id, outcome.incarnation, outcome.record_count
+        "master {} is now the only member of cluster {} (incarnation {}, {}); {next_steps}",
+        outcome.node_id,
+        outcome.cluster_id,
+        outcome.incarnation,
+        output::format_count(outcome.record_count, "record")
     );
     output::print_result(context, &result, &message)
 }

@@ -205,10 +205,9 @@ pub(crate) async fn print_list(
         }
     }
     if options.limit.is_none() && pages.matched > seen {
-        let remaining = pages.matched - seen;
+        let remaining = output::format_count(pages.matched - seen, "more row");
         eprintln!(
-            "tepui: {remaining} more rows not shown; filter with --where, or use --limit={} to \
-             show all",
+            "tepui: {remaining} not shown; filter with --where, or use --limit={} to show all",
             pages.matched
         );
     }

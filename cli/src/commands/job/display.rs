@@ -156,8 +156,8 @@ pub(super) fn run_details(run: &Value) -> String {
         "offers" => match text(waits_for, "reason") {
             "" => "waiting for an offer".to_owned(),
             reason => format!(
-                "{} offers declined: {}",
-                u64_field(waits_for, "offers"),
+                "{} declined: {}",
+                output::format_count(u64_field(waits_for, "offers"), "offer"),
                 describe_decline_reason(reason)
             ),
         },

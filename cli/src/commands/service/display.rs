@@ -223,7 +223,8 @@ pub(super) async fn explain(context: &Context, client: &MarathonClient, app: &Va
 fn format_explanation(app: &Value, queue_entry: Option<&Value>) -> Vec<String> {
     let id = text(app, "id");
     let (running, desired) = (u64_field(app, "tasksRunning"), u64_field(app, "instances"));
-    let mut lines = vec![format!("{id}: {running} of {desired} instances running")];
+    let instances = output::format_count(desired, "instance");
+    let mut lines = vec![format!("{id}: {running} of {instances} running")];
     if let Some(queue_entry) = queue_entry {
         lines.push(format!(
             "{} waiting to launch",
@@ -248,7 +249,8 @@ fn format_explanation(app: &Value, queue_entry: Option<&Value>) -> Vec<String> {
                 u64_field(offers, "processedOffersCount"),
             );
             lines.push(format!(
-                "  {count} of {total} offers declined: {}",
+                "  {count} of {} declined: {}",
+                output::format_count(total, "offer"),
                 describe_decline_reason(text(step, "reason"))
             ));
         }

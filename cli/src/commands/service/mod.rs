@@ -144,9 +144,10 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             change,
         } => {
             let id = client.resolve_id(&target.service).await?;
-            let question = format!("Scale {id} to {instances} instances?");
+            let count = output::format_count(instances, "instance");
+            let question = format!("Scale {id} to {count}?");
             confirm::prompt(context, Impact::Normal, &question)?;
-            let message = format!("scaling {id} to {instances} instances");
+            let message = format!("scaling {id} to {count}");
             let body = json!({ "instances": instances });
             deploy(
                 context,

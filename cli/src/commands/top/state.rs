@@ -1,10 +1,13 @@
 //! UI state and key handling of `tepui top`.
 
 use super::{ClusterOperation, keys::KeyPress};
-use crate::lists::{
-    columns::{AGENTS, FRAMEWORKS, ListSpec, ROLES, TASKS, format_field, is_terminated},
-    overrides_default_filter,
-    pages::ListQuery,
+use crate::{
+    lists::{
+        columns::{AGENTS, FRAMEWORKS, ListSpec, ROLES, TASKS, format_field, is_terminated},
+        overrides_default_filter,
+        pages::ListQuery,
+    },
+    output::format_count,
 };
 use serde_json::Value;
 use tepui_operator_api::text;
@@ -279,8 +282,9 @@ impl TopState {
                 });
             }
             (KeyPress::Char('x'), TopView::Agents) => {
-                let (host, tasks) = (text(&row, "host"), format_field(&row, "tasks"));
-                self.set_status(format!("Drain {host} and stop its {tasks} tasks? [y/N]"));
+                let host = text(&row, "host");
+                let tasks = format_count(format_field(&row, "tasks"), "task");
+                self.set_status(format!("Drain {host} and stop its {tasks}? [y/N]"));
                 self.pending_operation = Some(ClusterOperation::Drain { agent: id });
             }
             _ => {}

@@ -98,6 +98,11 @@ fn disabled_body(job: &Job, cause: DisableReason) -> String {
         DisableReason::Completed => {
             "The job's schedule has ended, and its last run succeeded.\n".to_owned()
         }
+        DisableReason::Failures(1) => format!(
+            "The job's last run failed. After fixing the cause, run `tepui job enable {}` to \
+             enable it again.\n",
+            job.name
+        ),
         DisableReason::Failures(count) => format!(
             "The job has failed {count} consecutive runs. After fixing the cause, run `tepui job \
              enable {}` to enable it again.\n",
