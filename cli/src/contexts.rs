@@ -134,9 +134,11 @@ impl SavedContext {
             .spawn()
             .with_context(error_context)?
             .wait_with_output();
-        let output = tokio::time::timeout(SECRET_COMMAND_TIMEOUT, output)
-            .await
-            .with_context(error_context)?;
+        let Ok(output) = tokio::time::timeout(SECRET_COMMAND_TIMEOUT, output).await else {
+            let seconds = SECRET_COMMAND_TIMEOUT.as_secs();
+            let message = format!("secret_command {command:?} timed out after {seconds} s");
+            return Err(FailureKind::Usage.error(message));
+        };
         let output = output.with_context(error_context)?;
         let secret = String::from_utf8(output.stdout).with_context(error_context)?;
         let secret = secret.trim_end_matches(['\r', '\n']);
@@ -166,12 +168,12 @@ fn edit_config(change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<Pa
     let dir = path
         .parent()
         .context("the configuration file has no parent directory")?;
-    std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let mut file = tempfile::NamedTempFile::new_in(dir)?;
     file.write_all(document.to_string().as_bytes())?;
     let persisted = file
         .persist(&path)
-        .with_context(|| path.display().to_string());
+        .with_context(|| format!("cannot write {}", path.display()));
     persisted.map(|_| path)
 }
 

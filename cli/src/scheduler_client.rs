@@ -1,6 +1,6 @@
 //! Discovery and HTTP client for the built-in schedulers, `tepui-marathon` and `tepui-chronos`.
 
-use crate::{Context, exit_code::FailureKind};
+use crate::{Context, credentials::CREDENTIALS_HINT, exit_code::FailureKind};
 use anyhow::Result;
 use serde_json::Value;
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(crate) struct SchedulerProfile {
 pub(crate) struct SchedulerClient {
     api: Api,
     host: String,
+    /// Whether the user gave the address. Credentials are sent only to such an address.
+    is_explicit: bool,
     profile: &'static SchedulerProfile,
 }
 
@@ -43,7 +45,12 @@ impl SchedulerClient {
         if let Some(address) = address {
             let host = strip_url(address).to_owned();
             let api = context.api_for(vec![host.clone()])?;
-            return Ok(SchedulerClient { api, host, profile });
+            return Ok(SchedulerClient {
+                api,
+                host,
+                is_explicit: true,
+                profile,
+            });
         }
         let discovered = discover_address(context, profile).await?;
         let host = discovered.unwrap_or_else(|| profile.default_address.to_owned());
@@ -54,7 +61,12 @@ impl SchedulerClient {
             ..context.clone()
         };
         let api = anonymous.api_for(vec![host.clone()])?;
-        Ok(SchedulerClient { api, host, profile })
+        Ok(SchedulerClient {
+            api,
+            host,
+            is_explicit: false,
+            profile,
+        })
     }
 
     /// Sends a JSON request and converts an error response into a readable error.
@@ -89,14 +101,20 @@ impl SchedulerClient {
             ..
         } = self.profile;
         match error {
-            Error::Unreachable { .. } => {
+            Error::Unreachable { source, .. } => {
+                let source = source.map(anyhow::Error::new);
+                let cause = source.map_or(String::new(), |it| format!(": {}", it.root_cause()));
                 let message = format!(
-                    "cannot connect to the scheduler for {workload} at {}; is {binary} running? \
-                     (use {address_flag} to select another address)",
+                    "cannot connect to the scheduler for {workload} at {}{cause}; is {binary} \
+                     running? (use {address_flag} to select another address)",
                     self.host
                 );
                 FailureKind::NoMaster.error(message)
             }
+            Error::NoAccount(_) if self.is_explicit => FailureKind::Usage.error(format!(
+                "the scheduler for {workload} at {} requires authentication: {CREDENTIALS_HINT}",
+                self.host
+            )),
             Error::NoAccount(_) => {
                 let message = format!(
                     "the scheduler for {workload} at {host} requires authentication; if you \

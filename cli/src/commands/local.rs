@@ -481,8 +481,12 @@ async fn wait_for_agents(context: &Context, expected: u16) -> Result<()> {
             return Ok(());
         }
         if started.elapsed() > STARTUP_TIMEOUT {
-            response?;
-            bail!("the agents did not register within 30 s");
+            let registered = active(&response?);
+            bail!(
+                "only {registered} of {} registered within {} s",
+                format_count(expected, "agent"),
+                STARTUP_TIMEOUT.as_secs()
+            );
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -64,15 +64,14 @@ fn parse_amount(input: &str) -> Result<ResourceAmount, String> {
     let (name, value) = input
         .split_once(['=', ':'])
         .ok_or_else(|| format!("{input:?}: expected NAME=AMOUNT, such as cpus=10"))?;
-    let value = match (name, value) {
-        (_, "" | "none") => None,
-        ("mem" | "disk", value) => Some(sizes::parse_megabytes(value)?),
-        (_, value) => Some(
-            value
-                .parse::<f64>()
-                .map_err(|it| format!("{input:?}: {it}"))?,
-        ),
-    };
+    let value =
+        match (name, value) {
+            (_, "" | "none") => None,
+            ("mem" | "disk", value) => Some(sizes::parse_megabytes(value)?),
+            (_, value) => Some(value.parse::<f64>().map_err(|_| {
+                format!("{input:?}: expected a number, such as {name}=10, or none")
+            })?),
+        };
     Ok((name.to_owned(), value))
 }
 

@@ -159,10 +159,13 @@ pub(crate) async fn show(
         detail => format!("{} ({detail})", field(name)),
     };
     let mut resources = vec![format!("{} cpus, {} MB", field("cpus"), field("mem"))];
-    for (name, unit) in [("disk", "MB disk"), ("gpus", "gpus"), ("ports", "(ports)")] {
+    for (name, unit) in [("disk", "MB disk"), ("gpus", "gpus")] {
         if !field(name).is_empty() {
             resources.push(format!("{} {unit}", field(name)));
         }
+    }
+    if !field("ports").is_empty() {
+        resources.push(format!("ports {}", field("ports")));
     }
     output::print_fields(&[
         ("task", field_with_detail("id", "name")),

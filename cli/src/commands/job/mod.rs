@@ -376,8 +376,11 @@ async fn last_attempt(client: &ChronosClient, name: &str, run: Option<&str>) -> 
         .filter(is_selected)
         .filter_map(|it| it["attempts"].as_array()?.last());
     attempts.next().cloned().ok_or_else(|| {
-        let message =
-            format!("no task found in the run history; see `{list_command}` for the reason");
+        let missing = match &run_stamp {
+            Some(run) => format!("run {run} of job {name} has no task"),
+            None => format!("no task found in the run history of job {name}"),
+        };
+        let message = format!("{missing}; see `{list_command}` for the reason");
         FailureKind::NotFound.error(message)
     })
 }
