@@ -26,7 +26,7 @@ const AGENT: &[&str] = &[
 ];
 
 /// Starts a server that replays `responses` until the test ends. It serves only GET requests
-/// authenticated as `ann`.
+/// authenticated as `ann`. A null response is served as a server error.
 fn start_mock_server(responses: Value) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -52,6 +52,7 @@ fn handle_request(client: TcpStream, responses: &Value) -> Result<()> {
         .and_then(|it| it.split(' ').next());
     let (status, body) = match path.and_then(|it| responses.get(it)) {
         _ if !is_ann => ("401 Unauthorized", Value::Null),
+        Some(Value::Null) => ("500 Internal Server Error", Value::Null),
         Some(body) => ("200 OK", body.clone()),
         None => ("404 Not Found", Value::Null),
     };
@@ -168,6 +169,30 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     ensure!(copy["portDefinitions"] == web["portDefinitions"], "{copy}");
     let (_, printed) = import(&source, &services, &[])?;
     assert_contains_all(&printed, &["are the same"])
+}
+
+#[test]
+fn only_a_missing_pods_endpoint_means_no_pods() -> Result<()> {
+    let cluster = Cluster::start(&[])?;
+    let master = cluster.master.address.to_string();
+    let services = MarathonProcess::spawn(cluster.dir(), &master, free_port()?, &[])?;
+    services.wait_for_leader()?;
+    let import_ticker = |responses: Value| -> Result<(bool, String)> {
+        let source = format!("http://ann:s3cret@{}", start_mock_server(responses)?);
+        import(&source, &services, &["--only=ticker"])
+    };
+
+    let mut responses: Value = serde_json::from_str(MARATHON_RESPONSES)?;
+    responses["/v2/pods"] = Value::Null;
+    let (is_complete, printed) = import_ticker(responses.clone())?;
+    ensure!(!is_complete, "{printed}");
+    assert_contains_all(&printed, &["cannot list the pods on the source"])?;
+
+    let paths = responses.as_object_mut().context("responses by path")?;
+    paths.remove("/v2/pods");
+    let (is_complete, printed) = import_ticker(responses)?;
+    ensure!(is_complete, "{printed}");
+    assert_contains_all(&printed, &["start /ticker 1 instance"])
 }
 
 /// Returns every distinct job in the Chronos 3.0.2 recording, each with a unique name.

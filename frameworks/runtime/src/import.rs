@@ -178,7 +178,11 @@ impl ImportClient {
     /// Returns the scheduler's error message, or the connection error.
     pub async fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
         let result = self.api.request(method, path, &[], body).await;
-        result.map_err(|error| match error {
+        result.map_err(|error| self.to_import_error(error))
+    }
+
+    fn to_import_error(&self, error: Error) -> anyhow::Error {
+        match error {
             Error::Refused {
                 status,
                 said: response_body,
@@ -208,7 +212,7 @@ impl ImportClient {
                 anyhow::anyhow!("{} rejected the credentials: {response_body}", self.url)
             }
             error => error.into(),
-        })
+        }
     }
 
     /// Sends a GET request.
@@ -217,6 +221,19 @@ impl ImportClient {
     /// See [`ImportClient::request`].
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.request("GET", path, &Value::Null).await
+    }
+
+    /// Sends a GET request to an endpoint that the scheduler may lack. Returns null for 404.
+    ///
+    /// # Errors
+    /// See [`ImportClient::request`].
+    pub async fn get_optional(&self, path: &str) -> Result<Value> {
+        match self.api.request("GET", path, &[], &Value::Null).await {
+            Err(Error::Refused { status, .. }) if status == StatusCode::NOT_FOUND => {
+                Ok(Value::Null)
+            }
+            result => result.map_err(|error| self.to_import_error(error)),
+        }
     }
 }
 

@@ -87,7 +87,10 @@ async fn import(args: ImportArgs) -> Result<bool> {
         actions: plan_app_actions(policy, &source, &target, &target_client).await?,
     };
     // Marathon before 1.4 has no pods and no `/v2/pods` endpoint.
-    let pods = source_client.get("/v2/pods").await.unwrap_or_default();
+    let pods = source_client
+        .get_optional("/v2/pods")
+        .await
+        .context("cannot list the pods on the source")?;
     for pod in pods.as_array().into_iter().flatten() {
         let id = json_str(pod, "id");
         if selection.contains(id) {
