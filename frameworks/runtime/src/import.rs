@@ -42,8 +42,18 @@ impl ImportAuthArgs {
     /// A URL is invalid, or a file cannot be read.
     pub fn create_clients(&self, from: &str, to: &str) -> Result<(ImportClient, ImportClient)> {
         let tls = self.tls_ca_file.clone().map(Tls::new);
-        let source = ImportClient::new(from, self.from_credentials.as_deref(), tls.as_ref())?;
-        let target = ImportClient::new(to, self.to_credentials.as_deref(), tls.as_ref())?;
+        let source = ImportClient::new(
+            from,
+            "--from_credentials",
+            self.from_credentials.as_deref(),
+            tls.as_ref(),
+        )?;
+        let target = ImportClient::new(
+            to,
+            "--to_credentials",
+            self.to_credentials.as_deref(),
+            tls.as_ref(),
+        )?;
         Ok((source, target))
     }
 }
@@ -107,6 +117,8 @@ pub fn confirm(yes: bool) -> Result<bool> {
 #[derive(Debug)]
 pub struct ImportClient {
     api: Api,
+    /// The flag that sets this scheduler's credentials.
+    credentials_flag: &'static str,
     /// The base URL, without credentials.
     pub url: String,
 }
@@ -123,11 +135,16 @@ fn strip_credentials(url: &str) -> &str {
 
 impl ImportClient {
     /// Creates a client for `url`. `credentials` names a file that is used instead of credentials
-    /// in the URL.
+    /// in the URL, and `credentials_flag` is the flag that sets it.
     ///
     /// # Errors
     /// The URL is invalid, or a file cannot be read.
-    pub fn new(url: &str, credentials: Option<&Path>, tls: Option<&Tls>) -> Result<ImportClient> {
+    pub fn new(
+        url: &str,
+        credentials_flag: &'static str,
+        credentials: Option<&Path>,
+        tls: Option<&Tls>,
+    ) -> Result<ImportClient> {
         let full_url = match url.contains("://") {
             true => url.to_owned(),
             false => format!("http://{url}"),
@@ -168,6 +185,7 @@ impl ImportClient {
         }
         Ok(ImportClient {
             api,
+            credentials_flag,
             url: format!("{scheme}://{host}"),
         })
     }
@@ -201,9 +219,9 @@ impl ImportClient {
                 ..
             } => anyhow::Error::new(source).context(format!("cannot connect to {}", self.url)),
             Error::NoAccount(_) => anyhow::anyhow!(
-                "{} requires authentication: pass --from_credentials or --to_credentials, or put \
-                 USER:PASSWORD in the URL",
-                self.url
+                "{} requires authentication: pass {}=FILE, or put USER:PASSWORD in the URL",
+                self.url,
+                self.credentials_flag
             ),
             Error::WrongAccount {
                 said: response_body,
@@ -296,18 +314,16 @@ mod tests {
 
     #[test]
     fn url_may_contain_credentials_and_a_path() {
-        let client = ImportClient::new("http://ann:s3cret@old:8080/marathon/", None, None).unwrap();
+        let new_client = |url: &str| ImportClient::new(url, "--from_credentials", None, None);
+        let client = new_client("http://ann:s3cret@old:8080/marathon/").unwrap();
         assert_eq!(client.url, "http://old:8080/marathon");
-        assert_eq!(
-            ImportClient::new("old:8080", None, None).unwrap().url,
-            "http://old:8080"
-        );
+        assert_eq!(new_client("old:8080").unwrap().url, "http://old:8080");
         for (url, text) in [
             ("https://old", "requires --tls_ca_file"),
             ("ftp://old", "expected http"),
             ("http://", "not a valid URL"),
         ] {
-            let error = format!("{:#}", ImportClient::new(url, None, None).unwrap_err());
+            let error = format!("{:#}", new_client(url).unwrap_err());
             assert!(error.contains(text), "{url}: {error}");
         }
     }

@@ -88,7 +88,14 @@ async fn import(args: JobImportArgs) -> Result<bool> {
         "{source} (Chronos {}) -> {target}\n\n",
         session.source_version()
     ));
-    ensure!(!source_jobs.jobs.is_empty(), "there is nothing to import");
+    if source_jobs.jobs.is_empty() {
+        ensure!(
+            args.only.is_empty(),
+            "there is nothing to import: no job on the source matches --only={}",
+            args.only.join(" --only=")
+        );
+        bail!("there is nothing to import: the source has no jobs");
+    }
     let target_jobs = JobInventory::new(&session.list_jobs(&session.target).await?, &[]);
     let policy = JobImportPolicy {
         enable_on_target: args.enabled || args.hand_over,

@@ -100,10 +100,14 @@ async fn import(args: ImportArgs) -> Result<bool> {
                 .insert(id.to_owned(), ImportAction::Reject(reason.to_owned()));
         }
     }
-    ensure!(
-        !plan.actions.is_empty() || !plan.groups.is_empty(),
-        "no groups or apps found to import"
-    );
+    if plan.actions.is_empty() && plan.groups.is_empty() {
+        ensure!(
+            args.only.is_empty(),
+            "no groups or apps found to import with --only={}",
+            args.only.join(" --only=")
+        );
+        bail!("no groups or apps found to import");
+    }
     print_stdout(&plan.to_string());
     print_stdout(&describe_missing_secrets(&plan, &source, &target_client).await?);
 
@@ -126,7 +130,10 @@ async fn verify_endpoints(
     target_client: &ImportClient,
 ) -> Result<String> {
     let source_info = source_client.get("/v2/info").await?;
-    let target_info = target_client.get("/v2/info").await.context("--to")?;
+    let target_info = target_client
+        .get("/v2/info")
+        .await
+        .context("cannot query the target scheduler (--to)")?;
     // A real Marathon would ignore `dryRun` and apply the requests.
     if !json_str(&target_info, "buildref").starts_with("tepui-") {
         bail!("--to: {} is not a tepui-marathon", target_client.url);
