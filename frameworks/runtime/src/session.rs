@@ -228,7 +228,7 @@ impl MasterSession {
                 self.pending_rejection = Some(reason);
             }
             error => {
-                tracing::error!(%error, "the master rejected the framework; retrying");
+                tracing::error!(%error, "the session with the master ended; retrying");
                 self.resubscribe_at = Instant::now() + RESUBSCRIBE_DELAY;
             }
         }

@@ -257,6 +257,7 @@ impl<S: SendScheduler> SchedulerApi<S> {
                 _ => return Ok(Request::from_parts(parts, Body::from(body))),
             };
             let forwarded = self.build_forwarded_request(leader, client, &parts, &body)?;
+            let mut connect_error = None;
             let failure = tokio::select! {
                 response = forwarded.send() => match response {
                     // A different process now has the leader's address, and did not handle the
@@ -264,7 +265,10 @@ impl<S: SendScheduler> SchedulerApi<S> {
                     Ok(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => None,
                     Ok(response) => return Err(Box::new(relay_response(response))),
                     // The request did not arrive, so it is safe to retry.
-                    Err(error) if error.is_connect() => None,
+                    Err(error) if error.is_connect() => {
+                        connect_error = Some(anyhow::Error::new(error).root_cause().to_string());
+                        None
+                    }
                     Err(error) => Some(error.without_url().to_string()),
                 },
                 () = self.wait_until_deposed(&location) => Some("the leader changed".to_owned()),
@@ -282,7 +286,10 @@ impl<S: SendScheduler> SchedulerApi<S> {
                         .await
                         .is_err()
                     {
-                        return Err(bad_gateway("cannot reach the leader"));
+                        let cause = failure.or(connect_error);
+                        let cause = cause.map_or(String::new(), |it| format!(": {it}"));
+                        let reason = format!("cannot reach the leader at {}{cause}", leader.url);
+                        return Err(bad_gateway(&reason));
                     }
                 }
             }
