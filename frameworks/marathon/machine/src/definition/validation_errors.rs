@@ -2,6 +2,7 @@
 
 use super::scala_hash_order;
 use crate::command::{CommandRejection, FieldError};
+use std::{collections::BTreeSet, fmt::Display};
 
 /// Maximum number of error messages reported. Beyond that, one mistake is usually being repeated.
 pub(crate) const MAX_REPORTED_ERRORS: usize = 100;
@@ -35,6 +36,19 @@ impl ValidationErrors {
     pub fn ensure(&mut self, condition: bool, path: &str, error: &str) {
         if !condition {
             self.add(path, error);
+        }
+    }
+
+    /// Adds an error that names the first repeated item, if there is one.
+    pub fn ensure_unique<T: Copy + Ord + Display>(
+        &mut self,
+        mut items: impl Iterator<Item = T>,
+        path: &str,
+        error: &str,
+    ) {
+        let mut seen = BTreeSet::new();
+        if let Some(repeated) = items.find(|it| !seen.insert(*it)) {
+            self.add(path, format!("{error} (duplicate: '{repeated}')"));
         }
     }
 

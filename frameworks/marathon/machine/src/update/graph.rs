@@ -4,11 +4,12 @@ use crate::{PathId, state::RootGroup};
 use indexmap::IndexMap;
 use std::collections::HashSet;
 
-/// Returns an app on a dependency cycle, if a cycle is reachable from any of `apps`.
+/// Returns the apps on a dependency cycle, if a cycle is reachable from any of `apps`. Each depends
+/// on the next, and the last on the first.
 pub(super) fn find_cycle<'a>(
     tree: &RootGroup,
     mut apps: impl Iterator<Item = &'a PathId>,
-) -> Option<PathId> {
+) -> Option<Vec<PathId>> {
     let mut acyclic = HashSet::new();
     apps.find_map(|it| find_cycle_from(tree, DependencyNode::App(it.clone()), &mut acyclic))
 }
@@ -69,7 +70,7 @@ fn find_cycle_from(
     tree: &RootGroup,
     root: DependencyNode,
     acyclic: &mut HashSet<DependencyNode>,
-) -> Option<PathId> {
+) -> Option<Vec<PathId>> {
     if acyclic.contains(&root) {
         return None;
     }
@@ -83,11 +84,8 @@ fn find_cycle_from(
         };
         if let Some(start) = path.get_index_of(&next) {
             // Every cycle contains an app.
-            return path
-                .keys()
-                .skip(start)
-                .find_map(DependencyNode::app)
-                .cloned();
+            let apps = path.keys().skip(start).filter_map(DependencyNode::app);
+            return Some(apps.cloned().collect());
         }
         if !acyclic.contains(&next) {
             let pending = next.dependencies(tree);

@@ -186,10 +186,11 @@ impl<'a> TreeTransaction<'a> {
                 && !ports.assign(Arc::make_mut(app), before, range)
             {
                 let (first, last) = (range.start(), range.end());
-                return reject_field(
-                    "/",
-                    format!("no free service port in the range {first} to {last}"),
+                let message = format!(
+                    "no free service port in the range {first} to {last} (--local_port_min, \
+                     --local_port_max)"
                 );
+                return reject_field("/", message);
             }
         }
         let before = touched.iter().filter_map(|it| self.state.apps.get(it));

@@ -17,6 +17,9 @@ use std::{
     sync::Arc,
 };
 
+/// Maximum number of other apps that the error for a dependency cycle names.
+const MAX_NAMED_CYCLE_APPS: usize = 10;
+
 /// Validates every cross-app rule that a change may have violated.
 ///
 /// # Errors
@@ -57,8 +60,19 @@ pub(super) fn validate(
         dependencies.is_some_and(|it| !it.is_empty())
     });
     let members = groups.flat_map(|(id, _)| txn.tree.apps_within(id));
-    if let Some(id) = graph::find_cycle(&txn.tree, changed_apps.chain(members.map(|it| &it.id))) {
-        errors.add("/", format!("dependency cycle: '{id}' depends on itself"));
+    let cycle = graph::find_cycle(&txn.tree, changed_apps.chain(members.map(|it| &it.id)));
+    if let Some([id, others @ ..]) = cycle.as_deref() {
+        let named = others.iter().take(MAX_NAMED_CYCLE_APPS);
+        let named: Vec<String> = named.map(|it| format!("'{it}'")).collect();
+        let through = match others.len() - named.len() {
+            _ if named.is_empty() => String::new(),
+            0 => format!(" through {}", named.join(", ")),
+            more => format!(" through {} and {more} more", named.join(", ")),
+        };
+        errors.add(
+            "/",
+            format!("dependency cycle: '{id}' depends on itself{through}"),
+        );
     }
     collector.into_result()?;
 
@@ -173,14 +187,18 @@ fn check_external_volume_conflicts(
         let owners = users.values().filter(|it| **it).count();
         let other_owners = move |is_exclusive: bool| owners - usize::from(is_exclusive);
         let conflicting = users.iter().filter(move |(_, it)| other_owners(**it) > 0);
-        conflicting.map(move |(id, _)| (id, name))
+        conflicting.map(move |(id, _)| (id, name, users))
     });
     // Limit the count, because computing each field path scans all groups.
-    for (id, name) in contested.take(MAX_REPORTED_ERRORS) {
+    for (id, name, users) in contested.take(MAX_REPORTED_ERRORS) {
+        let mut others = users.iter().filter(|(other, _)| *other != id);
+        let Some((owner, _)) = others.find(|(_, is_exclusive)| **is_exclusive) else {
+            continue;
+        };
         let path = format!("{}/container", group_roles::app_field_path(txn, id));
         errors.add(
             path,
-            format!("'{id}' uses the external volume '{name}', which another app uses exclusively"),
+            format!("'{id}' uses the external volume '{name}', which '{owner}' uses exclusively"),
         );
     }
 }

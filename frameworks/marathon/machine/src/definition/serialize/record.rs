@@ -41,7 +41,7 @@ pub fn from_record(record: &[u8]) -> Result<App, String> {
     let renewed_at = value.get(RENEWED_AT_KEY).and_then(OrderedJson::as_str);
     let renewed_at = renewed_at.and_then(|it| it.parse::<Version>().ok());
     let (version, info) = (draft.version, draft.version_info);
-    let mut app = build::build_app(draft, None).map_err(|it| format!("{it:?}"))?;
+    let mut app = build::build_app(draft, None).map_err(|it| it.to_string())?;
     app.version = version.unwrap_or_default();
     app.version_info = info.unwrap_or_default();
     app.version_info.renewed_at = renewed_at.unwrap_or_default();

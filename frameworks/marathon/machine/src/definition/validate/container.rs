@@ -31,20 +31,10 @@ pub(super) fn validate(draft: &AppDraft, settings: &Settings, errors: &mut Valid
 }
 
 fn check_port_definitions(definitions: &[PortDefinition], errors: &mut ValidationErrors) {
-    let mut names = BTreeSet::new();
-    let mut ports = BTreeSet::new();
-    let named = definitions.iter().flat_map(|it| &it.name);
-    let numbered = definitions.iter().map(|it| it.port).filter(|it| *it != 0);
-    let mut expect =
-        |condition: bool, error: &str| errors.ensure(condition, "/portDefinitions", error);
-    expect(
-        named.into_iter().all(|it| names.insert(it)),
-        "port names must be unique",
-    );
-    expect(
-        numbered.into_iter().all(|it| ports.insert(it)),
-        "ports must be unique",
-    );
+    let names = definitions.iter().flat_map(|it| &it.name);
+    errors.ensure_unique(names, "/portDefinitions", "port names must be unique");
+    let ports = definitions.iter().map(|it| it.port).filter(|it| *it != 0);
+    errors.ensure_unique(ports, "/portDefinitions", "ports must be unique");
 }
 
 fn check_image(
@@ -78,7 +68,7 @@ fn check_image(
     errors.ensure(
         is_declared,
         path,
-        "refers to a secret that is not declared in the app's secrets",
+        &format!("'{secret}' is not declared in the app's secrets"),
     );
 }
 
@@ -110,13 +100,9 @@ fn check_port_mappings(
     errors: &mut ValidationErrors,
 ) {
     let mappings: &[PortMapping] = container.port_mappings.as_deref().unwrap_or_default();
-    let mut names = BTreeSet::new();
-    let unique = mappings
-        .iter()
-        .flat_map(|it| &it.name)
-        .all(|it| names.insert(it));
-    errors.ensure(
-        unique,
+    let names = mappings.iter().flat_map(|it| &it.name);
+    errors.ensure_unique(
+        names,
         "/container/portMappings",
         "port names must be unique",
     );
@@ -181,7 +167,7 @@ fn check_volume(
             errors.expect(
                 is_declared(secret),
                 "",
-                "refers to a secret that is not declared in the app's secrets",
+                &format!("'{secret}' is not declared in the app's secrets"),
             );
             if let Some(error) = missing_feature_error(settings, "secrets") {
                 errors.expect(false, "", &error);

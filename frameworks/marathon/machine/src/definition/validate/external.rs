@@ -10,7 +10,7 @@ use crate::{
     },
     settings::Settings,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The option that selects the Docker volume driver.
 const DRIVER_OPTION: &str = "dvdi/driver";
@@ -43,9 +43,8 @@ pub(super) fn validate(
 ) {
     let names = container.volumes.iter();
     let names = names.filter_map(|it| it.kind.external_name());
-    let mut seen = BTreeSet::new();
-    errors.ensure(
-        names.into_iter().all(|it| seen.insert(it)),
+    errors.ensure_unique(
+        names,
         "/container/volumes",
         "external volume names must be unique",
     );
@@ -65,11 +64,8 @@ pub(super) fn validate(
         }
     }
     let exclusive = container.volumes.iter().filter(|it| is_exclusive(it));
-    let mut names = BTreeSet::new();
-    errors.ensure(
-        exclusive
-            .filter_map(|it| it.kind.external_name())
-            .all(|it| names.insert(it)),
+    errors.ensure_unique(
+        exclusive.filter_map(|it| it.kind.external_name()),
         "/",
         "the same external volume is listed twice",
     );
