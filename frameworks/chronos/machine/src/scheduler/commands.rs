@@ -333,11 +333,12 @@ impl ChronosScheduler {
                 OrphanPolicy::Inherit => "children=detach needs less space",
                 _ => "delete some of the children first",
             };
-            let count = children.len();
-            let message = format!(
-                "job '{name}' has {count} children, and updating them would exceed the storage \
-                 limits; {remedy}"
-            );
+            let limit = match is_too_large {
+                true => format!("the limit of {MAX_JOB_BYTES} bytes per job"),
+                false => "the storage quota (--state_quota)".to_owned(),
+            };
+            let message =
+                format!("updating the children of job '{name}' would exceed {limit}; {remedy}");
             return Err(ChronosRejection::Conflict(message));
         }
         for child in &children {

@@ -344,7 +344,8 @@ impl<'a, 'r> FieldReader<'a, 'r> {
     /// Reads a non-negative duration in seconds.
     pub fn strict_seconds(&mut self, name: &'static str) -> Option<Duration> {
         let seconds = self.strict_number(name, 0.0)?;
-        let duration = Duration::try_from_secs_f64(seconds);
+        let duration = Duration::try_from_secs_f64(seconds)
+            .map_err(|_| format!("{seconds:e} is too large: expected less than 2^64 seconds"));
         self.ok_or_reject(name, duration)
     }
 }
