@@ -8,6 +8,11 @@ use tepui_operator_api::{Api, Error, Response, StatusCode, list, text};
 
 /// Timeout for plain-text requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Query parameters as the schedulers' error messages suggest them, each with its flag.
+const SUGGESTED_PARAMS: [(&str, &str); 2] = [
+    ("'?force=true'", "--force"),
+    (" children=detach", " --children=detach"),
+];
 
 /// The names and defaults that distinguish one built-in scheduler from the other.
 #[derive(Debug)]
@@ -182,7 +187,10 @@ fn rejection_error(status: StatusCode, body: &str, conflict_hint: Option<&str>) 
     if status == StatusCode::CONFLICT && blocking_deployments.is_none() {
         lines.extend(conflict_hint.map(|it| format!("  {it}")));
     }
-    let text = lines.join("\n");
+    let mut text = lines.join("\n");
+    for (param, flag) in SUGGESTED_PARAMS {
+        text = text.replace(param, flag);
+    }
     match status {
         StatusCode::NOT_FOUND => FailureKind::NotFound.error(text),
         _ => anyhow::anyhow!(text),
@@ -225,5 +233,19 @@ mod tests {
             "there\n  --update"
         );
         assert_eq!(strip_url("http://a:8080/ui"), "a:8080");
+    }
+
+    #[test]
+    fn rejection_error_suggests_flags_instead_of_query_parameters() {
+        for (body, expected) in [
+            (
+                "Override with the option '?force=true'.",
+                "Override with the option --force.",
+            ),
+            ("use children=detach", "use --children=detach"),
+        ] {
+            let error = rejection_error(StatusCode::CONFLICT, body, None);
+            assert_eq!(error.to_string(), expected);
+        }
     }
 }
