@@ -119,6 +119,12 @@ pub struct SandboxRemover {
     mount_points: Option<Vec<PathBuf>>,
 }
 
+impl Default for SandboxRemover {
+    fn default() -> SandboxRemover {
+        SandboxRemover::new()
+    }
+}
+
 impl SandboxRemover {
     /// Creates a remover. The mount table is read on first use.
     pub fn new() -> SandboxRemover {

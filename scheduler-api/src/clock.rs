@@ -17,7 +17,7 @@ impl Clock {
     }
 
     /// Converts a time of this clock to a tokio instant.
-    pub(crate) fn to_tokio_instant(&self, instant: Instant) -> tokio::time::Instant {
+    pub(crate) fn tokio_instant(&self, instant: Instant) -> tokio::time::Instant {
         self.0 + (instant - Instant::ZERO)
     }
 
@@ -26,7 +26,7 @@ impl Clock {
         &self,
         deadline: Option<Instant>,
     ) -> impl Future<Output = ()> + use<> {
-        let deadline = deadline.map(|it| self.to_tokio_instant(it));
+        let deadline = deadline.map(|it| self.tokio_instant(it));
         async move {
             match deadline {
                 Some(deadline) => tokio::time::sleep_until(deadline).await,

@@ -229,7 +229,7 @@ impl<S: SendScheduler> LeaderLoop<S> {
                 }
                 match self
                     .session
-                    .to_input(session_event)
+                    .translate_event(session_event)
                     .await
                     .map_err(commit_error_to_term_end)?
                 {

@@ -169,7 +169,7 @@ impl MasterSession {
     ///
     /// # Errors
     /// A new framework ID could not be stored.
-    pub async fn to_input<A>(
+    pub async fn translate_event<A>(
         &mut self,
         session_event: MasterSessionEvent,
     ) -> Result<Option<SchedulerInput<A>>> {

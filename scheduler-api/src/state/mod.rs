@@ -471,7 +471,7 @@ impl State {
         mut call: C,
         attempt: RequestAttempt,
     ) -> Result<C::Reply, RequestInput> {
-        let (generation, deadline) = (attempt.way, self.0.clock.to_tokio_instant(attempt.until));
+        let (generation, deadline) = (attempt.way, self.0.clock.tokio_instant(attempt.until));
         let failed = |cause: String, was_sent, dead| {
             let failed = AttemptFailure {
                 problem: cause,

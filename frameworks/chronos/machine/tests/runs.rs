@@ -7,7 +7,7 @@ use std::time::Duration;
 use support::{ChronosHarness, CrashPoint};
 use tepui_chronos_machine::{
     command::ChronosCommand,
-    notification::{DisableReason as Why, NotificationEvent},
+    notification::{DisableReason, NotificationEvent},
     runs::{Run, RunCause, RunOutcome, RunState, SkipReason},
 };
 use tepui_framework_machine::{RequestId, Scheduler, SchedulerInput};
@@ -174,7 +174,7 @@ fn last_scheduled_run_disables_job_and_manual_runs_do_not_count() {
         .iter()
         .map(|(at, it)| (*at, it.event.clone()))
         .collect();
-    let [(at, NotificationEvent::Disabled(Why::Completed))] = &notifications[..] else {
+    let [(at, NotificationEvent::Disabled(DisableReason::Completed))] = &notifications[..] else {
         panic!("{notifications:?}");
     };
     harness.step(SchedulerInput::Command(

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use tepui_chronos_machine::{
     Job,
     notification::{DisableReason, NotificationEvent, OwnerNotification},
-    runs::{Run, RunCause as Why, StopReason},
+    runs::{Run, RunCause, StopReason},
     urls,
 };
 use tepui_framework_runtime::machine::Timestamp;
@@ -113,9 +113,13 @@ fn disabled_body(job: &Job, cause: DisableReason) -> String {
 
 fn failed_body(job: &Job, run: &Run, url: &str) -> String {
     let mut text = match &run.cause {
-        Why::Schedule(due) | Why::Early(due) => format!("The run that was due at {}", due.last),
-        Why::Parent(parent) => format!("The run triggered by '{}'", parent.job),
-        Why::Manual | Why::Marked | Why::Repeat(_) => "A manually started run".to_owned(),
+        RunCause::Schedule(due) | RunCause::Early(due) => {
+            format!("The run that was due at {}", due.last)
+        }
+        RunCause::Parent(parent) => format!("The run triggered by '{}'", parent.job),
+        RunCause::Manual | RunCause::Marked | RunCause::Repeat(_) => {
+            "A manually started run".to_owned()
+        }
     };
     // Writing to a `String` cannot fail.
     let _ = match (run.stop, job.max_completion_time) {
