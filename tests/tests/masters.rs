@@ -64,7 +64,7 @@ fn bootstrap_waits_for_all_peers() -> Result<()> {
         || {
             let output = masters.process(0)?.output();
             let is_waiting =
-                output.contains(&format!("{} does not", masters.masters[1].raft_address));
+                output.contains(&format!("{} is not", masters.masters[1].raft_address));
             Ok(is_waiting.then_some(()))
         },
     )?;

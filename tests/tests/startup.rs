@@ -75,7 +75,7 @@ fn check_reports_all_errors_without_side_effects() -> Result<()> {
     ];
     let output = run("tepui-master", &bad, &environment)?;
     let parts = [
-        "--port: 127.0.0.1:",
+        "--port: cannot listen on 127.0.0.1:",
         "--credentials",
         "no entry matches this master",
         "--whitelist",
