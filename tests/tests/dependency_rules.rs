@@ -459,7 +459,7 @@ fn pure_crates_use_no_clock_io_or_randomness() {
 /// Returns whether a line calls a `std::fs` function or an equivalent.
 fn accesses_by_path(line: &str) -> bool {
     let calls = line.match_indices("fs::").any(|(at, module)| {
-        let is_fs_module = !line[..at].ends_with(|it: char| it.is_alphanumeric());
+        let is_fs_module = !line[..at].ends_with(|it: char| it.is_alphanumeric() || it == '_');
         is_fs_module && line[at + module.len()..].starts_with(char::is_lowercase)
     });
     calls
