@@ -53,7 +53,7 @@ impl Allocator {
     ///
     /// With `refuse_for`, a filter withholds the resources from the client for that duration or the
     /// allocation interval, whichever is longer, rounded up to the next tick
-    /// ([`AllocatorOptions::round_up_to_tick`]). A zero duration adds no filter.
+    /// (`AllocatorOptions::round_up_to_tick`). A zero duration adds no filter.
     pub fn recover(
         &mut self,
         now: Instant,

@@ -3,7 +3,7 @@
 //! It detects accidental differences and disk corruption. It is not cryptographic: an attacker can
 //! construct collisions.
 
-/// The initial seed for a chain of [`bytes`] calls.
+/// The initial seed for a chain of [`bytes()`] calls.
 pub const SEED: u64 = 0x7465_7075_6921_2121;
 // Odd multipliers with about half their bits set. The first is 2^64 divided by the golden ratio.
 const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;

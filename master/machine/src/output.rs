@@ -20,7 +20,7 @@ pub struct MasterOutput {
     /// Operations for the log, in order. Group commit may combine several steps in one entry, but
     /// never splits a step.
     pub operations: Vec<log::Operation>,
-    /// The operations, encoded as fields of a [`operations::Entry`].
+    /// The operations, encoded as fields of a [`log::Entry`].
     pub encoded_operations: Vec<u8>,
     /// Messages for the [`Outbox`](crate::leader::outbox::Outbox), in order.
     pub messages: Vec<OutboxMessage>,

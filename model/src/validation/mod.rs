@@ -12,12 +12,12 @@
 //! | authorization | master |
 //! | the task ID is valid | [`task_id`] |
 //! | the task ID is not in use | master |
-//! | the task's own fields are valid | [`task`] |
+//! | the task's own fields are valid | [`task()`] |
 //! | the command or executor is valid | [`launch`] |
 //! | the executor matches any existing one with its ID | master, using [`ExecutorInfo::is_same_executor`](crate::executor::ExecutorInfo::is_same_executor) |
 //! | the offered resources suffice | master |
 //!
-//! [`group`] runs all stateless checks for a task group. [`operation`] validates the operations
+//! [`group()`] runs all stateless checks for a task group. [`operation()`] validates the operations
 //! other than launches.
 
 mod check;

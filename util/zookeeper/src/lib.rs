@@ -1,6 +1,6 @@
 //! ZooKeeper support for clients that discover masters there. Tepui itself does not need it.
 //!
-//! Masters publish themselves in the Mesos format with the leader first ([`publish`]), agents can
+//! Masters publish themselves in the Mesos format with the leader first ([`publish()`]), agents can
 //! detect the leader ([`LeaderDetector`]), and each path belongs to one cluster ([`claim_path`]).
 //!
 //! Only a small part of the protocol is implemented. `jute` is the wire encoding, `session` is one

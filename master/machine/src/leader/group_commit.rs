@@ -108,7 +108,7 @@ pub struct FlushActions {
     /// [`LeaderTerm::on_leadership_confirmed`].
     pub confirm_leadership: Option<ReadIndexRound>,
     /// A sequence number and the state after that entry, for
-    /// [`CommittedState::share`](crate::on_committed::CommittedState::share).
+    /// [`CommittedState::share`](crate::leader::committed_state::CommittedState::share).
     pub shared_state: Option<(u64, Box<ClusterState>)>,
     /// The state machine has panicked and all of its operations are committed. Pass the committed
     /// state to [`LeaderTerm::recover_from_panic`].
@@ -120,7 +120,7 @@ pub struct FlushActions {
 pub struct EntryProposal {
     /// Sequence number within the term; starts at 1 and has no gaps.
     pub sequence: u64,
-    /// The encoded [`operations::Entry`].
+    /// The encoded [`log::Entry`].
     pub entry: Bytes,
 }
 
@@ -138,7 +138,7 @@ pub enum ViewUpdate {
     },
     /// A committed entry.
     Entry {
-        /// The encoded [`operations::Entry`], exactly as stored in the log.
+        /// The encoded [`log::Entry`], exactly as stored in the log.
         entry: Bytes,
         /// The volatile changes that accompany the entry, in order.
         changes: Vec<ViewChange>,

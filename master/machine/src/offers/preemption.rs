@@ -2,7 +2,7 @@
 //! higher-priority role has requested.
 //!
 //! Disabled unless the operator configures which roles may preempt and which may be preempted
-//! (`--preemption`, [`crate::config::PreemptionState`]). A framework states its demand with a
+//! (`--preemption`, [`crate::config::PreemptionConfig`]). A framework states its demand with a
 //! REQUEST call, as an amount of resources on a single agent. Victims receive a KILL with a grace
 //! period, and the freed agent is held for the requesting framework until it has been offered to
 //! it.
