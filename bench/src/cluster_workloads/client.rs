@@ -27,6 +27,8 @@ pub(super) enum FrameworkEvent {
     Rescind(v1::OfferId),
     /// A status update, already acknowledged.
     Update(Box<v1::TaskStatus>),
+    /// The session is reconnecting. Its offers are void, and calls in flight may be lost.
+    Disconnected,
     Other,
 }
 
@@ -116,6 +118,7 @@ impl FrameworkClient {
             Event::Disconnected { cause } if !self.allow_reconnect => {
                 Err(anyhow!("disconnected: {cause}"))
             }
+            Event::Disconnected { .. } => Ok(FrameworkEvent::Disconnected),
             _ => Ok(FrameworkEvent::Other),
         }
     }

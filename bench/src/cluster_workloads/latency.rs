@@ -214,7 +214,7 @@ impl LatencyProbe {
         match event {
             FrameworkEvent::Offers(new_offers) => self.offers.extend(new_offers),
             FrameworkEvent::Rescind(id) => self.offers.retain(|it| it.id != id),
-            FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
+            FrameworkEvent::Update(_) | FrameworkEvent::Disconnected | FrameworkEvent::Other => {}
         }
     }
 
@@ -257,7 +257,9 @@ impl LatencyProbe {
                     self.offers.extend(new_offers);
                 }
                 FrameworkEvent::Rescind(id) => self.offers.retain(|it| it.id != id),
-                FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
+                FrameworkEvent::Update(_)
+                | FrameworkEvent::Disconnected
+                | FrameworkEvent::Other => {}
             }
             match (ended, offered) {
                 (Some(_), _) if !until_offered => return Ok(latency),
@@ -299,7 +301,9 @@ impl LatencyProbe {
                     }
                 }
                 FrameworkEvent::Rescind(id) => self.offers.retain(|it| it.id != id),
-                FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
+                FrameworkEvent::Update(_)
+                | FrameworkEvent::Disconnected
+                | FrameworkEvent::Other => {}
             }
         }
     }

@@ -117,7 +117,12 @@ pub(super) async fn run_load_framework(
         let event = tokio::select! {
             event = client.next() => event?,
             Some(result) = calls.next() => {
-                result?;
+                let is_lost = result.as_ref().is_err_and(|error| {
+                    matches!(error.downcast_ref(), Some(tepui_scheduler_api::Error::Disconnected(_)))
+                });
+                if !(is_lost && client.allow_reconnect) {
+                    result?;
+                }
                 continue;
             }
             () = tokio::time::sleep(wake_after) => continue,
@@ -129,11 +134,18 @@ pub(super) async fn run_load_framework(
                 let state = status.state();
                 active_tasks = active_tasks.saturating_sub(u64::from(task::is_terminal(state)));
                 let count = match state {
+                    // A reconciliation result has no UUID, and is not a new launch.
+                    v1::TaskState::TaskRunning if status.uuid.is_none() => continue,
                     v1::TaskState::TaskRunning => &counts.running,
                     v1::TaskState::TaskFinished => continue,
                     _ => &counts.failed,
                 };
                 count.fetch_add(1, Ordering::Relaxed);
+            }
+            FrameworkEvent::Disconnected => {
+                offers.clear();
+                // The tasks of a lost ACCEPT never get a terminal update.
+                active_tasks = 0;
             }
             FrameworkEvent::Other => {}
         }
@@ -256,7 +268,7 @@ pub(super) async fn fill_agents(
                     other.as_str_name()
                 ),
             },
-            FrameworkEvent::Rescind(_) | FrameworkEvent::Other => {}
+            FrameworkEvent::Rescind(_) | FrameworkEvent::Disconnected | FrameworkEvent::Other => {}
         }
     }
     Ok(client)
@@ -280,7 +292,10 @@ pub(super) async fn drain_events(mut client: FrameworkClient) -> Result<()> {
                 let ids = offers.into_iter().map(|it| it.id).collect();
                 client.calls.decline(ids, 1e6).await?;
             }
-            FrameworkEvent::Rescind(_) | FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
+            FrameworkEvent::Rescind(_)
+            | FrameworkEvent::Update(_)
+            | FrameworkEvent::Disconnected
+            | FrameworkEvent::Other => {}
         }
     }
 }

@@ -313,7 +313,7 @@ impl TaskBatchFramework {
                     }
                     _ => {}
                 },
-                FrameworkEvent::Other => {}
+                FrameworkEvent::Disconnected | FrameworkEvent::Other => {}
             }
         }
         first_accept_at

@@ -306,7 +306,9 @@ impl TraceFramework {
         match event {
             FrameworkEvent::Offers(offers) => self.handle_offers(offers).await,
             FrameworkEvent::Update(status) => self.handle_update(&status).await,
-            FrameworkEvent::Rescind(_) | FrameworkEvent::Other => Ok(()),
+            FrameworkEvent::Rescind(_) | FrameworkEvent::Disconnected | FrameworkEvent::Other => {
+                Ok(())
+            }
         }
     }
 

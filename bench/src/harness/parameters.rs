@@ -93,7 +93,7 @@ enum ParameterValue {
     Text(String),
 }
 
-/// A validated value for each parameter of a workload.
+/// A value for each parameter of a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ParameterValues(BTreeMap<&'static str, ParameterValue>);
 
