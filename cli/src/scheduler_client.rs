@@ -9,7 +9,8 @@ use tepui_operator_api::{Api, Error, Response, StatusCode, list, text};
 /// Timeout for plain-text requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Query parameters as the schedulers' error messages suggest them, each with its flag.
-const SUGGESTED_PARAMS: [(&str, &str); 2] = [
+const SUGGESTED_PARAMS: [(&str, &str); 3] = [
+    ("use force=true", "use --force"),
     ("'?force=true'", "--force"),
     (" children=detach", " --children=detach"),
 ];
