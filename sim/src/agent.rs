@@ -674,9 +674,12 @@ impl SimAgent {
                 .volumes
                 .check_created(self.number, &persistence_id(it)),
             VolumeCommand::Destroy(volume) => {
-                let it = &mut core.checkers;
-                it.volumes
-                    .check_destroyed(self.number, &persistence_id(volume), &it.tasks)
+                let checkers = &mut core.checkers;
+                checkers.volumes.check_destroyed(
+                    self.number,
+                    &persistence_id(volume),
+                    &checkers.tasks,
+                )
             }
         };
         core.report_if_err("volumes", verdict);

@@ -160,8 +160,10 @@ impl SimContainers {
             Some(persistence.id.clone())
         });
         for volume in volumes {
-            let it = &mut core.checkers;
-            let verdict = it.volumes.check_used(agent, &volume, &task, &it.tasks);
+            let checkers = &mut core.checkers;
+            let verdict = checkers
+                .volumes
+                .check_used(agent, &volume, &task, &checkers.tasks);
             core.report_if_err("volumes", verdict);
         }
         let executor = launch

@@ -1,5 +1,5 @@
 //! Handlers for `/v2/pods`. There are never any pods, because agents do not support task groups
-//! yet.
+//! on the default executor.
 
 use super::{
     error::ErrorResponse,
