@@ -178,7 +178,7 @@ impl SandboxView {
             current.push(&part);
             let is_volume = self.volumes.iter().any(|it| it.mount_point == current);
             let resolved = self.to_host_path(&current);
-            let read_link = |root: SafeDir| root.read_link(&resolved.relative);
+            let read_link = |root: SafeDir| SafeDir::read_link(&root, &resolved.relative);
             let target = SafeDir::open(&resolved.root).ok().and_then(read_link);
             let Some(target) = target.filter(|_| !is_volume) else {
                 continue;
