@@ -40,7 +40,7 @@ enum AgentCommand {
         #[command(flatten)]
         agent: AgentArg,
         /// Maximum kill grace period; overrides longer grace periods of tasks
-        #[arg(long, value_name = "DURATION", value_parser = time_format::parse_duration)]
+        #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration)]
         grace: Option<Duration>,
         /// Mark the agent gone after draining; it cannot rejoin the cluster
         #[arg(long)]
@@ -49,7 +49,7 @@ enum AgentCommand {
         #[arg(long)]
         no_wait: bool,
         /// Maximum time to wait for the drain to finish
-        #[arg(long, value_name = "DURATION", value_parser = time_format::parse_duration, conflicts_with = "no_wait")]
+        #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration, conflicts_with = "no_wait")]
         timeout: Option<Duration>,
     },
     /// Stop scheduling new tasks on an agent; running tasks continue

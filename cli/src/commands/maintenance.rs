@@ -42,7 +42,7 @@ enum MaintenanceCommand {
         #[arg(long, visible_alias = "at", value_name = "TIME")]
         start: Option<String>,
         /// Length of the window, such as 2h or 1h30m (default: open-ended)
-        #[arg(long, visible_alias = "for", value_name = "DURATION", value_parser = time_format::parse_duration)]
+        #[arg(long, visible_alias = "for", value_name = "TIME", value_parser = time_format::parse_duration)]
         duration: Option<Duration>,
     },
     /// Remove hosts from the maintenance schedule

@@ -68,7 +68,7 @@ enum WaitTarget {
 #[derive(Debug, clap::Args)]
 struct WaitTimeout {
     /// Maximum time to wait, such as 90s or 5m (default: no limit)
-    #[arg(long, value_name = "DURATION", value_parser = time_format::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration)]
     timeout: Option<Duration>,
 }
 

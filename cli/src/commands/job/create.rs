@@ -29,7 +29,7 @@ pub(super) struct JobCreateOptions {
     command: Vec<String>,
     /// Cron expression such as '30 7 * * MON-FRI', or ISO 8601 repeating interval such as
     /// R/2027-01-31T07:30:00Z/P1M (default: run once, immediately)
-    #[arg(short, long, value_name = "SCHEDULE", conflicts_with = "file")]
+    #[arg(short, long, value_name = "TEXT", conflicts_with = "file")]
     schedule: Option<String>,
     /// Time zone of the cron expression, such as Europe/Rome (default: the local time zone)
     #[arg(long, requires = "schedule")]

@@ -46,7 +46,7 @@ pub(crate) struct RunOptions {
     pub(super) ports: Vec<PortSpec>,
     /// Mount a directory of the agent's host, or a Docker volume: /data:/data, /data:/data:ro or
     /// name:/data; may be repeated
-    #[arg(short = 'v', long = "volume", value_name = "SOURCE:PATH[:ro]", value_parser = parse_volume)]
+    #[arg(short = 'v', long = "volume", value_name = "FOLDER:PATH[:ro]", value_parser = parse_volume)]
     pub(super) volumes: Vec<VolumeSpec>,
     /// Run only on an agent with this attribute; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
@@ -139,7 +139,7 @@ fn parse_port(input: &str) -> Result<PortSpec, String> {
 
 fn parse_volume(input: &str) -> Result<VolumeSpec, String> {
     let expected = || {
-        "expected SOURCE:PATH with an absolute PATH, optionally followed by :ro for read-only"
+        "expected FOLDER:PATH with an absolute PATH, optionally followed by :ro for read-only"
             .to_owned()
     };
     let mut parts = input.split(':');
