@@ -18,6 +18,7 @@
 //! docker/                 engine API calls, option mapping, events, output, image pulls
 //! cgroups/                cgroups v1 and v2
 //! checks/                 health checks, checks and probes
+//! session/                exec and attach sessions
 //! output.rs               reads task output by position
 //! readers.rs              tracks the active readers of task output
 //! ownership_label.rs      identifies the agent that owns a container
@@ -77,6 +78,7 @@ mod runtime_dirs;
 pub mod sandbox;
 pub mod sandbox_paths;
 mod secrets;
+mod session;
 mod spec;
 mod tmpfs;
 mod trash;
@@ -92,6 +94,9 @@ pub use event::{
     StartedContainer, Termination,
 };
 pub use readers::OutputReaders;
+pub use session::{
+    Session, SessionInput, SessionOutput, SessionRequest, SessionSender, WindowSize,
+};
 pub use spec::{ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit};
 
 #[cfg(test)]
