@@ -1,8 +1,8 @@
-//! App instances: their identity, location, goal and observed condition.
+//! Instances of apps and pods: their identity, location, goal and observed condition.
 
 use crate::{App, PathId, Version};
 use serde::{Deserialize, Serialize};
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 use tepui_framework_machine::{Timestamp, constraint::AgentFields};
 use tepui_model::id::Uuid;
 
@@ -24,21 +24,40 @@ impl InstanceId {
         format!("{self}._app.{incarnation}")
     }
 
-    /// Parses a task ID into instance ID and incarnation; the inverse of [`InstanceId::task_id`]. A
+    /// Returns the task ID of a pod's container: `shop_web.instance-<uuid>.<container>.1`.
+    pub fn container_task_id(&self, container: &str, incarnation: u32) -> String {
+        format!("{self}.{container}.{incarnation}")
+    }
+
+    /// Returns the ID of a pod instance's executor: `instance-shop_web.<uuid>`. A relaunch appends
+    /// its incarnation, because the previous executor may still be exiting.
+    pub fn executor_id(&self, incarnation: u32) -> String {
+        let uuid = Uuid(self.uuid.to_be_bytes());
+        let id = format!("instance-{}.{uuid}", self.app.to_task_id_prefix());
+        match incarnation {
+            0 | 1 => id,
+            _ => format!("{id}.{incarnation}"),
+        }
+    }
+
+    /// Parses the task ID of an app or of a pod's container into instance ID and incarnation. A
     /// bare instance ID has incarnation 0. Returns `None` for IDs in any other format.
     pub fn from_task_id(id: &str) -> Option<(InstanceId, u32)> {
-        let (app, rest) = id.rsplit_once(".instance-")?;
-        let (uuid, rest) = rest.split_at_checked(36)?;
-        let incarnation = match rest.strip_prefix("._app.") {
-            Some(incarnation) => incarnation.parse().ok()?,
-            None if rest.is_empty() => 0,
-            None => return None,
+        let of_task = || {
+            let (rest, incarnation) = id.rsplit_once('.')?;
+            let (instance, _container) = rest.rsplit_once('.')?;
+            Some((InstanceId::parse(instance)?, incarnation.parse().ok()?))
         };
-        let id = InstanceId {
+        of_task().or_else(|| Some((InstanceId::parse(id)?, 0)))
+    }
+
+    fn parse(id: &str) -> Option<InstanceId> {
+        let (app, uuid) = id.rsplit_once(".instance-")?;
+        let uuid = Uuid::parse(uuid).filter(|_| uuid.len() == 36)?;
+        Some(InstanceId {
             app: PathId::new(&format!("/{}", app.replace('_', "/"))),
-            uuid: u128::from_be_bytes(*Uuid::parse(uuid)?.as_bytes()),
-        };
-        Some((id, incarnation))
+            uuid: u128::from_be_bytes(*uuid.as_bytes()),
+        })
     }
 }
 
@@ -96,6 +115,32 @@ pub struct Instance {
     pub is_warming_up: bool,
     /// Whether the instance is stopped as soon as a replacement on another agent is up. Not stored.
     pub is_migrating: bool,
+    /// The tasks of a pod instance's latest launch, one per container in definition order. Empty
+    /// for an app, and before the first launch. `condition` is aggregated from them.
+    pub containers: Vec<ContainerTask>,
+}
+
+/// The task of one container of a pod instance. [`InstanceId::container_task_id`] gives its ID.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ContainerTask {
+    /// The container's name.
+    pub name: String,
+    /// The last observed state.
+    pub condition: Condition,
+    /// When the task entered `condition`.
+    pub since: Timestamp,
+    /// When the task was first seen running.
+    pub started_at: Option<Timestamp>,
+    /// The health check's result. `None` if the container has no health check or has terminated.
+    pub health: Option<HealthCheckState>,
+    /// The latest result of the container's report-only `check`. Not stored.
+    pub check: Option<TaskCheckResult>,
+    /// The message of the terminal status update.
+    pub message: Option<String>,
+    /// The exit code of a terminated task, if its agent reported one.
+    pub exit_code: Option<i32>,
+    /// Allocated host ports by endpoint name. Endpoints without a host port are omitted.
+    pub ports: BTreeMap<String, u16>,
 }
 
 /// The desired state of an instance.
@@ -262,6 +307,10 @@ mod tests {
         let uuid = "52116080-fa3f-11f1-88e3-0242756fca6a";
         assert_eq!(task, format!("shop_dots.and-dashes.instance-{uuid}._app.3"));
         assert_eq!(InstanceId::from_task_id(&task), Some((id.clone(), 3)));
+        for container in ["web", "instance-a", "7"] {
+            let task = id.container_task_id(container, 2);
+            assert_eq!(InstanceId::from_task_id(&task), Some((id.clone(), 2)));
+        }
         assert_eq!(InstanceId::from_task_id(&id.to_string()), Some((id, 0)));
         for other in [
             "none",

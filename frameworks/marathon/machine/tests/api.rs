@@ -106,6 +106,7 @@ fn instance(state: &State, condition: Condition) -> Instance {
         is_restarting: false,
         is_warming_up: false,
         is_migrating: false,
+        containers: Vec::new(),
     }
 }
 

@@ -304,6 +304,7 @@ impl MarathonScheduler {
             is_restarting: false,
             is_warming_up: false,
             is_migrating: false,
+            containers: Vec::new(),
         });
         self.emit_instance_changed(&instance);
         instance

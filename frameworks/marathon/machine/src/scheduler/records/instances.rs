@@ -175,6 +175,7 @@ impl InstanceRecord {
             is_restarting: self.is_ending,
             is_warming_up: false,
             is_migrating: false,
+            containers: Vec::new(),
         }
     }
 }
