@@ -1,11 +1,11 @@
 //! The app definition.
 
 use super::{
-    Check, Container, HealthCheck, HealthProtocol, KillSelection, Network, PortDefinition,
+    Check, Container, HealthCheck, HealthProtocol, KillSelection, Network, Pod, PortDefinition,
     ReadinessCheck, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy, VolumeKind,
 };
 use crate::{PathId, Version};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::constraint::Constraint;
 
 /// An app: a long-running service made up of identical instances.
@@ -83,6 +83,22 @@ pub struct App {
     pub secrets: BTreeMap<String, String>,
     /// Whether to allocate a TTY.
     pub tty: Option<bool>,
+    /// Set if this is a pod. The other fields then describe an instance as a whole:
+    ///
+    /// - `cpus`, `mem`, `disk` and `gpus` are the sums over the containers. As for apps, they
+    ///   exclude `executor_resources`, which is always set, and persistent volumes.
+    /// - `env`, `user` and `labels` are the pod's; each container has its own as well.
+    /// - The [endpoints](Pod::endpoints) are, in order, the `port_definitions` (host network, with
+    ///   `require_ports` and `port` as the host port) or the `port_mappings` of `container`. A pod
+    ///   has no service ports.
+    /// - `container` is always set and has no image. Its volumes are the pod's persistent and
+    ///   external ones, read-write, each with its name as `container_path`.
+    /// - `health_checks` has the [check](Pod::health_check) of each container that has one, in the
+    ///   order of the containers and with duplicates.
+    /// - `kill_grace_seconds` is the longest of the containers, rounded up.
+    /// - `cmd`, `args`, `executor`, `fetch`, `resource_limits`, `readiness_checks`, `check`,
+    ///   `dependencies` and `tty` are empty.
+    pub pod: Option<Arc<Pod>>,
     /// The time at which this definition was accepted.
     pub version: Version,
     /// The times of the last changes, by kind.
@@ -90,6 +106,11 @@ pub struct App {
 }
 
 impl App {
+    /// Returns whether this is a pod.
+    pub fn is_pod(&self) -> bool {
+        self.pod.is_some()
+    }
+
     /// Returns whether the app has persistent volumes, which pin its instances to their agents.
     pub fn is_resident(&self) -> bool {
         let volumes = self.container.iter().flat_map(|it| &it.volumes);

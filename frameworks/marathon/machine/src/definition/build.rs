@@ -111,6 +111,7 @@ pub(crate) fn build_app(
         labels: draft.labels.unwrap_or_default(),
         secrets: draft.secrets.unwrap_or_default(),
         tty: draft.tty,
+        pod: None,
         version: Version::default(),
         version_info: VersionInfo::default(),
     })

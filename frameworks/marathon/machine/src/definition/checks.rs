@@ -34,7 +34,7 @@ impl HealthCheck {
     pub(crate) fn is_mesos_check(&self) -> bool {
         match self.protocol {
             HealthProtocol::Http { mesos, .. } | HealthProtocol::Tcp { mesos, .. } => mesos,
-            HealthProtocol::Command(_) => true,
+            HealthProtocol::Command(_) | HealthProtocol::Argv(_) => true,
         }
     }
 }
@@ -67,6 +67,8 @@ pub enum HealthProtocol {
     },
     /// `COMMAND`: passes if the shell command, run inside the container, exits with status 0.
     Command(String),
+    /// Like `Command`, but runs a program and its arguments without a shell. Only pods have it.
+    Argv(Vec<String>),
 }
 
 /// The URL scheme of an HTTP probe.

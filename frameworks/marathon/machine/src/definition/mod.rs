@@ -21,6 +21,7 @@ mod legacy;
 mod network;
 pub(crate) mod parse;
 pub(crate) mod pipeline;
+mod pod;
 pub(crate) mod roles;
 pub(crate) mod scala_hash_order;
 mod serialize;
@@ -43,5 +44,9 @@ pub use container::{
 };
 pub(crate) use draft::AppDraft;
 pub use network::{Network, NetworkMode, PortDefinition, Protocol};
+pub use pod::{
+    Endpoint, Pod, PodBackoff, PodContainer, PodHealthCheck, PodHttpProbe, PodImage, PodResources,
+    PodVolume, VolumeMount,
+};
 pub use serialize::{from_record, to_record};
 pub use strategy::{KillSelection, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy};

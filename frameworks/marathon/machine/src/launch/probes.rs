@@ -59,7 +59,7 @@ pub(super) fn address_labels(app: &App, ports: &[AssignedPort<'_>]) -> Vec<(Stri
         HealthProtocol::Http { port, mesos, .. } | HealthProtocol::Tcp { port, mesos, .. } => {
             (!mesos).then(|| (health_probe_name(index), port))
         }
-        HealthProtocol::Command(_) => None,
+        HealthProtocol::Command(_) | HealthProtocol::Argv(_) => None,
     });
     let readiness = app.readiness_checks.iter();
     let readiness =
@@ -128,6 +128,13 @@ fn build_health_probe(
             probe.tcp = Some(probe::Tcp {
                 port: inner_port(*port),
                 ipv6: Some(*ipv6),
+            });
+        }
+        HealthProtocol::Argv(argv) => {
+            probe.command = Some(probe::Command {
+                value: argv.first().cloned().unwrap_or_default(),
+                arguments: argv.clone(),
+                shell: Some(false),
             });
         }
         HealthProtocol::Command(line) => {

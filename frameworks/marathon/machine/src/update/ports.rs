@@ -79,12 +79,12 @@ impl ServicePorts {
 
 impl App {
     /// Returns the app's service ports in the order of its port mappings or definitions. 0 marks a
-    /// port that has yet to be assigned.
+    /// port that has yet to be assigned. Pods have none.
     pub fn service_ports(&self) -> impl Iterator<Item = u32> {
         let mappings = self.container.iter().flat_map(|it| &it.port_mappings);
         let mappings = mappings.flatten().map(|it| u32::from(it.service_port));
         let definitions = self.port_definitions.iter().flatten().map(|it| it.port);
-        mappings.chain(definitions)
+        mappings.chain(definitions).filter(|_| !self.is_pod())
     }
 
     fn set_service_ports(&mut self, ports: &[u32]) {

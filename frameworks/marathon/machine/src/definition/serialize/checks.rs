@@ -38,6 +38,11 @@ impl Serialize for HealthCheck {
                 map.serialize_entry("command", &HealthCommandJson { value: line })?;
                 ("COMMAND", false, PortRef::default())
             }
+            HealthProtocol::Argv(argv) => {
+                let value = &argv.join(" ");
+                map.serialize_entry("command", &HealthCommandJson { value })?;
+                ("COMMAND", false, PortRef::default())
+            }
         };
         port.serialize_fields(&mut map)?;
         map.serialize_entry("protocol", protocol)?;
