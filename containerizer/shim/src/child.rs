@@ -2,6 +2,7 @@
 //! user.
 
 use crate::{
+    network,
     protocol::{BindMount, ShimSpec},
     sys,
 };
@@ -29,6 +30,16 @@ pub struct StdioFds {
     pub stdin: RawFd,
     pub stdout: RawFd,
     pub stderr: RawFd,
+}
+
+impl From<&[OwnedFd; 3]> for StdioFds {
+    fn from([stdin, stdout, stderr]: &[OwnedFd; 3]) -> StdioFds {
+        StdioFds {
+            stdin: stdin.as_raw_fd(),
+            stdout: stdout.as_raw_fd(),
+            stderr: stderr.as_raw_fd(),
+        }
+    }
 }
 
 /// Opens the files through which a process joins the task's cgroups. Must be called before the
@@ -183,6 +194,7 @@ fn setup_and_exec(
     // Only a volume can redirect the path of the working directory.
     let cwd_to_verify = spec.cwd.filter(|_| !spec.binds.is_empty());
     let working_dir = cwd_to_verify.map(WorkingDir::resolve).transpose()?;
+    network::enter_namespaces(spec)?;
     if spec.mount_namespace {
         setup_mounts(spec)?;
     }
@@ -377,10 +389,7 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
         }
     }
     // Before the volumes, so that the task's own file takes precedence.
-    if let Some(file) = spec.resolv_conf {
-        mount_resolv_conf(file)
-            .map_err(|error| ("cannot mount /etc/resolv.conf".to_owned(), error))?;
-    }
+    network::mount_files(spec)?;
     if !spec.binds.is_empty() {
         // Done first because a volume may hide `/proc`, and files that the task puts there must not
         // redirect the remaining mounts.
@@ -404,19 +413,6 @@ fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
     Ok(())
 }
 
-/// Mounts `file` at `/etc/resolv.conf`. If that is a symlink, the link itself is covered: resolvers
-/// such as systemd-resolved replace its target, which would remove a mount there. Unlike a volume,
-/// the file comes from the operator, so setuid programs may trust it.
-fn mount_resolv_conf(file: &CStr) -> io::Result<()> {
-    let path = c"/etc/resolv.conf";
-    let target = sys::openat(libc::AT_FDCWD, path, libc::O_PATH | libc::O_NOFOLLOW, 0)?;
-    bind_mount(
-        file,
-        &CString::new(format!("/proc/self/fd/{}", target.as_raw_fd()))?,
-    )?;
-    sys::add_mount_flags(path, libc::MS_RDONLY)
-}
-
 /// Bind-mounts a directory onto itself with `nosuid` and `nodev`, including all submounts. A task
 /// that is root in a container may have put its own `su` there, or a device node for the host's
 /// disk.
@@ -432,7 +428,8 @@ fn remount_nosuid_nodev(dir: &CStr) -> io::Result<()> {
     }
 }
 
-fn bind_mount(from: &CStr, to: &CStr) -> io::Result<()> {
+/// Bind-mounts a path with all of its submounts.
+pub fn bind_mount(from: &CStr, to: &CStr) -> io::Result<()> {
     let null = ptr::null::<c_char>();
     let flags = libc::MS_BIND | libc::MS_REC;
     // SAFETY: paths are NUL-terminated, and unused arguments are NULL.

@@ -1,18 +1,14 @@
 //! `tepui-shim exec`, which runs a check command in the namespaces of a running task, and
 //! `tepui-shim probe`.
-//!
-//! The command sees the task's filesystem, where the task controls every path, through volumes or a
-//! user namespace of its own. Any file that is opened with the shim's privileges is therefore
-//! opened before [`TaskNamespaces`] are entered.
 
 use crate::{
-    child::{self, StdioFds, WorkingDir, file_id, move_above_stdio},
+    child::{self, StdioFds, WorkingDir, move_above_stdio},
+    namespaces::TaskNamespaces,
     protocol, sys,
 };
 use std::{
-    fs::File,
-    io::{self, Read as _},
-    os::fd::{AsRawFd, FromRawFd, OwnedFd},
+    io,
+    os::fd::{AsRawFd, OwnedFd},
 };
 
 /// Exit code when the command could not be run; the reason is on stdout.
@@ -40,13 +36,11 @@ fn run_command() -> Result<i32, String> {
         .map_err(|error| format!("/dev/null: {error}"))?;
     let format_error = |(step, error): (String, io::Error)| format!("{step}: {error}");
     let cgroups = child::open_cgroups(&spec).map_err(format_error)?;
-    if let Some(pid) = spec.join_pid {
+    if let Some(namespaces) = TaskNamespaces::of(&spec)? {
         let working_dir = spec.cwd.take().map(WorkingDir::resolve).transpose();
         let working_dir = working_dir.map_err(format_error)?;
-        let entered =
-            TaskNamespaces::open(pid, spec.join_start_time).and_then(TaskNamespaces::enter);
-        entered
-            .map_err(|error| format!("cannot enter the namespaces of process {pid}: {error}"))?;
+        namespaces.enter_pid_namespace().map_err(format_error)?;
+        namespaces.enter().map_err(format_error)?;
         working_dir
             .map_or(Ok(()), |it| it.enter())
             .map_err(format_error)?;
@@ -95,11 +89,7 @@ fn run_command() -> Result<i32, String> {
 
 /// Waits until the pipe is readable or at EOF. Returns `false` if stdin is closed first.
 fn wait_readable(pipe: &OwnedFd) -> bool {
-    let mut poll_fds = [pipe.as_raw_fd(), 0].map(|fd| libc::pollfd {
-        fd,
-        events: libc::POLLIN,
-        revents: 0,
-    });
+    let mut poll_fds = [pipe.as_raw_fd(), 0].map(sys::poll_input);
     while poll_fds.iter().all(|it| it.revents == 0) {
         sys::poll(&mut poll_fds, -1);
     }
@@ -110,11 +100,7 @@ fn wait_readable(pipe: &OwnedFd) -> bool {
 /// exited.
 fn wait_for_exit(child: libc::pid_t, signals: &OwnedFd) -> bool {
     loop {
-        let mut poll_fds = [signals.as_raw_fd(), 0].map(|fd| libc::pollfd {
-            fd,
-            events: libc::POLLIN,
-            revents: 0,
-        });
+        let mut poll_fds = [signals.as_raw_fd(), 0].map(sys::poll_input);
         sys::poll(&mut poll_fds, -1);
         let mut aborted = poll_fds[1].revents != 0;
         while let Some((signal, _)) = sys::next_signal(signals.as_raw_fd()) {
@@ -153,70 +139,6 @@ fn read_spec() -> io::Result<Vec<u8>> {
         }
     }
     Ok(spec)
-}
-
-/// Open handles to the pid and mount namespaces of a task's process.
-struct TaskNamespaces {
-    pid_ns: File,
-    mount_ns: File,
-    /// Whether commands in these namespaces must run with `no_new_privs`.
-    no_new_privs: bool,
-}
-
-impl TaskNamespaces {
-    fn open(pid: u32, start_time: Option<u64>) -> io::Result<TaskNamespaces> {
-        let open = |name: &str| File::open(format!("/proc/{pid}/{name}"));
-        let mount_ns = open("ns/mnt")?;
-        let mut status = String::new();
-        open("status")?.read_to_string(&mut status)?;
-        let namespaces = TaskNamespaces {
-            pid_ns: open("ns/pid")?,
-            no_new_privs: status.contains("\nNoNewPrivs:\t1\n")
-                || !is_owned_by_own_user_ns(&mount_ns)?,
-            mount_ns,
-        };
-        // Checked last, to prove that all files above belong to the intended process and the pid
-        // has not been reused.
-        match start_time.is_none_or(|it| sys::start_time(pid as libc::pid_t) == Some(it)) {
-            true => Ok(namespaces),
-            false => Err(io::ErrorKind::NotFound.into()),
-        }
-    }
-
-    /// Enters the namespaces. The pid namespace applies only to children, and the working directory
-    /// becomes the root of the mount namespace.
-    fn enter(self) -> io::Result<()> {
-        for (namespace, kind) in [
-            (self.pid_ns, libc::CLONE_NEWPID),
-            (self.mount_ns, libc::CLONE_NEWNS),
-        ] {
-            // SAFETY: the descriptor is an open namespace file.
-            sys::check_errno(unsafe { libc::setns(namespace.as_raw_fd(), kind) })?;
-        }
-        match self.no_new_privs {
-            true => child::set_no_new_privs(),
-            false => Ok(()),
-        }
-    }
-}
-
-/// The ioctl that returns the user namespace owning a namespace; missing from the `libc` crate.
-const NS_GET_USERNS: libc::Ioctl = 0xb701;
-
-/// Returns whether a namespace is owned by the shim's user namespace. A task that is root in its
-/// own user namespace can mount anything in the namespaces that it owns.
-fn is_owned_by_own_user_ns(namespace: &File) -> io::Result<bool> {
-    // SAFETY: the descriptor is open, and the returned one has no other owner.
-    let owner = unsafe {
-        let owner = libc::ioctl(namespace.as_raw_fd(), NS_GET_USERNS);
-        match sys::check_errno(owner) {
-            Ok(owner) => OwnedFd::from_raw_fd(owner),
-            // The owner is neither this user namespace nor a descendant, or the kernel is older
-            // than 4.9.
-            Err(_) => return Ok(false),
-        }
-    };
-    Ok(file_id(&owner)? == file_id(&File::open("/proc/self/ns/user")?)?)
 }
 
 /// Prints which namespaces can be created on this host, by trying the same steps as a task launch.

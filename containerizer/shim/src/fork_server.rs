@@ -31,12 +31,6 @@ const MAX_REQUEST_LEN: usize = 4096 + INIT_SUFFIX.len();
 /// Follows the path in a request for a new pid namespace.
 const INIT_SUFFIX: &[u8] = b"\0init";
 
-/// Maximum number of spec bytes per packet; at least as many as the agent sends.
-const MAX_PACKET_LEN: usize = 16 << 10;
-
-/// The last record of a spec, preceded by the terminator of the previous record.
-const SPEC_END: &[u8] = b"\0end\0";
-
 /// The first message from a forked shim.
 const FORKED_REPLY: &[u8] = b"forked\n";
 
@@ -118,15 +112,10 @@ fn run_shim(container_dir: &ContainerDir, agent: OwnedFd) -> i32 {
         return 1;
     }
     drop(pidfd);
-    let mut spec = Vec::new();
-    while !spec.ends_with(SPEC_END) {
-        let previous_len = spec.len();
-        let received = packets::receive(agent.as_raw_fd(), &mut spec, MAX_PACKET_LEN);
-        if received.is_err() || spec.len() == previous_len {
-            // The agent has died; the next one starts the launch over.
-            return 1;
-        }
-    }
+    let Some(spec) = packets::receive_spec(agent.as_raw_fd()) else {
+        // The agent has died; the next one starts the launch over.
+        return 1;
+    };
     let mut agent = Some(agent);
     supervise::run_task(container_dir, &spec, |reply| {
         // Only one reply is sent.

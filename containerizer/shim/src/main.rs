@@ -12,6 +12,8 @@
 //! tepui-shim ready PADDING   fork a shim for each requested task; see fork_server
 //! tepui-shim relay DIR       copy the output of the Docker container named in DIR/relay; see relay
 //! tepui-shim exec            run a command in a task's namespaces; reads the spec from stdin
+//! tepui-shim session         run an interactive command in a task; see session
+//! tepui-shim pause           sleep until terminated, as the holder of a network namespace
 //! tepui-shim probe           print the namespaces that this user can create: `mount pid`
 //! ```
 //!
@@ -31,11 +33,16 @@ mod fork_server;
 mod index_file;
 mod interleave_index;
 mod logs;
+mod namespaces;
+mod network;
 mod packets;
 mod process_tree;
 mod protocol;
 mod readers;
 mod relay;
+mod requests;
+mod session;
+mod stdio;
 mod supervise;
 mod sys;
 mod terminal;
@@ -55,6 +62,8 @@ fn main() {
         (Some("ready"), Some(_), None) => fork_server::run(),
         (Some("relay"), Some(dir), None) => relay::run(dir),
         (Some("exec"), None, None) => exec::run(),
+        (Some("session"), None, None) => session::run(),
+        (Some("pause"), None, None) => network::pause(),
         (Some("probe"), None, None) => exec::probe_namespaces(),
         (Some("--version"), None, None) => {
             println!("tepui-shim {}", env!("CARGO_PKG_VERSION"));
@@ -62,7 +71,8 @@ fn main() {
         }
         _ => {
             eprintln!(
-                "usage: tepui-shim ready PADDING | relay DIR | exec < SPEC | probe | --version"
+                "usage: tepui-shim ready PADDING | relay DIR | exec < SPEC | session | pause | \
+                 probe | --version"
             );
             2
         }

@@ -9,6 +9,25 @@ use std::{
 /// `u64`s for the alignment that the kernel requires.
 type ControlBuffer = [u64; 4];
 
+/// Maximum number of spec bytes per packet; at least as many as the agent sends.
+const MAX_PACKET_LEN: usize = 16 << 10;
+
+/// The last record of a spec, preceded by the terminator of the previous record.
+const SPEC_END: &[u8] = b"\0end\0";
+
+/// Receives a whole spec. Returns `None` if the agent hangs up first.
+pub fn receive_spec(socket: RawFd) -> Option<Vec<u8>> {
+    let mut spec = Vec::new();
+    while !spec.ends_with(SPEC_END) {
+        let previous_len = spec.len();
+        receive(socket, &mut spec, MAX_PACKET_LEN).ok()?;
+        if spec.len() == previous_len {
+            return None;
+        }
+    }
+    Some(spec)
+}
+
 /// Appends up to `max_len` bytes of the next packet to `buffer` and returns the descriptors passed
 /// with it. Appends nothing at EOF.
 pub fn receive(socket: RawFd, buffer: &mut Vec<u8>, max_len: usize) -> io::Result<Vec<OwnedFd>> {

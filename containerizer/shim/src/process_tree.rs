@@ -68,15 +68,17 @@ impl ProcessTree<'_> {
             self.kill();
             // Repeat on the next SIGCHLD or after 20 ms: a process may have forked between the scan
             // and the signal.
-            let mut poll_fds = [libc::pollfd {
-                fd: signal_fd,
-                events: libc::POLLIN,
-                revents: 0,
-            }];
+            let mut poll_fds = [sys::poll_input(signal_fd)];
             sys::poll(&mut poll_fds, 20);
             while sys::next_signal(signal_fd).is_some() {}
         }
     }
+}
+
+/// Sends SIGKILL to all descendants of this process but one.
+pub fn kill_descendants_except(spared: pid_t) {
+    let others = descendants().filter(|it| it.pid != spared);
+    others.for_each(|it| it.signal(&[libc::SIGKILL]));
 }
 
 /// A snapshot of a process's entry in `/proc`.

@@ -26,6 +26,9 @@
 //! | `pid_namespace` | `1`: the task gets its own pid namespace, with the shim as init |
 //! | `bind`, `from`, `to` | three records per bind mount: `rw` or `ro`, source path, target path |
 //! | `resolv_conf` | a file of the agent that is mounted read-only at `/etc/resolv.conf` |
+//! | `hosts_file`, `hostname_file` | the same for `/etc/hosts` and, if it exists, `/etc/hostname` |
+//! | `net_namespace` | a pinned network namespace that the task joins; `/sys` then shows its interfaces |
+//! | `hostname` | the task gets its own UTS namespace with this host name |
 //! | `beneath` | repeated: a task-writable directory; bind mounts follow no symlinks below it |
 //! | `harmless` | repeated: a directory that is mounted `nosuid` and `nodev` for non-root tasks |
 //! | `rlimit` | repeated: `resource:soft:hard`, as the kernel's numbers |
@@ -33,7 +36,9 @@
 //! | `grace_ms` | kill grace period when the shim receives a plain SIGTERM |
 //! | `completion_ms` | maximum run time, after which the task is killed |
 //! | `tty` | `rows:columns` of a terminal for the task; all output then goes to `stdout` |
-//! | `join`, `started` | `exec` only: pid and start time of the process whose namespaces are entered |
+//! | `open_stdin` | `1`: standard input is a pipe, not `/dev/null`; a terminal ends lines with CRLF |
+//! | `join`, `started` | `exec` and `session`: pid and start time of the process whose namespaces are entered |
+//! | `other_user` | `session` only, `1`: the task must not gain the rights of `user` |
 //!
 //! A forked shim receives the spec over its socket (see [`fork_server`](crate::fork_server)), so
 //! that secrets are never written to a file.
@@ -56,6 +61,26 @@
 //! One line, `kill <grace in ms>`. The agent renames the file into place and sends SIGUSR1 to the
 //! shim. The first request sends SIGTERM to every process of the task; later ones can only shorten
 //! the grace period. The task ends when its last process exits or the grace period expires.
+//!
+//! # `socket`: agent to shim, at any time
+//!
+//! A datagram socket; shims of older releases have none. The first two requests carry a packet
+//! socket, on which the shim replies `file` with a descriptor, if it has one to give.
+//!
+//! | request | effect |
+//! |---|---|
+//! | `environment` | returns a file with the task's variables, each terminated by NUL |
+//! | `stdin` | returns the task's terminal, or the pipe to its standard input |
+//! | `close` | closes the shim's end of that pipe |
+//! | `resize <rows> <columns>` | resizes the terminal |
+//!
+//! # Sessions
+//!
+//! `tepui-shim session` receives a spec on its packet socket. It replies `failed <text>`, or `file`
+//! three times, with the agent's ends of stdin, stdout and stderr. It then takes `resize` and
+//! `signal <number>`, and sends `status <wait status>` when the command exits. `release` ends the
+//! session and leaves background processes to the task; hanging up before the shim has exited kills
+//! them.
 //!
 //! # `exit`: shim to agent, at the end
 //!
@@ -107,6 +132,10 @@ pub struct ShimSpec<'a> {
     pub pid_namespace: bool,
     pub mount_namespace: bool,
     pub resolv_conf: Option<&'a CStr>,
+    pub hosts_file: Option<&'a CStr>,
+    pub hostname_file: Option<&'a CStr>,
+    pub net_namespace: Option<&'a CStr>,
+    pub hostname: Option<&'a CStr>,
     pub binds: Vec<BindMount<'a>>,
     pub task_writable_dirs: Vec<&'a CStr>,
     pub nosuid_dirs: Vec<&'a CStr>,
@@ -115,7 +144,9 @@ pub struct ShimSpec<'a> {
     pub grace_ms: u64,
     pub completion_ms: Option<u64>,
     pub tty: Option<(u16, u16)>,
-    /// The process whose namespaces `exec` enters, and its start time in clock ticks since boot.
+    pub open_stdin: bool,
+    pub other_user: bool,
+    /// The process whose namespaces are entered, and its start time in clock ticks since boot.
     pub join_pid: Option<u32>,
     pub join_start_time: Option<u64>,
 }
@@ -186,6 +217,12 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
                 });
             }
             b"resolv_conf" => spec.resolv_conf = Some(value),
+            b"hosts_file" => spec.hosts_file = Some(value),
+            b"hostname_file" => spec.hostname_file = Some(value),
+            b"net_namespace" => spec.net_namespace = Some(value),
+            b"hostname" => spec.hostname = Some(value),
+            b"open_stdin" => spec.open_stdin = value.to_bytes() == b"1",
+            b"other_user" => spec.other_user = value.to_bytes() == b"1",
             b"beneath" => spec.task_writable_dirs.push(value),
             b"harmless" => spec.nosuid_dirs.push(value),
             b"rlimit" => {

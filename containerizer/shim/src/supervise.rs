@@ -1,13 +1,14 @@
 //! Supervises one task, from its launch until its exit status is written to a file.
 
 use crate::{
-    child::{self, StdioFds, move_above_stdio},
+    child::{self, StdioFds},
     interleave_index::TaskOutput,
     logs::RotatingLog,
     process_tree::ProcessTree,
     protocol::{self, ShimSpec},
+    requests::RequestServer,
+    stdio::Stdio,
     sys::{self, ReapResult},
-    terminal,
 };
 use libc::{c_int, pid_t};
 use std::{
@@ -17,7 +18,7 @@ use std::{
     io::{self, Write as _},
     os::{
         fd::{AsRawFd, OwnedFd, RawFd},
-        unix::ffi::OsStringExt,
+        unix::{ffi::OsStringExt, net::UnixDatagram},
     },
 };
 
@@ -96,6 +97,11 @@ fn launch_and_supervise(
         task_pid: task.pid,
         signals: task.signals,
         pipes: task.pipes,
+        requests: RequestServer {
+            socket: task.socket,
+            environment: &spec.env,
+            stdin: task.stdin,
+        },
         output: task.output,
         grace_ms: spec.grace_ms,
         sigkill_deadline: None,
@@ -117,6 +123,8 @@ struct LaunchedTask {
     state: String,
     signals: OwnedFd,
     pipes: [Option<OwnedFd>; 2],
+    stdin: Option<OwnedFd>,
+    socket: Option<UnixDatagram>,
     output: TaskOutput,
 }
 
@@ -152,30 +160,10 @@ fn launch(
     let signals = sys::signal_fd().map_err(|error| format!("signalfd: {error}"))?;
     let pipe_error = |error: io::Error| format!("cannot create pipes: {error}");
     let output = open_output(spec)?;
-    let null = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDONLY, 0).map_err(pipe_error)?;
-    let (out_read, out_write) = match spec.tty {
-        Some(size) => terminal::open(spec, size)
-            .map_err(|error| format!("cannot allocate a terminal: {error}"))?,
-        None => sys::pipe().map_err(pipe_error)?,
-    };
-    let (err_read, err_write) = sys::pipe().map_err(pipe_error)?;
+    let streams = Stdio::open(spec)?;
+    let stdio = StdioFds::from(&streams.command);
     let (report_reader, report_writer) = sys::pipe().map_err(pipe_error)?;
-    let null = move_above_stdio(null).map_err(pipe_error)?;
-    let out_write = move_above_stdio(out_write).map_err(pipe_error)?;
-    let err_write = move_above_stdio(err_write).map_err(pipe_error)?;
-    if let Some((uid, gid)) = spec.user {
-        // Programs reopen `/dev/stdout` and `/dev/stderr` by path, which checks the pipe's owner.
-        for pipe in [&out_write, &err_write] {
-            // SAFETY: the descriptor is open. On failure the pipe keeps its owner.
-            unsafe { libc::fchown(pipe.as_raw_fd(), uid, gid) };
-        }
-    }
-    let terminal = spec.tty.map(|_| out_write.as_raw_fd());
-    let stdio = StdioFds {
-        stdin: terminal.unwrap_or(null.as_raw_fd()),
-        stdout: out_write.as_raw_fd(),
-        stderr: terminal.unwrap_or(err_write.as_raw_fd()),
-    };
+    let socket = RequestServer::bind(container_dir.fd.as_raw_fd()).ok();
     if child::bypasses_shell(spec) {
         sys::start_session();
     }
@@ -233,7 +221,7 @@ fn launch(
         };
         forked.map_err(|error| format!("fork: {error}"))
     });
-    drop((null, out_write, err_write, report_writer));
+    drop((streams.command, report_writer));
     let started = forked.and_then(|pid| {
         let state = read_launch_report(&report_reader).inspect_err(|_| {
             sys::kill(pid, libc::SIGKILL);
@@ -250,13 +238,14 @@ fn launch(
         );
         let _ = sys::write_file(container_dir.fd.as_raw_fd(), c"exit", content.as_bytes());
     })?;
-    sys::set_nonblocking(&out_read).map_err(pipe_error)?;
-    sys::set_nonblocking(&err_read).map_err(pipe_error)?;
+    let [stdin, stdout, stderr] = streams.peer;
     Ok(LaunchedTask {
         pid,
         state,
         signals,
-        pipes: [Some(out_read), Some(err_read)],
+        pipes: [stdout, stderr],
+        stdin,
+        socket,
         output,
     })
 }
@@ -307,6 +296,7 @@ struct TaskSupervisor<'a> {
     signals: OwnedFd,
     /// The stdout and stderr pipes; `None` after EOF.
     pipes: [Option<OwnedFd>; 2],
+    requests: RequestServer<'a>,
     output: TaskOutput,
     grace_ms: u64,
     /// When SIGKILL is sent; set once the task is being killed.
@@ -324,12 +314,9 @@ impl TaskSupervisor<'_> {
     fn supervise(&mut self) -> c_int {
         let mut exit_status = None;
         let mut blocked = [false; 2];
+        let socket = self.requests.fd();
         loop {
-            let mut poll_fds = [self.signals.as_raw_fd(), -1, -1].map(|fd| libc::pollfd {
-                fd,
-                events: libc::POLLIN,
-                revents: 0,
-            });
+            let mut poll_fds = [self.signals.as_raw_fd(), -1, -1, socket].map(sys::poll_input);
             for ((poll_fd, pipe), blocked) in poll_fds[1..].iter_mut().zip(&self.pipes).zip(blocked)
             {
                 // `poll` ignores negative descriptors.
@@ -345,6 +332,9 @@ impl TaskSupervisor<'_> {
             // Checking free disk space costs more than a read, so skip pipes that have no data.
             let should_read = [0, 1].map(|it| blocked[it] || poll_fds[it + 1].revents != 0);
             blocked = self.copy_output(should_read.map(usize::from), false);
+            if poll_fds[3].revents != 0 {
+                self.requests.serve();
+            }
             while let Some((signal, sender)) = sys::next_signal(self.signals.as_raw_fd()) {
                 match signal {
                     libc::SIGCHLD => {}

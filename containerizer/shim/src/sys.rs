@@ -296,6 +296,12 @@ fn clone3(flags: u64, cgroup: RawFd) -> io::Result<pid_t> {
     check_errno(pid as c_int)
 }
 
+/// Enters a namespace of the given `CLONE_*` type.
+pub fn setns(namespace: &impl AsRawFd, kind: c_int) -> io::Result<()> {
+    // SAFETY: the call takes no pointers.
+    check_errno(unsafe { libc::setns(namespace.as_raw_fd(), kind) }).map(drop)
+}
+
 /// Starts a new session with its own process group and no controlling terminal. Has no effect on a
 /// session leader.
 pub fn start_session() {
@@ -501,6 +507,15 @@ pub fn next_signal(fd: RawFd) -> Option<(c_int, pid_t)> {
             ))
         }
         _ => None,
+    }
+}
+
+/// Returns a [`poll`] entry that waits for input. A negative descriptor is ignored.
+pub fn poll_input(fd: RawFd) -> libc::pollfd {
+    libc::pollfd {
+        fd,
+        events: libc::POLLIN,
+        revents: 0,
     }
 }
 
