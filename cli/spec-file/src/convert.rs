@@ -63,7 +63,11 @@ impl Converter {
                 let app = node.entry("app").filter(|it| it.value.is_map());
                 app.map_or(node, |it| &it.value)
             }
-            _ => node,
+            // The output of `tepui service show --json` for a pod.
+            _ => {
+                let pod = node.entry("pod").filter(|_| node.entry("tasks").is_some());
+                pod.map_or(node, |it| &it.value)
+            }
         };
         let errors_before = self.errors.len();
         let value = self.value(node, definition, "")?;

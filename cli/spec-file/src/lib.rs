@@ -68,7 +68,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Parses a file of services and groups.
+/// Parses a file of services, pods and groups.
 ///
 /// # Errors
 /// Returns the first syntax error, or else every unknown key and every value of the wrong type.

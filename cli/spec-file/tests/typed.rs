@@ -337,3 +337,21 @@ fn nesting_and_alias_expansion_are_limited() {
         ],
     );
 }
+
+#[test]
+fn a_definition_with_containers_is_a_pod() {
+    let text = "id: /p\nscaling: {instances: '2'}\ncontainers:\n- name: 1.10\n  \
+                resources: {cpus: 0.5, mem: 1G}\n  environment: {A: 010, B: {secret: b}}";
+    let expected = json!({"id": "/p", "scaling": {"instances": 2}, "containers": [{"name": "1.10",
+        "resources": {"cpus": 0.5, "mem": 1024}, "environment": {"A": "010", "B": {"secret": "b"}}}]});
+    assert_eq!(service(text), expected);
+    assert_refused(
+        parse_services,
+        &[
+            ("containers: []\ninstances: 2", 2, "\"scaling.instances\""),
+            ("containers:\n- name: a\n  mem: 1", 3, "\"resources.mem\""),
+            ("containers:\n- env: {A: b}", 2, "\"environment\""),
+            ("containers:\n- image: nginx", 2, "kind and id"),
+        ],
+    );
+}

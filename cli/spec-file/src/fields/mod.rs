@@ -4,6 +4,7 @@
 //! schedulers' parsers and with recorded responses of Marathon and Chronos.
 
 mod job;
+mod pod;
 mod service;
 
 pub(crate) use job::JOB;
@@ -77,7 +78,8 @@ mod tests {
     #[test]
     fn tables_have_every_field_that_the_schedulers_parse() {
         let frameworks = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../frameworks");
-        let (service, job) = (include_str!("service.rs"), include_str!("job.rs"));
+        let service = concat!(include_str!("service.rs"), include_str!("pod.rs"));
+        let job = include_str!("job.rs");
         for (parser, table) in [
             ("marathon/machine/src/definition/parse", service),
             ("marathon/machine/src/update/group_body.rs", service),

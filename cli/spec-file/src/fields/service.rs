@@ -6,15 +6,19 @@ use super::{
         self, Boolean, Choice, Command, Integer, List, Map, Megabytes, Number, Object, Status,
         Text, Unsupported, Word,
     },
+    pod::POD,
 };
 use crate::node::{Kind, Node};
 
 /// A definition at the top level of a file.
-pub(crate) static SERVICE_OR_GROUP: Type =
-    Choice(|node| match node.entry("apps").or(node.entry("groups")) {
-        Some(_) => &GROUP,
-        None => &SERVICE,
-    });
+pub(crate) static SERVICE_OR_GROUP: Type = Choice(|node| {
+    let has = |key| node.entry(key).is_some();
+    match () {
+        () if has("apps") || has("groups") => &GROUP,
+        () if has("containers") => &POD,
+        () => &SERVICE,
+    }
+});
 
 static GROUP: Type = Object(&[
     ("id", Text),
@@ -54,7 +58,7 @@ const SERVICE: Type = Object(&[
     ("tty", Boolean),
     ("env", Map(&ENV_VALUE)),
     ("labels", TEXT_MAP),
-    ("secrets", Map(&Object(&[("source", Text)]))),
+    ("secrets", SECRETS),
     ("constraints", CONSTRAINTS),
     ("container", CONTAINER),
     ("resourceLimits", RESOURCE_LIMITS),
@@ -85,18 +89,22 @@ const SERVICE: Type = Object(&[
     // Added by `tepui service show --json`.
     ("state", Status),
     ("versions", Status),
+    ("balancers", Status),
+    ("route_errors", Status),
 ]);
 
-const TEXT_MAP: Type = Map(&Text);
+pub(super) const TEXT_MAP: Type = Map(&Text);
 
-const SECRET_REFERENCE: Type = Object(&[("secret", Text)]);
+pub(super) const SECRETS: Type = Map(&Object(&[("source", Text)]));
 
-const ENV_VALUE: Type = Choice(|node| match node.is_map() {
+pub(super) const SECRET_REFERENCE: Type = Object(&[("secret", Text)]);
+
+pub(super) const ENV_VALUE: Type = Choice(|node| match node.is_map() {
     true => &SECRET_REFERENCE,
     false => &Text,
 });
 
-const RESOURCE_LIMITS: Type = Object(&[
+pub(super) const RESOURCE_LIMITS: Type = Object(&[
     ("cpus", Choice(|node| unlimited_or(node, &Number))),
     ("mem", Choice(|node| unlimited_or(node, &Megabytes))),
 ]);
@@ -108,10 +116,10 @@ fn unlimited_or(node: &Node, amount: &'static Type) -> &'static Type {
     }
 }
 
-const EXECUTOR_RESOURCES: Type =
+pub(super) const EXECUTOR_RESOURCES: Type =
     Object(&[("cpus", Number), ("mem", Megabytes), ("disk", Megabytes)]);
 
-const FETCH: Type = Object(&[
+pub(super) const FETCH: Type = Object(&[
     ("uri", Text),
     ("destPath", Text),
     ("extract", Boolean),
@@ -120,7 +128,7 @@ const FETCH: Type = Object(&[
     ("outputFile", Unsupported),
 ]);
 
-const NETWORK: Type = Object(&[("mode", Text), ("name", Text), ("labels", TEXT_MAP)]);
+pub(super) const NETWORK: Type = Object(&[("mode", Text), ("name", Text), ("labels", TEXT_MAP)]);
 
 const IP_ADDRESS: Type = Object(&[
     ("groups", TEXTS),
@@ -176,7 +184,7 @@ const DOCKER: Type = Object(&[
     ("portMappings", List(&PORT_MAPPING)),
 ]);
 
-const LINUX_INFO: Type = Object(&[
+pub(super) const LINUX_INFO: Type = Object(&[
     (
         "seccomp",
         Object(&[("profileName", Text), ("unconfined", Boolean)]),
@@ -193,7 +201,7 @@ const VOLUME: Type = Object(&[
     ("external", EXTERNAL_VOLUME),
 ]);
 
-const PERSISTENT_VOLUME: Type = Object(&[
+pub(super) const PERSISTENT_VOLUME: Type = Object(&[
     ("type", Text),
     ("profileName", Text),
     ("size", Megabytes),
@@ -201,7 +209,7 @@ const PERSISTENT_VOLUME: Type = Object(&[
     ("constraints", CONSTRAINTS),
 ]);
 
-const EXTERNAL_VOLUME: Type = Object(&[
+pub(super) const EXTERNAL_VOLUME: Type = Object(&[
     ("name", Text),
     ("provider", Text),
     ("size", Integer),
@@ -271,9 +279,9 @@ const HTTP_CHECK: Type = Object(&[
     ("scheme", Text),
 ]);
 
-const CHECK_COMMAND: Type = Object(&[("shell", Command), ("argv", TEXTS)]);
+pub(super) const CHECK_COMMAND: Type = Object(&[("shell", Command), ("argv", TEXTS)]);
 
-const UPGRADE_STRATEGY: Type = Object(&[
+pub(super) const UPGRADE_STRATEGY: Type = Object(&[
     ("minimumHealthCapacity", Number),
     ("maximumOverCapacity", Number),
     ("deadlineSeconds", Integer),
@@ -283,7 +291,7 @@ const UPGRADE_STRATEGY: Type = Object(&[
 ]);
 
 /// The scheduler takes any string for `disabled`, even `enabled`.
-const UNREACHABLE_STRATEGY: Type = Choice(|node| match node.is_map() {
+pub(super) const UNREACHABLE_STRATEGY: Type = Choice(|node| match node.is_map() {
     true => &UNREACHABLE_TIMEOUTS,
     false => &Word("disabled"),
 });
