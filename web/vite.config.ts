@@ -30,11 +30,12 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     rollupOptions: {
+      input: { index: here(`./${app}/index.html`), ...(app === 'cluster' && { shell: here('./cluster/shell.html') }) },
       output: {
         // Libraries change seldom: their files stay as they are when a page changes.
         manualChunks: (id) => {
           if (!id.includes('node_modules')) return undefined;
-          return id.includes('uplot') ? 'uplot' : 'preact';
+          return ['uplot', 'xterm'].find((it) => id.includes(it)) ?? 'preact';
         },
       },
     },

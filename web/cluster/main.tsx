@@ -25,6 +25,7 @@ const TABS: Tab[] = [
 const HELP: [string, string][] = [
   ['l', 'logs of the selected row'],
   ['e', 'explain the selected row'],
+  ['s', 'open a terminal in the task that is shown'],
 ];
 
 /** Each page is loaded when it is opened. */

@@ -18,7 +18,8 @@ export interface EditorProps {
   back: string;
   /** What a text has to be like: `{"id": "/group/name", ...}` */
   example: string;
-  form(draft: Draft): ComponentChildren;
+  /** Without it the definition is edited only as JSON. */
+  form?: ((draft: Draft) => ComponentChildren) | undefined;
   /** Above the buttons, whichever way it is edited. There is no definition while the text has mistakes. */
   beside?(definition: Definition | undefined): ComponentChildren;
   /** What is meant by what was written. */
@@ -41,7 +42,7 @@ function parse(text: string, example: string): Definition | string {
 
 export function Editor({ title, verb, first, back, example, form, beside, tidy = (it) => it, preview, send }: EditorProps) {
   const { query, change: go } = usePlace();
-  const isText = query.as === 'json';
+  const isText = !form || query.as === 'json';
   const [value, setValue] = useState(first);
   // Several fields may change before the next drawing: each goes on from what the last one has left.
   const latest = useRef(first);
@@ -115,14 +116,16 @@ export function Editor({ title, verb, first, back, example, form, beside, tidy =
       }}
     >
       <Head title={title}>
-        <span class="quick" role="group" aria-label="Editor mode">
-          <button type="button" aria-pressed={!isText} onClick={() => show(false)}>
-            Form
-          </button>
-          <button type="button" aria-pressed={isText} onClick={() => show(true)}>
-            JSON
-          </button>
-        </span>
+        {form && (
+          <span class="quick" role="group" aria-label="Editor mode">
+            <button type="button" aria-pressed={!isText} onClick={() => show(false)}>
+              Form
+            </button>
+            <button type="button" aria-pressed={isText} onClick={() => show(true)}>
+              JSON
+            </button>
+          </span>
+        )}
       </Head>
       {isText ? (
         <label class="field">

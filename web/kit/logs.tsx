@@ -8,7 +8,7 @@ import { ask, Refused } from './api';
 import { now } from './connection';
 import { bytes } from './format';
 import { Notice } from './notice';
-import { Output, type Line, type Place, type Shown, type Source, type Stream } from './output';
+import { Output, sandboxOf, type Line, type Place, type Shown, type Source, type Stream } from './output';
 import { say } from './dialog';
 import { streams, wrap } from './settings';
 import { copy } from './small';
@@ -62,7 +62,7 @@ interface PaneProps {
 }
 
 export function Pane({ source, stream, at, title, of, kept }: PaneProps) {
-  const output = useMemo(() => new Output(source, stream, title === undefined ? 1000 : 3000), [source.agent, source.framework, source.executor, source.container, stream]);
+  const output = useMemo(() => new Output(source, stream, title === undefined ? 1000 : 3000), [source.agent, source.framework, source.executor, source.container, source.task, stream]);
   const frame = useRef<HTMLDivElement>(null);
   const follows = useRef(at === undefined);
   useEffect(() => {
@@ -231,7 +231,7 @@ export function Logs({ source, kept }: { source: Source; kept?: string | undefin
   const view = [query.stream, streams.value].find((it) => it && it in VIEWS) ?? 'together';
   const panes = VIEWS[view]!;
   const searched: Stream[] = view === 'stdout' || view === 'stderr' ? [view] : ['stdout', 'stderr'];
-  const path = (stream: Stream) => `/frameworks/${source.framework}/executors/${source.executor}/runs/latest/${stream}`;
+  const path = (stream: Stream) => `${sandboxOf(source)}/${stream}`;
   const link = () => {
     const pane = box.current?.querySelector('.pane:not(.empty)');
     const at = pane && lineIn(pane);
@@ -273,7 +273,7 @@ export function Logs({ source, kept }: { source: Source; kept?: string | undefin
         <button type="button" onClick={link}>
           Link to line
         </button>
-        {!source.container && (
+        {(!source.container || source.task) && (
           <details class="menu">
             <summary>Download</summary>
             <div>

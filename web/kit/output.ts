@@ -33,7 +33,13 @@ export interface Source {
   framework: string;
   executor: string;
   container?: string | undefined;
+  /** A task of a group, which has its own sandbox. */
+  task?: string | undefined;
 }
+
+/** The path of the newest run's sandbox. */
+export const sandboxOf = ({ framework, executor, task }: Source): string =>
+  `/frameworks/${framework}/executors/${executor}/runs/latest${task ? `/tasks/${task}` : ''}`;
 
 /** Bytes that are asked for at the end, and before what is shown. */
 const PIECE = 64 * 1024;

@@ -34,8 +34,11 @@ export function Go({ to: address, isMain, children }: { to: string; isMain?: boo
   );
 }
 
+/** The name in the URL, the title, and the content. */
+export type Tab = [string, string, () => ComponentChildren];
+
 /** What a page shows below its head; the first is there when the URL names none. */
-export function Tabs({ page, all }: { page: string[]; all: [string, string, (() => ComponentChildren)][] }) {
+export function Tabs({ page, all }: { page: string[]; all: Tab[] }) {
   const { query } = usePlace();
   const shown = all.find(([name]) => name === query.tab) ?? all[0]!;
   return (

@@ -21,6 +21,8 @@ export const letters = kept('letters', 'on');
 export const streams = kept('streams', 'together');
 /** `on` when long lines of output are wrapped. */
 export const wrap = kept('wrap', 'on');
+/** `on` when the terminal exposes its text to screen readers, which slows it down. */
+export const screenReader = kept('screenReader', 'off');
 
 effect(() => {
   const root = document.documentElement;

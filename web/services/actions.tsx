@@ -4,31 +4,35 @@ import { signal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
 import { call, type Parameters } from '../kit/address';
 import { ask } from '../kit/api';
+import type { Definition } from '../kit/definition';
 import type { Question } from '../kit/dialog';
 import { clock, count, counted } from '../kit/format';
 import { isWithin } from './apps';
 import { Busy, newWay, queryOf } from './busy';
-import type { App } from './live';
+import { versionsOf, type Versions } from './definition';
+import { isPod, pathOf, type App } from './live';
 import { change } from './plan';
+import { podTaskOf } from './rows';
 
 /** Instances whose end wants the name typed. */
 const MANY = 20;
 /** Apps that a question names. */
 const NAMED = 8;
 
+const kindOf = (it: App): string => (it.pod ? 'pod' : 'app');
+
 const tasksOf = (it: App) => it.running + it.staged;
 
 const ends = (tasks: number) => (tasks === 0 ? 'No instances are running.' : tasks === 1 ? '1 instance will be stopped.' : `${count(tasks)} instances will be stopped.`);
 
-/** A change of one app. */
+/** A change of one app or pod. */
 function about(app: string) {
   const way = newWay();
   const touches = (id: string) => id === app;
-  return {
-    busy: <Busy way={way} touches={touches} />,
-    send: (method: string, path = '', body?: unknown, more: Parameters = {}) =>
-      change(method, `v2/apps${app}${path}`, { ...queryOf(way, touches), ...more }, body),
-  };
+  const send = (method: string, subresource = '', body?: unknown, more: Parameters = {}) =>
+    change(method, pathOf(app, subresource), { ...queryOf(way, touches), ...more }, body);
+  const scaleTo = (instances: number) => (isPod(app) ? send('POST', 'scale', { instances }) : send('PUT', '', { instances }));
+  return { busy: <Busy way={way} touches={touches} />, send, scaleTo };
 }
 
 function Instances({ value, onChange }: { value: number; onChange(value: number): void }) {
@@ -41,7 +45,7 @@ function Instances({ value, onChange }: { value: number; onChange(value: number)
 }
 
 export function scale(app: App): Question {
-  const { busy, send } = about(app.id);
+  const { busy, scaleTo } = about(app.id);
   const wanted = signal(app.instances);
   const Wanted = () => <Instances value={wanted.value} onChange={(it) => (wanted.value = it)} />;
   return {
@@ -58,39 +62,38 @@ export function scale(app: App): Question {
       </>
     ),
     command: () => `tepui service scale ${app.id} ${Number.isNaN(wanted.value) ? 0 : wanted.value}`,
-    act: () => send('PUT', '', { instances: wanted.value }),
+    act: () => scaleTo(wanted.value),
     done: `Scaling ${app.id}.`,
   };
 }
 
 export function suspend(app: App): Question {
-  const { busy, send } = about(app.id);
+  const { busy, scaleTo } = about(app.id);
   return {
     title: `Suspend ${app.id}?`,
     verb: 'Suspend',
     children: (
       <>
-        <p>{ends(tasksOf(app))} The definition is kept, so you can resume the app later.</p>
+        <p>{ends(tasksOf(app))} The definition is kept, so you can resume the {kindOf(app)} later.</p>
         {busy}
       </>
     ),
     command: () => `tepui service scale ${app.id} 0`,
-    act: () => send('PUT', '', { instances: 0 }),
+    act: () => scaleTo(0),
     done: `Suspending ${app.id}.`,
   };
 }
 
 /** How many there were before somebody suspended it. */
 async function formerly(id: string): Promise<number> {
-  const { versions } = await ask<{ versions: string[] }>(call(`v2/apps${id}/versions`));
-  const before = versions.sort().reverse()[1];
+  const before = versionsOf(await ask<Versions>(call(pathOf(id, 'versions'))))[1];
   if (!before) return 1;
-  const { instances } = await ask<{ instances: number }>(call(`v2/apps${id}/versions/${before}`));
-  return instances || 1;
+  const { instances, scaling } = await ask<{ instances?: number; scaling?: { instances: number } }>(call(pathOf(id, `versions/${before}`)));
+  return instances || scaling?.instances || 1;
 }
 
 export function resume(app: App): Question {
-  const { busy, send } = about(app.id);
+  const { busy, scaleTo } = about(app.id);
   const wanted = signal(1);
   // Somebody may write before it is known.
   let isWritten = false;
@@ -111,7 +114,7 @@ export function resume(app: App): Question {
       </>
     ),
     command: () => `tepui service scale ${app.id} ${wanted.value}`,
-    act: () => send('PUT', '', { instances: wanted.value }),
+    act: () => scaleTo(wanted.value),
     done: `Resuming ${app.id}.`,
   };
 }
@@ -124,12 +127,12 @@ export function restart(app: App): Question {
     isHarmless: true,
     children: (
       <>
-        <p>{counted(tasksOf(app), 'running instance')} will be replaced in a rolling restart, following the app's upgrade strategy.</p>
+        <p>{counted(tasksOf(app), 'running instance')} will be replaced in a rolling restart, following the {kindOf(app)}'s upgrade strategy.</p>
         {busy}
       </>
     ),
     command: () => `tepui service restart ${app.id}`,
-    act: () => send('POST', '/restart'),
+    act: () => send('POST', 'restart'),
     done: `Restarting ${app.id}.`,
   };
 }
@@ -143,13 +146,13 @@ export function destroy(app: App, then: () => void): Question {
     ...((tasks > MANY || app.resident) && { typed: app.id }),
     children: (
       <p>
-        The app <strong>{app.id}</strong> and its definition will be deleted. {ends(tasks)}
+        The {kindOf(app)} <strong>{app.id}</strong> and its definition will be deleted. {ends(tasks)}
         {app.resident && ' The data on its persistent volumes will be deleted.'} This cannot be undone.
       </p>
     ),
     command: () => `tepui service delete ${app.id}`,
     act: async () => {
-      await change('DELETE', `v2/apps${app.id}`);
+      await change('DELETE', pathOf(app.id), { force: true });
       then();
     },
     done: `Deleting ${app.id}.`,
@@ -157,7 +160,7 @@ export function destroy(app: App, then: () => void): Question {
 }
 
 /** `from` is a moment: versions are times. */
-export function rollBack(app: string, version: string, difference: ComponentChildren): Question {
+export function rollBack(app: string, version: string, definition: Definition, difference: ComponentChildren): Question {
   const { busy, send } = about(app);
   const when = clock(Date.parse(version) / 1000);
   return {
@@ -172,7 +175,7 @@ export function rollBack(app: string, version: string, difference: ComponentChil
       </>
     ),
     command: () => `tepui service rollback ${app} ${version}`,
-    act: () => send('PUT', '', { version }),
+    act: () => send('PUT', '', isPod(app) ? definition : { version }),
     done: `Rolling back ${app} to the version from ${when}.`,
   };
 }
@@ -180,13 +183,14 @@ export function rollBack(app: string, version: string, difference: ComponentChil
 export function kill(app: string, task: string, host: string): Question {
   const { busy, send } = about(app);
   const isFewer = signal(false);
+  const instance = podTaskOf(task)?.instance;
   return {
     title: 'Kill this instance?',
     verb: 'Kill',
     children: (
       <>
         <p>
-          <code>{task}</code> on {host} will be killed and replaced.
+          <code>{instance ?? task}</code> on {host} will be killed and replaced.
         </p>
         <label class="check">
           <input type="checkbox" onChange={(event) => (isFewer.value = event.currentTarget.checked)} />
@@ -195,7 +199,7 @@ export function kill(app: string, task: string, host: string): Question {
         {busy}
       </>
     ),
-    act: () => send('DELETE', `/tasks/${task}`, undefined, { scale: isFewer.value }),
+    act: () => send('DELETE', instance ? `instances/${instance}` : `tasks/${task}`, undefined, { scale: isFewer.value }),
     done: 'Killing the instance.',
   };
 }

@@ -111,11 +111,11 @@ function rank(id: string, text: string): number {
 }
 
 export const jumps: Jumps = {
-  what: 'App or group',
+  what: 'App, pod or group',
   find: async (text) => {
     const wanted = text.trim().toLowerCase();
     const found = [
-      ...(apps.peek() ?? []).map((it) => ({ about: 'apps', key: it.id, id: it.id, detail: it.state })),
+      ...(apps.peek() ?? []).map((it) => ({ about: 'apps', key: it.id, id: it.id, detail: it.pod ? `pod, ${it.state}` : it.state })),
       ...groups.peek().map((it) => ({ about: 'groups', key: it, id: it, detail: '' })),
     ].filter((it) => it.id !== '/' && it.id.toLowerCase().includes(wanted));
     return found.sort((one, other) => rank(one.id, wanted) - rank(other.id, wanted)).slice(0, 20);

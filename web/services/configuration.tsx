@@ -22,7 +22,8 @@ function ports(it: Definition): string {
 const isFull = (of: Record<string, string> | undefined) => of !== undefined && Object.keys(of).length > 0;
 
 export function Configuration({ app }: { app: object }) {
-  const it = plain(app);
+  // A pod in the form of an app has its totals and shared settings in the same fields.
+  const it = app as Definition;
   const [env, labels] = [environment(it.env), it.labels as Record<string, string> | undefined];
   const checks = texts(it.healthChecks).map((one) => `${one.protocol} ${one.path ?? read(one, ['command', 'value']) ?? ''}`);
   return (
@@ -48,7 +49,7 @@ export function Configuration({ app }: { app: object }) {
       />
       <h2>JSON</h2>
       <pre class="log definition" tabIndex={0} aria-label="JSON definition" role="region">
-        {written(it)}
+        {written(plain(app))}
       </pre>
     </section>
   );

@@ -8,5 +8,11 @@ const TOLD = [
   ...['lastTaskFailure', 'readinessCheckResults', 'taskStats', 'tasksStats'],
 ];
 
+/** The answer of `versions`: a list for a pod, an object for an app. */
+export type Versions = string[] | { versions: string[] };
+
 /** What people have defined. */
-export const plain = (app: object): Definition => without(app, TOLD);
+export const plain = (app: object): Definition => without((app as { pod?: object }).pod ?? app, TOLD);
+
+/** The versions of an app or a pod, newest first. */
+export const versionsOf = (answer: Versions): string[] => [...(Array.isArray(answer) ? answer : answer.versions)].sort().reverse();

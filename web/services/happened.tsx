@@ -5,7 +5,7 @@ import { call, to } from '../kit/address';
 import { Notice } from '../kit/notice';
 import { Clock, Shape, type Mark } from '../kit/small';
 import { listen } from '../kit/stream';
-import type { Step } from './plan';
+import { targetOf, type Step } from './plan';
 import { instancePage, shortOf, timeOf, wordOf } from './rows';
 
 export interface Event {
@@ -98,7 +98,7 @@ function words(it: Event): Said {
 }
 
 const isAbout = (it: Event, app: string) =>
-  it.appId === app || (it as { appDefinition?: { id: string } }).appDefinition?.id === app || (it.plan?.steps ?? []).some((step) => step.actions.some((action) => action.app === app));
+  it.appId === app || (it as { appDefinition?: { id: string } }).appDefinition?.id === app || (it.plan?.steps ?? []).some((step) => step.actions.some((action) => targetOf(action) === app));
 
 /** What has happened to an app and its instances. */
 export function Happened({ app }: { app: string }) {

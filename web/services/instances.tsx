@@ -7,7 +7,9 @@ import type { Row } from '../kit/list';
 import { Notice } from '../kit/notice';
 import { Ago, State } from '../kit/small';
 import { kill } from './actions';
-import { instancePage, shortOf, timeOf, wordOf, type Task, type Whole } from './rows';
+import { ContainerLinks } from './containers';
+import { instancePage, podTaskOf, shortOf, timeOf, wordOf, type Task, type Whole } from './rows';
+import { TerminalLink } from './terminal';
 
 interface Instance extends Row, Omit<Task, 'state'> {
   state: string;
@@ -56,7 +58,7 @@ const columns: Choice<Instance>[] = [
     width: 170,
     show: (it) => (
       <a class="name" href={to(instancePage(it.id), { agent: it.slaveId })} title={it.id}>
-        <code>{shortOf(it.id)}</code>
+        <code>{shortOf(podTaskOf(it.id)?.instance ?? it.id)}</code>
       </a>
     ),
   },
@@ -68,13 +70,14 @@ const columns: Choice<Instance>[] = [
   {
     name: 'actions',
     title: 'Actions',
-    width: 128,
+    width: 210,
     line: 2,
     show: (it) => (
       <span class="pairs">
         <a class="button" href={to(instancePage(it.id), { agent: it.slaveId })}>
           Logs
         </a>
+        {it.state === 'running' && <TerminalLink task={it.id} />}
         {it.version && (
           <Act needs="change" question={() => kill(it.appId, it.id, it.host)}>
             Kill
@@ -85,11 +88,13 @@ const columns: Choice<Instance>[] = [
   },
 ];
 
+const podColumns = columns.toSpliced(2, 0, { name: 'containers', title: 'Containers', isWide: true, width: 260, show: (it) => <ContainerLinks of={it} /> });
+
 export function Instances({ app }: { app: Whole }) {
   const names = portNames(app);
   const rows = app.tasks.map((it) => ({
     ...it,
-    key: it.id,
+    key: podTaskOf(it.id)?.instance ?? it.id,
     state: wordOf(it.state),
     health: healthOf(it),
     since: timeOf(it.startedAt ?? it.stagedAt),
@@ -101,10 +106,10 @@ export function Instances({ app }: { app: Whole }) {
       title="Instances"
       list={{ rows, times: ['since'] }}
       example="host=a7, health=unhealthy"
-      columns={columns}
+      columns={app.pod ? podColumns : columns}
       always={[]}
       sort="-old,state"
-      nothing={<Notice title={app.instances === 0 ? 'No instances: this app is suspended' : 'No instances started yet'} />}
+      nothing={<Notice title={app.instances === 0 ? `No instances: this ${app.pod ? 'pod' : 'app'} is suspended` : 'No instances started yet'} />}
     />
   );
 }

@@ -24,6 +24,7 @@ interface Told {
   checked?: boolean;
   daemon?: boolean;
   resident?: boolean;
+  pod?: boolean;
   cpus: number;
   mem: number;
   labels?: Record<string, string>;
@@ -118,6 +119,20 @@ function take(page: Page, isAll: boolean): void {
     news.value = { apps: new Set([...page.apps.map((it) => it.id), ...(page.gone ?? [])]), deployments: page.deployments !== undefined, all: isAll };
   });
 }
+
+/** The pod that was created here last. Its page opens before the stream reports it. */
+export const createdPod = signal('');
+
+export const isPod = (id: string): boolean => (known.has(id) ? known.get(id)?.pod === true : id === createdPod.peek());
+
+/** The path of an app's or a pod's definition, or of a subresource such as `versions`. */
+export function pathOf(id: string, subresource?: string): string {
+  const [base, separator] = isPod(id) ? ['v2/pods', '::'] : ['v2/apps', '/'];
+  return `${base}${id}${subresource ? separator + subresource : ''}`;
+}
+
+/** The path of an app with its tasks, or of a pod in the same form. */
+export const statusPathOf = (id: string): string => `${isPod(id) ? 'tepui/v1/pods' : 'v2/apps'}${id}`;
 
 export const followApps = () => follow<Page>('tepui/v1/services', take, problem);
 

@@ -8,8 +8,12 @@ import { AppLink } from './small';
 
 export interface Action {
   action: string;
-  app: string;
+  app?: string;
+  pod?: string;
 }
+
+/** The app or pod of an action. */
+export const targetOf = (it: Action): string => it.pod ?? it.app ?? '';
 
 export interface Step {
   actions: Action[];
@@ -22,7 +26,7 @@ const WORDS: Record<string, string> = {
   StopApplication: 'Stop',
 };
 
-export const wordsOf = (it: Action) => WORDS[it.action] ?? it.action;
+export const wordsOf = (it: Action) => WORDS[it.action.replace(/Pod$/, 'Application')] ?? it.action;
 
 /** Actions of a step that are listed; of more, their number is said. */
 export const LISTED = 20;
@@ -31,8 +35,8 @@ export function Actions({ of, more }: { of: Action[]; more?: (it: Action) => Com
   return (
     <ul>
       {of.slice(0, LISTED).map((it) => (
-        <li key={it.app}>
-          {wordsOf(it)} <AppLink id={it.app} />
+        <li key={targetOf(it)}>
+          {wordsOf(it)} <AppLink id={targetOf(it)} />
           {more?.(it)}
         </li>
       ))}

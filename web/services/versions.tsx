@@ -10,8 +10,8 @@ import { Loading, Problem } from '../kit/notice';
 import { Ago, Clock } from '../kit/small';
 import { Short } from '../kit/table';
 import { rollBack } from './actions';
-import { plain } from './definition';
-import { useFollowed } from './live';
+import { plain, versionsOf, type Versions as Listed } from './definition';
+import { pathOf, useFollowed } from './live';
 import { timeOf } from './rows';
 
 /** Versions that are compared at first, and more each time. */
@@ -21,7 +21,7 @@ const SHOWN = 10;
 const read = new Map<string, Promise<Definition>>();
 
 function definitionOf(app: string, version: string): Promise<Definition> {
-  const address = call(`v2/apps${app}/versions/${version}`);
+  const address = call(pathOf(app, `versions/${version}`));
   const known = read.get(address) ?? ask<object>(address).then(plain);
   read.set(address, known);
   known.catch(() => read.delete(address));
@@ -37,10 +37,10 @@ interface Version {
 
 export function Versions({ app }: { app: string }) {
   const { query, change } = usePlace();
-  const answer = useFollowed<{ versions: string[] }>(call(`v2/apps${app}/versions`), (it) => it.apps.has(app));
+  const answer = useFollowed<Listed>(call(pathOf(app, 'versions')), (it) => it.apps.has(app));
   const [most, setMost] = useState(SHOWN);
   const [known, setKnown] = useState<Record<string, Definition>>({});
-  const all = [...(answer.value.value?.versions ?? [])].sort().reverse();
+  const all = versionsOf(answer.value.value ?? []);
   const shown = all.slice(0, most);
   useEffect(() => {
     let isOver = false;
@@ -89,7 +89,7 @@ export function Versions({ app }: { app: string }) {
                     Compare
                   </button>
                   {it.definition && now?.definition && (
-                    <Act needs="change" question={() => rollBack(app, it.key, <Diff before={now.definition!} after={it.definition!} />)}>
+                    <Act needs="change" question={() => rollBack(app, it.key, it.definition!, <Diff before={now.definition!} after={it.definition!} />)}>
                       Roll back
                     </Act>
                   )}

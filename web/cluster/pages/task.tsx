@@ -9,10 +9,13 @@ import { quoted } from '../../kit/known';
 import { useList } from '../../kit/list';
 import { Logs, NoLogs } from '../../kit/logs';
 import { Loading, Notice, Problem } from '../../kit/notice';
+import { sandboxOf } from '../../kit/output';
 import { Head, Tabs } from '../../kit/parts';
 import { Ago, Clock, Facts, markOf, Pairs, State } from '../../kit/small';
+import { who } from '../../kit/who';
 import { kill } from '../actions';
 import { Events } from '../events';
+import { groupOf, SameExecutor } from '../group';
 import { AgentLink, FrameworkLink, taskPage } from '../links';
 import { ENDED, type Task } from '../rows';
 
@@ -134,11 +137,17 @@ export default function Page({ framework, id }: { framework: string; id: string 
   const isOver = ENDED.includes(task.state);
   const executor = task.executor || task.id;
   const isNewest = task === runs[0];
-  const source = { agent: task.agent, framework, executor, container: isNewest ? undefined : task.container };
+  const isGroup = groupOf(task) !== undefined;
+  const source = { agent: task.agent, framework, executor, container: isNewest && !isGroup ? undefined : task.container, task: isGroup ? id : undefined };
   const hasRun = task.agent && !['error', 'dropped'].includes(task.state);
   return (
     <div class="page task">
       <Head title={task.name || task.id} state={<State of={task.state} />}>
+        {task.state === 'running' && !who.value.readonly && (
+          <a class="button" href={to(['shell', framework, id])} target="_blank" data-key="s">
+            Terminal
+          </a>
+        )}
         {!isOver && (
           <Act needs="teardown_frameworks" deed={`kill tasks of ${task.framework_name || task.framework}`} to={task} question={() => kill(task)}>
             Kill
@@ -152,7 +161,7 @@ export default function Page({ framework, id }: { framework: string; id: string 
             page={page}
             all={[
               ['output', 'Logs', () => (hasRun ? <Logs source={source} /> : <NoLogs />)],
-              ['files', 'Files', () => (hasRun ? <Files agent={task.agent} top={`/frameworks/${framework}/executors/${executor}/runs/latest`} page={page} /> : <NoLogs />)],
+              ['files', 'Files', () => (hasRun ? <Files agent={task.agent} top={sandboxOf(source)} page={page} /> : <NoLogs />)],
               ['events', 'Events', () => <Events within={`task=${quoted(id)}`} />],
             ]}
           />
@@ -175,6 +184,7 @@ export default function Page({ framework, id }: { framework: string; id: string 
               ['ID', <code>{task.id}</code>],
             ]}
           />
+          {task.executor && <SameExecutor task={task} />}
           <History task={task} />
           <Runs all={runs} shown={task} />
           <Siblings task={task} />

@@ -5,16 +5,17 @@ import { call, to } from '../../kit/address';
 import { Act } from '../../kit/dialog';
 import { count, counted } from '../../kit/format';
 import { Loading, Notice, Problem } from '../../kit/notice';
-import { Go, Head, Tabs } from '../../kit/parts';
+import { Go, Head, Tabs, type Tab } from '../../kit/parts';
 import { Ago, Shape, State } from '../../kit/small';
 import { destroy, restart, resume, scale, suspend } from '../actions';
 import { appPage, editPage, groupPage, parentOf } from '../apps';
 import { Configuration } from '../configuration';
+import { Containers } from '../containers';
 import { Endpoints, routeErrorsOf, useEndpoints } from '../endpoints';
 import { Explain, reasonOf } from '../explain';
 import { Happened } from '../happened';
 import { Instances } from '../instances';
-import { apps, useFollowed, type App } from '../live';
+import { apps, problem, statusPathOf, useFollowed, type App } from '../live';
 import { instancePage, timeOf, type Failure, type Queued, type Whole } from '../rows';
 import { AppState, GroupLink, Health } from '../small';
 import { Versions } from '../versions';
@@ -90,7 +91,7 @@ function Buttons({ row }: { row: App }) {
 
 function One({ id }: { id: string }) {
   const row = apps.value?.find((it) => it.id === id);
-  const answer = useFollowed<{ app: Whole }>(call(`v2/apps${id}`), (it) => it.apps.has(id));
+  const answer = useFollowed<{ app: Whole }>(call(statusPathOf(id)), (it) => it.apps.has(id));
   const isWaiting = (row?.waiting ?? 0) > 0;
   const queue = useFollowed<{ queue: Queued[] }>(isWaiting ? call(`tepui/v1/queue${id}`) : undefined, (it) => it.apps.has(id));
   const endpoints = useEndpoints(id);
@@ -103,6 +104,7 @@ function One({ id }: { id: string }) {
     );
   }
   if (!app) return answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />;
+  const { pod } = app;
   const queued = isWaiting ? queue.value.value?.queue[0] : undefined;
   return (
     <div class="page full">
@@ -130,6 +132,7 @@ function One({ id }: { id: string }) {
         page={appPage(id)}
         all={[
           ['instances', 'Instances', () => <Instances app={app} />],
+          ...(pod ? [['containers', 'Containers', () => <Containers pod={pod} />] satisfies Tab] : []),
           ['endpoints', 'Endpoints', () => <Endpoints answer={endpoints} />],
           ['configuration', 'Configuration', () => <Configuration app={app} />],
           ['versions', 'Versions', () => <Versions app={id} />],
@@ -142,5 +145,7 @@ function One({ id }: { id: string }) {
 }
 
 export default function Page({ id }: { id: string }) {
+  // The stream tells pods from apps.
+  if (!apps.value) return problem.value ? <Problem of={problem.value} /> : <Loading />;
   return <One key={id} id={`/${id}`} />;
 }

@@ -33,7 +33,10 @@ function Name({ of }: { of: Line }) {
           <span class="muted">{counted(of.totals.apps, 'app')}</span>
         </>
       ) : (
-        <AppLink id={of.id} />
+        <>
+          <AppLink id={of.id} />
+          {of.pod && <span class="muted">pod</span>}
+        </>
       )}
     </span>
   );
@@ -87,6 +90,7 @@ export default function Page({ id }: { id?: string }) {
         <Go isMain to={to(['create'], { group: isRoot ? undefined : group })}>
           Create app
         </Go>
+        <Go to={to(['create'], { group: isRoot ? undefined : group, kind: 'pod' })}>Create pod</Go>
         <Act needs="change" question={() => createGroup(group)}>
           Create group
         </Act>

@@ -10,7 +10,7 @@ import { Ago, Clock, Shape, State } from '../../kit/small';
 import { cancel, undo } from '../actions';
 import { useEvents } from '../happened';
 import { apps, deployments, useFollowed, type App } from '../live';
-import { Actions, type Action, type Step } from '../plan';
+import { Actions, targetOf, type Action, type Step } from '../plan';
 import { timeOf } from '../rows';
 import { AppLink } from '../small';
 
@@ -18,6 +18,7 @@ interface Deployment {
   id: string;
   version: string;
   affectedApps: string[];
+  affectedPods: string[];
   steps: Step[];
   currentStep: number;
   totalSteps: number;
@@ -33,7 +34,7 @@ function Progress({ of, app }: { of: Action; app: App | undefined }) {
   if (!app) return null;
   const fresh = app.running - app.old;
   const parts =
-    of.action === 'StopApplication'
+    of.action.startsWith('Stop')
       ? [`${count(app.running + app.staged)} remaining`]
       : [
           `${count(Math.max(0, fresh))} of ${count(app.instances)} running`,
@@ -57,7 +58,7 @@ function Steps({ of, known }: { of: Deployment; known: Map<string, App> }) {
               <span class="muted">
                 Step {at}, {state}
               </span>
-              <Actions of={step.actions} more={(it) => at === of.currentStep && <Progress of={it} app={known.get(it.app)} />} />
+              <Actions of={step.actions} more={(it) => at === of.currentStep && <Progress of={it} app={known.get(targetOf(it))} />} />
             </div>
           </li>
         );
@@ -67,7 +68,7 @@ function Steps({ of, known }: { of: Deployment; known: Map<string, App> }) {
 }
 
 function One({ of, known }: { of: Deployment; known: Map<string, App> }) {
-  const name = nameOf(of.affectedApps);
+  const name = nameOf([...of.affectedApps, ...of.affectedPods]);
   const more = deployments.value.find((it) => it.id === of.id);
   const waits = (more?.waits_for ?? []).length > 0;
   return (
@@ -111,7 +112,7 @@ function Ended() {
       <h2 id="ended">Recent deployments</h2>
       <ul class="events">
         {events.slice(0, SHOWN).map((it) => {
-          const ids = [...new Set((it.plan?.steps ?? []).flatMap((step) => step.actions.map((action) => action.app)))];
+          const ids = [...new Set((it.plan?.steps ?? []).flatMap((step) => step.actions.map(targetOf)))];
           const isDone = it.eventType === 'deployment_success';
           return (
             <li key={it.key}>

@@ -1,4 +1,4 @@
-//! An app is created or changed.
+//! An app or a pod is created or changed.
 
 import { useMemo } from 'preact/hooks';
 import { useLocation } from 'preact-iso';
@@ -14,6 +14,7 @@ import { appPage, groupPage } from '../apps';
 import { Busy, newWay, queryOf } from '../busy';
 import { plain } from '../definition';
 import { Form } from '../form';
+import { apps, createdPod, problem, statusPathOf } from '../live';
 import { change, Plan, type Step } from '../plan';
 
 interface OneProps {
@@ -26,6 +27,8 @@ interface OneProps {
 
 /** Of a whole group with its apps, as other tools have it. */
 const isGroup = (it: Definition) => 'apps' in it || 'groups' in it;
+
+const isPod = (it: Definition): boolean => 'containers' in it;
 
 /** Where it will be. */
 function idOf(it: Definition): string {
@@ -41,10 +44,11 @@ function tidy({ cmd, ...rest }: Definition): Definition {
 function One({ id, version, first, back }: OneProps) {
   const { route } = useLocation();
   const way = useMemo(newWay, []);
+  const kind = isPod(first) ? 'pod' : 'app';
   const touches = (other: string) => other === id;
   const send = async (definition: Definition, isTry: boolean): Promise<Step[]> => {
     const asked = { ...queryOf(way, touches), dryRun: isTry };
-    const path = isGroup(definition) && !id ? 'v2/groups' : `v2/apps${id ?? ''}`;
+    const path = isGroup(definition) && !id ? 'v2/groups' : `v2/${isPod(id ? first : definition) ? 'pods' : 'apps'}${id ?? ''}`;
     // What is taken away here gets its default again.
     const answer = await (id ? change<{ steps?: Step[] }>('PUT', path, { ...asked, partialUpdate: 'false' }, definition) : change<{ steps?: Step[] }>('POST', path, asked, definition));
     return answer.steps ?? [];
@@ -52,17 +56,17 @@ function One({ id, version, first, back }: OneProps) {
   /** Somebody else may have changed it since it was read. */
   const checkVersion = async () => {
     if (!id) return;
-    const { app } = await ask<{ app: { version: string } }>(call(`v2/apps${id}`));
-    if (app.version !== version) throw new Error('This app was modified while you were editing it. Reload the page to see the latest version; your unsaved changes will be lost.');
+    const { app } = await ask<{ app: { version: string } }>(call(statusPathOf(id)));
+    if (app.version !== version) throw new Error(`This ${kind} was modified while you were editing it. Reload the page to see the latest version; your unsaved changes will be lost.`);
   };
   return (
     <Editor
-      title={id ? `Edit ${id}` : 'Create app'}
-      verb={id ? 'Save changes' : 'Create app'}
+      title={id ? `Edit ${id}` : `Create ${kind}`}
+      verb={id ? 'Save changes' : `Create ${kind}`}
       first={first}
       back={back}
       example={'{"id": "/group/name", ...}'}
-      form={(draft) => <Form draft={draft} isNew={!id} />}
+      form={kind === 'pod' ? undefined : (draft) => <Form draft={draft} isNew={!id} />}
       beside={() => <Busy way={way} touches={touches} />}
       tidy={tidy}
       preview={async (definition) => {
@@ -78,6 +82,7 @@ function One({ id, version, first, back }: OneProps) {
         await checkVersion();
         await send(definition, false);
         const place = id ?? idOf(definition);
+        createdPod.value = isPod(definition) ? place : '';
         say(`Deploying ${place}.`);
         route(to(isGroup(definition) ? groupPage(place) : appPage(place)));
       }}
@@ -86,7 +91,7 @@ function One({ id, version, first, back }: OneProps) {
 }
 
 function Existing({ id }: { id: string }) {
-  const answer = useAnswer<{ app: { version: string } }>(call(`v2/apps${id}`));
+  const answer = useAnswer<{ app: { version: string } }>(call(statusPathOf(id)));
   const app = answer.value.value?.app;
   if (!app) return answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />;
   return <One id={id} version={app.version} first={plain(app)} back={to(appPage(id))} />;
@@ -94,8 +99,12 @@ function Existing({ id }: { id: string }) {
 
 export default function Page({ id }: { id?: string }) {
   const { query } = usePlace();
+  // The stream tells pods from apps.
+  if (id && !apps.value) return problem.value ? <Problem of={problem.value} /> : <Loading />;
   if (id) return <Existing key={id} id={`/${id}`} />;
   const group = query.group && query.group !== '/' ? query.group : '';
-  const first = { id: `${group}/`, cmd: '', instances: 1, cpus: 0.1, mem: 128 };
-  return <One key={group} first={first} back={to(groupPage(group || '/'))} />;
+  const container = { name: 'main', exec: { command: { shell: '' } }, resources: { cpus: 0.1, mem: 128 } };
+  const fields: Definition = query.kind === 'pod' ? { scaling: { kind: 'fixed', instances: 1 }, containers: [container] } : { cmd: '', instances: 1, cpus: 0.1, mem: 128 };
+  const first = { id: `${group}/`, ...fields };
+  return <One key={`${group} ${query.kind}`} first={first} back={to(groupPage(group || '/'))} />;
 }

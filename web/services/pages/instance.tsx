@@ -5,22 +5,29 @@ import { Act } from '../../kit/dialog';
 import { Files } from '../../kit/files';
 import { Logs } from '../../kit/logs';
 import { Loading, Notice, Problem } from '../../kit/notice';
+import { sandboxOf } from '../../kit/output';
 import { Head, Tabs } from '../../kit/parts';
 import { Ago, Facts, markOf, State } from '../../kit/small';
 import { kill } from '../actions';
+import { ContainerLinks } from '../containers';
 import { HealthOf, healthOf, portNames, Ports } from '../instances';
-import { framework, useFollowed } from '../live';
-import { appOf, instancePage, shortOf, timeOf, wordOf, type Whole } from '../rows';
+import { framework, statusPathOf, useFollowed } from '../live';
+import { appOf, instancePage, podTaskOf, shortOf, timeOf, wordOf, type Whole } from '../rows';
 import { AppLink } from '../small';
+import { TerminalLink } from '../terminal';
 
-function One({ id }: { id: string }) {
+function One({ wanted }: { wanted: string }) {
   const { query } = usePlace();
-  const path = appOf(id);
-  const answer = useFollowed<{ app: Whole }>(call(`v2/apps${path}`), (it) => it.apps.has(path));
+  const path = appOf(wanted);
+  const answer = useFollowed<{ app: Whole }>(framework.value ? call(statusPathOf(path)) : undefined, (it) => it.apps.has(path));
   const app = answer.value.value?.app;
   if (!framework.value || (!app && !answer.problem.value)) return <Loading />;
   if (!app && answer.problem.value?.status !== 404) return <Problem of={answer.problem.value!} again={answer.again} />;
-  const task = app?.tasks.find((it) => it.id === id);
+  // The endpoint table names a pod's instance and launch, but no container.
+  const id = app?.tasks.find((it) => it.containers && it.id.replace(/\.[^.]+(\.\d+)$/, '$1') === wanted)?.id ?? wanted;
+  const task = app?.tasks.find((it) => it.id === id || it.containers?.some((one) => one.id === id));
+  const container = task?.containers?.find((it) => it.id === id);
+  const ofPod = podTaskOf(id);
   const failure = app?.lastTaskFailure?.taskId === id ? app.lastTaskFailure : undefined;
   const agent = task?.slaveId ?? failure?.slaveId ?? query.agent;
   if (!agent) {
@@ -30,22 +37,24 @@ function One({ id }: { id: string }) {
       </Notice>
     );
   }
-  const state = failure ? wordOf(failure.state) : task ? wordOf(task.state) : 'ended';
+  const state = failure ? wordOf(failure.state) : task ? wordOf((container ?? task).state) : 'ended';
   const isAlive = task !== undefined && task.version !== undefined;
   const page = instancePage(id);
-  const source = { agent, framework: framework.value, executor: id };
+  const source = { agent, framework: framework.value, executor: ofPod?.executor ?? id, task: ofPod && id };
+  const outcome = failure ? failure.message || failure.state : container?.message;
   return (
     <div class="page task">
-      <Head title={`Instance of ${path}`} state={<State of={state} />}>
+      <Head title={ofPod ? `Container ${ofPod.container} of ${path}` : `Instance of ${path}`} state={<State of={state} />}>
+        {state === 'running' && <TerminalLink task={id} />}
         {isAlive && (
           <Act needs="change" question={() => kill(path, id, task.host)}>
             Kill
           </Act>
         )}
       </Head>
-      {failure && (
+      {outcome && (
         <p class={`outcome ${markOf(state)}`}>
-          <strong>{failure.message || failure.state}</strong>
+          <strong>{outcome}</strong>
         </p>
       )}
       <div class="beside">
@@ -54,14 +63,15 @@ function One({ id }: { id: string }) {
             page={page}
             all={[
               ['logs', 'Logs', () => <Logs source={source} />],
-              ['files', 'Files', () => <Files agent={agent} top={`/frameworks/${framework.value}/executors/${id}/runs/latest`} page={page} />],
+              ['files', 'Files', () => <Files agent={agent} top={sandboxOf(source)} page={page} />],
             ]}
           />
         </div>
         <aside aria-label="Instance details">
           <Facts
             of={[
-              ['App', <AppLink id={path} />],
+              [ofPod ? 'Pod' : 'App', <AppLink id={path} />],
+              ['Containers', task?.containers && <ContainerLinks of={task} current={id} />],
               ['Host', task?.host ?? failure?.host],
               ['Ports', task && task.ports.length > 0 && <Ports host={task.host} ports={task.ports} names={app ? portNames(app) : []} />],
               ['Health', isAlive && <HealthOf health={healthOf(task)} />],
@@ -82,5 +92,5 @@ function One({ id }: { id: string }) {
 }
 
 export default function Page({ id }: { id: string }) {
-  return <One key={id} id={id} />;
+  return <One key={id} wanted={id} />;
 }

@@ -1,1 +1,0 @@
-var e=e=>e?Date.parse(e)/1e3:void 0,t=e=>e.replace(`TASK_`,``).toLowerCase(),n=e=>e.replace(/^.*\.(instance|marathon)-/,``).replace(`._app`,``),r=e=>`/${e.replace(/\.(instance|marathon)-.*$/,``).replaceAll(`_`,`/`)}`,i=e=>[`instances`,e];export{t as a,e as i,i as n,n as r,r as t};
