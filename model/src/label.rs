@@ -9,6 +9,9 @@ pub const READER: &str = "tepui.reader";
 /// Task label that sets how many trailing bytes of output are included in the `data` field of the
 /// task's final status.
 pub const LAST_OUTPUT: &str = "tepui.last_output";
+/// Task label that, with the value `true`, keeps the task's standard input open for attached
+/// clients.
+pub const STDIN: &str = "tepui.stdin";
 /// Framework label that hands the framework's tasks over to the master when it disconnects. The
 /// value is ignored.
 pub const DETACHED: &str = "tepui.detached";

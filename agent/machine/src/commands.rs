@@ -39,24 +39,11 @@ impl Machine {
     fn execute_command(&mut self, sequence: u64, kind: Option<command::Kind>) {
         match kind {
             Some(command::Kind::RunTask(it)) if !it.executor_info_payload.is_empty() => {
-                self.run_with_custom_executor(&mut [it], sequence, false);
+                self.run_with_executor(&mut [it], sequence, false);
             }
             Some(command::Kind::RunTask(it)) => self.run_task(it),
             Some(command::Kind::RunTaskGroup(mut group)) => {
-                let first = group.tasks.first();
-                let payload = first.map(|it| it.executor_info_payload.clone());
-                let executor = wire::ExecutorInfo::decode(payload.unwrap_or_default());
-                if executor.is_ok_and(|it| it.command.is_some()) {
-                    self.run_with_custom_executor(&mut group.tasks, sequence, true);
-                    return;
-                }
-                for task in group.tasks {
-                    let key = self.checkpoint_task(&task);
-                    self.fail_task(
-                        &key,
-                        "the default executor is not supported by this agent yet",
-                    );
-                }
+                self.run_with_executor(&mut group.tasks, sequence, true);
             }
             Some(command::Kind::Kill(it)) => {
                 let policy = wire::KillPolicy::decode(it.kill_policy_payload).unwrap_or_default();
@@ -76,7 +63,8 @@ impl Machine {
             Some(command::Kind::ShutdownExecutor(it)) => {
                 let key = (it.framework_id, it.executor_id);
                 let task = self.state.tasks.get(&key);
-                let is_command_task = task.is_some_and(|it| !it.launched.under_executor);
+                let is_command_task =
+                    task.is_some_and(|it| !it.launched.under_executor && !it.launched.in_group);
                 match self.state.custom_executor(&key) {
                     Some(_) => self.shut_down_executor(&key),
                     // A command task is its own executor, whose ID is the task ID.
@@ -189,9 +177,10 @@ impl Machine {
         }
     }
 
-    /// Asks the containerizer to launch the container of a command task.
+    /// Asks the containerizer to launch the container of a command task or of a task in a group.
     pub(crate) fn launch_task_container(&mut self, key: &TaskKey) {
-        let Some(task) = self.state.tasks.get(key) else {
+        let task = self.state.tasks.get(key);
+        let Some(task) = task.filter(|_| !self.waits_for_group(key)) else {
             return;
         };
         let launched = &task.launched;
@@ -211,6 +200,7 @@ impl Machine {
             container_id: launched.container_id.clone(),
             task: info,
             is_executor: false,
+            group: self.member_role(launched),
             resources: launched.resources.clone(),
         };
         self.push_container_command(ContainerCommand::Launch(Box::new(launch)));
@@ -277,21 +267,6 @@ impl Machine {
         FrameworkInfo::from_payload(payload.unwrap_or_default()).is(capability)
     }
 
-    /// Sends TASK_FAILED for a task that this agent cannot run.
-    fn fail_task(&mut self, key: &TaskKey, message: &str) {
-        self.enqueue_status_update(
-            key,
-            wire::TaskStatus {
-                state: TaskState::TaskFailed as i32,
-                source: Some(Source::Agent as i32),
-                reason: Some(Reason::ContainerLaunchFailed as i32),
-                executor_id: self.executor_id(key),
-                message: Some(message.to_owned()),
-                ..Default::default()
-            },
-        );
-    }
-
     /// Returns the executor ID to put in the task's statuses.
     pub(crate) fn executor_id(&self, key: &TaskKey) -> Option<wire::ExecutorId> {
         let value = self.state.tasks.get(key)?.launched.executor_id.clone();
@@ -321,6 +296,9 @@ impl Machine {
 
     /// Kills a task. An unknown task is reported as dropped.
     pub(crate) fn kill_task(&mut self, key: &TaskKey, grace_ns: Option<u64>) {
+        if self.kill_waiting_member(key) {
+            return;
+        }
         let Some(task) = self.state.tasks.get(key) else {
             self.handle_unknown_task_kill(key);
             return;
@@ -370,7 +348,7 @@ impl Machine {
             self.forget_task(key);
         } else if under_executor {
             self.kill_executor_task(key, None);
-        } else {
+        } else if !self.kill_waiting_member(key) {
             self.push_container_command(ContainerCommand::Kill {
                 container_id,
                 grace: None,

@@ -2,6 +2,7 @@
 
 use crate::{
     checks::add_check_results,
+    executors::wire_container_id,
     input::{ContainerEvent, ContainerExit, ExceededLimit, LaunchFailureCause, RecoveredState},
     machine::Machine,
     state::{TaskKey, TrackedTask},
@@ -74,6 +75,11 @@ impl Machine {
     pub(crate) fn container_status(&self, key: &TaskKey) -> Option<wire::ContainerStatus> {
         let container = self.state.container_of(key)?;
         let mut addresses = container.ip_addresses.clone();
+        if let Some(parent) = self.state.containers.get(&container.parent_container_id)
+            && addresses.is_empty()
+        {
+            addresses.clone_from(&parent.ip_addresses);
+        }
         if addresses.is_empty() {
             // Host networking: use the agent's address.
             let (ip, _) = self.options.address.rsplit_once(':')?;
@@ -89,7 +95,10 @@ impl Machine {
                 ip_address: Some(address),
             }
         });
-        let task_network = self.state.tasks.get(key)?.summary().network.clone();
+        let task = self.state.tasks.get(key)?;
+        let executor = (key.0.clone(), task.launched.executor_id.clone());
+        let group_network = || self.state.default_executors.get(&executor)?.clone();
+        let task_network = task.summary().network.clone().or_else(group_network);
         let network = wire::NetworkInfo {
             ip_addresses: ip_addresses.collect(),
             ..task_network.map(|it| *it).unwrap_or_default()
@@ -99,7 +108,7 @@ impl Machine {
             false => self.options.pid,
         };
         Some(wire::ContainerStatus {
-            container_id: Some(self.state.containers.full_id(&container.container_id)),
+            container_id: Some(wire_container_id(&container.container_id)),
             network_infos: vec![network],
             executor_pid: (pid != 0).then_some(pid),
             ..Default::default()
@@ -111,7 +120,7 @@ impl Machine {
             self.handle_executor_container_event(&key, event);
             return;
         }
-        let Some(key) = self.state.command_task_by_container(container_id) else {
+        let Some(key) = self.state.task_by_container(container_id) else {
             return;
         };
         match event {
@@ -302,7 +311,7 @@ impl Machine {
                 recovered_executors.insert(key);
                 continue;
             }
-            let Some(key) = self.state.command_task_by_container(&container_id) else {
+            let Some(key) = self.state.task_by_container(&container_id) else {
                 continue;
             };
             recovered_tasks.insert(key.clone());
@@ -319,7 +328,11 @@ impl Machine {
             .tasks
             .iter()
             .filter(|(key, task)| {
-                !task.is_terminal()
+                // A task whose group is missing is relaunched or lost with it.
+                let executor = (key.0.clone(), task.launched.executor_id.clone());
+                let has_group = !task.launched.in_group || recovered_executors.contains(&executor);
+                has_group
+                    && !task.is_terminal()
                     && !task.launched.under_executor
                     && !recovered_tasks.contains(*key)
             })

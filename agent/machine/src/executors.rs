@@ -34,6 +34,31 @@ pub(crate) fn is_command_executor(executor: &link::KnownExecutor) -> bool {
     executor.info_payload.is_empty()
 }
 
+/// Returns whether an executor is the default executor, which runs task groups.
+pub(crate) fn is_default_executor(info: &wire::ExecutorInfo) -> bool {
+    info.r#type() == wire::executor_info::Type::Default
+}
+
+/// Returns the ID of the container that a nested container, `<parent>.<child>`, is in.
+pub fn parent_container_id(id: &str) -> Option<&str> {
+    id.rsplit_once('.').map(|(parent, _)| parent)
+}
+
+/// Returns the `ContainerID` as frameworks see it, including the chain of parents.
+pub fn wire_container_id(id: &str) -> wire::ContainerId {
+    let (parent, value) = id.rsplit_once('.').unzip();
+    wire::ContainerId {
+        value: value.unwrap_or(id).to_owned(),
+        parent: parent.map(|it| Box::new(wire_container_id(it))),
+    }
+}
+
+/// Returns whether a task belongs to a group on the default executor. Like a command task, it has a
+/// container of its own.
+pub fn is_group_member(task: &link::LaunchedTask) -> bool {
+    task.in_group && !task.under_executor
+}
+
 /// All containers on the agent, with their nesting.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ContainerTree {
@@ -104,16 +129,6 @@ impl ContainerTree {
             self.edges.remove(&edge);
         }
     }
-
-    /// Returns the `ContainerID` as frameworks see it, including the chain of parents.
-    pub(crate) fn full_id(&self, id: &str) -> wire::ContainerId {
-        let parent = self.by_id.get(id).map(|it| it.parent_container_id.as_str());
-        let parent = parent.filter(|it| !it.is_empty());
-        wire::ContainerId {
-            value: id.to_owned(),
-            parent: parent.map(|it| Box::new(self.full_id(it))),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -140,7 +155,7 @@ mod tests {
             containers.upsert(container(id, parent));
         }
         assert_eq!(ids(&containers), "c z a b y");
-        let full = containers.full_id("y");
+        let full = wire_container_id("z.a.y");
         let parent_id = full.parent.expect("y has a parent");
         assert_eq!((full.value.as_str(), parent_id.value.as_str()), ("y", "a"));
         assert_eq!(parent_id.parent.expect("another").value, "z");

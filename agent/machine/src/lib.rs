@@ -36,9 +36,11 @@ mod oversubscription;
 mod registration;
 pub mod state;
 mod status_update_manager;
+mod task_groups;
 mod task_summary;
 mod view;
 
 pub use custom_executors::ExecutorStatus;
+pub use executors::{is_group_member, parent_container_id, wire_container_id};
 pub use machine::{AgentOptions, Machine};
 pub use status_update_manager::drop_oversized_data;

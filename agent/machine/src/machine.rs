@@ -73,6 +73,8 @@ pub struct Machine {
     pub(crate) resizes: BTreeMap<ExecutorKey, crate::custom_executors::ResizeState>,
     /// The deadline by which each executor must subscribe, resubscribe or exit.
     pub(crate) executor_deadlines: BTreeMap<ExecutorKey, (Instant, ExecutorTimeout)>,
+    /// Default executors whose tasks have ended, or that were told to shut down, in this step.
+    pub(crate) changed_groups: BTreeSet<ExecutorKey>,
     /// The estimator's latest estimate of oversubscribed resources.
     pub(crate) oversubscribed: Resources,
     /// Host users that tasks have run as since the agent started.
@@ -145,6 +147,7 @@ impl Machine {
             throttled_tasks: BTreeSet::new(),
             resizes: BTreeMap::new(),
             executor_deadlines: BTreeMap::new(),
+            changed_groups: BTreeSet::new(),
             oversubscribed: Resources::new(),
             recovered: false,
             writable: true,
@@ -179,7 +182,7 @@ impl Machine {
         &self.state.masters
     }
 
-    /// Returns the IDs of the containers to recover: those of non-terminal tasks and of custom
+    /// Returns the IDs of the containers to recover: those of non-terminal tasks, then those of
     /// executors.
     pub fn expected_containers(&self) -> Vec<String> {
         let live = self.state.tasks.values().filter(|it| !it.is_terminal());
@@ -189,11 +192,9 @@ impl Machine {
             .state
             .custom_executors()
             .map(|(_, it)| &it.container_id);
-        command_containers
-            .chain(executors)
-            .flat_map(|it| self.state.containers.subtree(it))
-            .map(|it| it.container_id.clone())
-            .collect()
+        let ids = command_containers.chain(executors);
+        let known = ids.filter(|it| self.state.containers.get(it).is_some());
+        known.cloned().collect()
     }
 
     /// Processes one input. Never fails, whatever a master sends.
@@ -228,6 +229,7 @@ impl Machine {
         self.register_if_due();
         self.retry_due_updates();
         self.expire_executor_timeouts();
+        self.reconcile_groups();
     }
 
     /// Returns the latest time to step with [`AgentInput::Tick`].
@@ -274,7 +276,7 @@ impl Machine {
         for (key, task) in &self.state.tasks {
             let executor = (key.0.clone(), task.launched.executor_id.clone());
             assert!(
-                !task.launched.under_executor
+                !(task.launched.under_executor || task.launched.in_group)
                     || task.is_terminal()
                     || self.state.custom_executor(&executor).is_some(),
                 "active task {key:?} has no executor"

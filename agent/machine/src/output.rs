@@ -125,10 +125,37 @@ pub struct LaunchRequest {
     /// executor, this holds the fields that `ExecutorInfo` shares with `TaskInfo`, and the executor
     /// ID as the task ID.
     pub task: wire::TaskInfo,
-    /// Whether the container runs a custom executor rather than a command task.
+    /// Whether the container is an executor's rather than a task's.
     pub is_executor: bool,
+    /// The container's role in a task group on the default executor.
+    pub group: Option<GroupRole>,
     /// Normalized resources, with allocation roles.
     pub resources: Vec<wire::Resource>,
+}
+
+/// The role of a container in a task group on the default executor.
+#[derive(Clone, Debug, PartialEq)]
+pub enum GroupRole {
+    /// The executor's container. It has no process, and exits only when it is killed.
+    Executor {
+        /// Whether any of its tasks has an image.
+        has_images: bool,
+    },
+    /// The container of a task.
+    Member(Box<GroupContainer>),
+}
+
+/// The running container of a default executor, as its tasks need to know it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct GroupContainer {
+    /// The container's ID.
+    pub container_id: String,
+    /// Its networks and volumes.
+    pub info: Option<wire::ContainerInfo>,
+    /// The executor's own resources, including the persistent volumes that its tasks can mount.
+    pub resources: Vec<wire::Resource>,
+    /// Its addresses; empty with host networking.
+    pub ip_addresses: Vec<String>,
 }
 
 /// A command for the agent process itself.

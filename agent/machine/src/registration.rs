@@ -196,7 +196,7 @@ impl Machine {
                         task_id: task.launched.task_id.clone(),
                         container_id: task.launched.container_id.clone(),
                         state: task.progress.state,
-                        executor_id: match task.launched.under_executor {
+                        executor_id: match task.launched.under_executor || task.launched.in_group {
                             true => task.launched.executor_id.clone(),
                             false => String::new(),
                         },

@@ -1,8 +1,11 @@
 //! The agent's checkpointed state, built by replaying its checkpoint records.
 
 use crate::{
-    executors::{ContainerTree, ExecutorKey, command_executor_records, is_command_executor},
-    task_summary::TaskSummary,
+    executors::{
+        ContainerTree, ExecutorKey, command_executor_records, is_command_executor,
+        is_default_executor, is_group_member,
+    },
+    task_summary::{TaskSummary, reported_network},
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -55,9 +58,11 @@ pub struct AgentState {
     /// left.
     pub(crate) seen_frameworks: BTreeMap<String, wire::FrameworkInfo>,
     pub(crate) executors: BTreeMap<ExecutorKey, link::KnownExecutor>,
+    /// The default executors among `executors`, with the network that their tasks report.
+    pub(crate) default_executors: BTreeMap<ExecutorKey, Option<Box<wire::NetworkInfo>>>,
     pub(crate) containers: ContainerTree,
     pub(crate) tasks: BTreeMap<TaskKey, TrackedTask>,
-    /// Task IDs of each custom executor.
+    /// Task IDs of each custom or default executor.
     tasks_by_executor: BTreeMap<ExecutorKey, BTreeSet<String>>,
     /// Total size of each framework's `TaskInfo` and `ExecutorInfo` payloads.
     info_bytes_by_framework: BTreeMap<String, usize>,
@@ -112,6 +117,11 @@ impl AgentState {
             }
             Kind::Executor(it) => {
                 let key = (it.framework_id.clone(), it.executor_id.clone());
+                let info = wire::ExecutorInfo::decode(it.info_payload.clone()).unwrap_or_default();
+                if is_default_executor(&info) {
+                    let network = reported_network(info.container);
+                    self.default_executors.insert(key.clone(), network);
+                }
                 self.add_info_bytes(&it.framework_id, it.info_payload.len());
                 if let Some(previous) = self.executors.insert(key, it.clone()) {
                     self.subtract_info_bytes(&previous.framework_id, previous.info_payload.len());
@@ -119,6 +129,7 @@ impl AgentState {
             }
             Kind::ForgetExecutor(it) => {
                 let key = (it.framework_id.clone(), it.executor_id.clone());
+                self.default_executors.remove(&key);
                 if let Some(executor) = self.executors.remove(&key) {
                     self.containers.remove_subtree(&executor.container_id);
                     self.subtract_info_bytes(&executor.framework_id, executor.info_payload.len());
@@ -127,7 +138,8 @@ impl AgentState {
             Kind::Container(it) => self.containers.upsert(it.clone()),
             Kind::Task(it) => {
                 let executor = (it.framework_id.clone(), it.executor_id.clone());
-                let is_command = !it.under_executor && !it.container_id.is_empty();
+                let has_executor = it.under_executor || it.in_group;
+                let is_command = !has_executor && !it.container_id.is_empty();
                 if is_command && !self.executors.contains_key(&executor) {
                     let (executor_record, container) = command_executor_records(it);
                     self.executors.insert(executor.clone(), executor_record);
@@ -148,7 +160,7 @@ impl AgentState {
                     recent_update_uuids: VecDeque::new(),
                     summary: OnceLock::new(),
                 };
-                if it.under_executor {
+                if has_executor {
                     let ids = self.tasks_by_executor.entry(executor).or_default();
                     ids.insert(it.task_id.clone());
                 }
@@ -220,7 +232,7 @@ impl AgentState {
                     {
                         self.tasks_by_executor.remove(&executor);
                     }
-                    self.remove_command_executor(&task.launched);
+                    self.remove_task_container(&task.launched);
                     let bytes = task.launched.task_info_payload.len();
                     self.subtract_info_bytes(&it.framework_id, bytes);
                     self.add_completed_task(task);
@@ -296,8 +308,11 @@ impl AgentState {
         }
     }
 
-    /// Removes a command task's implicit executor and container.
-    fn remove_command_executor(&mut self, launched: &link::LaunchedTask) {
+    /// Removes a task's own container, and the implicit executor of a command task.
+    fn remove_task_container(&mut self, launched: &link::LaunchedTask) {
+        if is_group_member(launched) {
+            return self.containers.remove_subtree(&launched.container_id);
+        }
         let key = (launched.framework_id.clone(), launched.executor_id.clone());
         if !launched.under_executor && self.executors.get(&key).is_some_and(is_command_executor) {
             self.executors.remove(&key);
@@ -392,8 +407,18 @@ impl AgentState {
         (executor.container_id == container_id).then_some((key, executor))
     }
 
-    /// Returns the command task that runs in this container. Its task ID equals its executor ID.
-    pub(crate) fn command_task_by_container(&self, container_id: &str) -> Option<TaskKey> {
+    /// Returns the task that has this container to itself: a task of the default executor, or a
+    /// command task, whose task ID equals its executor ID.
+    pub(crate) fn task_by_container(&self, container_id: &str) -> Option<TaskKey> {
+        let container = self.containers.get(container_id)?;
+        if let Some((executor, _)) = self.executor_by_container(&container.parent_container_id) {
+            let ids = self.tasks_by_executor.get(&executor)?.iter();
+            let mut keys = ids.map(|id| (executor.0.clone(), id.clone()));
+            return keys.find(|it| {
+                let task = self.tasks.get(it);
+                task.is_some_and(|it| it.launched.container_id == container_id)
+            });
+        }
         let (key, executor) = self.executor_by_container(container_id)?;
         (is_command_executor(executor) && self.tasks.contains_key(&key)).then_some(key)
     }
@@ -411,7 +436,12 @@ impl AgentState {
             .filter(|it| !is_command_executor(it))
     }
 
-    /// Iterates over all custom executors.
+    /// Returns whether this is a default executor that has not terminated.
+    pub(crate) fn is_default_executor(&self, key: &ExecutorKey) -> bool {
+        self.default_executors.contains_key(key)
+    }
+
+    /// Iterates over all custom and default executors.
     pub(crate) fn custom_executors(
         &self,
     ) -> impl Iterator<Item = (&ExecutorKey, &link::KnownExecutor)> {
@@ -427,7 +457,13 @@ impl AgentState {
             .collect()
     }
 
-    /// Returns the non-terminal tasks of a custom executor.
+    /// Iterates over the tasks of a custom or default executor that are not completed.
+    pub(crate) fn tasks_under(&self, executor: &ExecutorKey) -> impl Iterator<Item = &TrackedTask> {
+        let ids = self.tasks_by_executor.get(executor).into_iter().flatten();
+        ids.filter_map(|id| self.tasks.get(&(executor.0.clone(), id.clone())))
+    }
+
+    /// Returns the non-terminal tasks of a custom or default executor.
     pub(crate) fn active_tasks_of(&self, executor: &ExecutorKey) -> Vec<TaskKey> {
         let ids = self.tasks_by_executor.get(executor).into_iter().flatten();
         let keys = ids.map(|id| (executor.0.clone(), id.clone()));

@@ -165,6 +165,9 @@ impl Machine {
         status.uuid = status.uuid.or_else(|| Some(self.new_uuid()));
         if let Some(progress) = new_progress {
             self.record(Kind::Progress(progress));
+            if tepui_model::task::is_terminal(status.state()) {
+                self.note_member_ended(key);
+            }
         }
         self.record(Kind::AppendUpdate(link::AppendUpdate {
             framework_id: key.0.clone(),
@@ -291,14 +294,17 @@ impl Machine {
             && head.is_some_and(|it| status_uuid(it) == next)
     }
 
-    /// Completes a task that needs no further updates, and removes its container if it is a command
-    /// task.
+    /// Completes a task that needs no further updates, and removes its container if it has one of
+    /// its own.
     pub(crate) fn forget_task(&mut self, key: &TaskKey) {
         let Some(task) = self.state.tasks.get(key) else {
             return;
         };
         let container_id = task.launched.container_id.clone();
-        let is_command_task = !task.launched.under_executor;
+        let has_own_container = !task.launched.under_executor;
+        if !task.is_terminal() {
+            self.note_member_ended(key);
+        }
         self.task_update_manager.remove(key);
         self.throttled_tasks.remove(key);
         self.record(Kind::ForgetTask(link::ForgetTask {
@@ -306,7 +312,7 @@ impl Machine {
             task_id: key.1.clone(),
             wall_ended: self.wall.as_secs(),
         }));
-        if is_command_task {
+        if has_own_container {
             self.push_container_command(ContainerCommand::Remove { container_id });
         }
         self.forget_framework_if_idle(&key.0);

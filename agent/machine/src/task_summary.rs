@@ -18,6 +18,8 @@ pub(crate) struct TaskSummary {
     pub has_container: bool,
     /// Whether the `ContainerInfo` has the type `DOCKER`.
     pub is_docker: bool,
+    /// Whether the `ContainerInfo` has a `mesos.image`.
+    pub has_image: bool,
     pub check_type: Option<Type>,
     /// The name of each probe, and whether it affects the task's health.
     pub probes: Vec<(String, bool)>,
@@ -31,21 +33,28 @@ impl TaskSummary {
         let info = wire::TaskInfo::decode(payload.clone()).unwrap_or_default();
         let has_container = info.container.is_some();
         let container_type = info.container.as_ref().map(|it| it.r#type());
-        let networks = info.container.into_iter().flat_map(|it| it.network_infos);
-        let network = networks.into_iter().next();
+        let mesos = info.container.as_ref().and_then(|it| it.mesos.as_ref());
+        let has_image = mesos.is_some_and(|it| it.image.is_some());
         let probes = info.probes.into_iter().map(|it| (it.health(), it.name));
         TaskSummary {
             has_health_check: info.health_check.is_some(),
             has_container,
+            has_image,
             is_docker: container_type == Some(wire::container_info::Type::Docker),
             user: info.command.and_then(|it| it.user),
             check_type: info.check.map(|it| it.r#type()),
             probes: probes.map(|(health, name)| (name, health)).collect(),
-            network: network
-                .filter(|it| it.encoded_len() <= MAX_NETWORK_INFO_BYTES)
-                .map(Box::new),
+            network: reported_network(info.container),
         }
     }
+}
+
+/// Returns a container's first `NetworkInfo`, unless it is too large for a status.
+pub(crate) fn reported_network(
+    container: Option<wire::ContainerInfo>,
+) -> Option<Box<wire::NetworkInfo>> {
+    let network = container?.network_infos.into_iter().next()?;
+    (network.encoded_len() <= MAX_NETWORK_INFO_BYTES).then(|| Box::new(network))
 }
 
 #[cfg(test)]

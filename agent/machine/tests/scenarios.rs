@@ -281,6 +281,26 @@ impl TestAgent {
                 };
                 self.send_from_master(command(log::command::Kind::RunTaskGroup(group)))
             }
+            // Arguments: sequence, executor ID, then the tasks. The containers are `c-e` and `c-e.t`.
+            "run-pod" => {
+                let executor = wire::ExecutorInfo {
+                    r#type: Some(wire::executor_info::Type::Default as i32),
+                    executor_id: wire::ExecutorId {
+                        value: words[2].into(),
+                    },
+                    ..Default::default()
+                };
+                let member = |id: &&str| log::RunTask {
+                    container_id: format!("c-{}.{id}", words[2]),
+                    executor_info_payload: executor.encode_to_vec().into(),
+                    ..run_task_with_executor(words[2], id)
+                };
+                let group = log::RunTaskGroup {
+                    framework_id: "f".into(),
+                    tasks: words[3..].iter().map(member).collect(),
+                };
+                self.send_from_master(command(log::command::Kind::RunTaskGroup(group)))
+            }
             "shutdown-executor" => {
                 let kind = log::command::Kind::ShutdownExecutor(log::ShutdownExecutor {
                     framework_id: "f".into(),

@@ -437,7 +437,7 @@ impl RandomHistory {
             );
         }
         if random.below(3) > 0 {
-            text.push_str(" caps=MULTI_ROLE,HIERARCHICAL_ROLE,RESERVATION_REFINEMENT,RESOURCE_PROVIDER,AGENT_OPERATION_FEEDBACK,RESIZE_VOLUME,TEPUI_CUSTOM_EXECUTOR,TEPUI_TASK_GROUP");
+            text.push_str(" caps=MULTI_ROLE,HIERARCHICAL_ROLE,RESERVATION_REFINEMENT,RESOURCE_PROVIDER,AGENT_OPERATION_FEEDBACK,RESIZE_VOLUME,TEPUI_CUSTOM_EXECUTOR,TEPUI_DEFAULT_EXECUTOR");
         }
         text.push_str(random.choose(&[
             " res=cpus:4;mem:512;disk:1000",

@@ -91,7 +91,9 @@ impl Machine {
             .flat_map(launched_tasks);
         let new =
             pending_launches.filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty());
-        new.map(|it| it.container_id).collect()
+        // The container of a default executor is the parent of its tasks' containers.
+        let root = |id: &str| id.split('.').next().unwrap_or_default().to_owned();
+        new.map(|it| root(&it.container_id)).collect()
     }
 
     fn reconcile_reported_task(

@@ -81,7 +81,7 @@ pub(crate) struct AgentFeatures {
     pub(crate) mesos: AgentCapabilities,
     /// `TEPUI_CUSTOM_EXECUTOR`: the agent can run custom executors.
     pub(crate) custom_executor: bool,
-    /// `TEPUI_TASK_GROUP`: the agent can run task groups on the default executor.
+    /// `TEPUI_DEFAULT_EXECUTOR`: the agent can run task groups on the default executor.
     pub(crate) task_group: bool,
 }
 
@@ -91,7 +91,7 @@ impl AgentFeatures {
         AgentFeatures {
             mesos: AgentCapabilities::from_names(names),
             custom_executor: has("TEPUI_CUSTOM_EXECUTOR"),
-            task_group: has("TEPUI_TASK_GROUP"),
+            task_group: has("TEPUI_DEFAULT_EXECUTOR"),
         }
     }
 }

@@ -105,11 +105,13 @@ impl Machine {
             consume_resources(accept, &executor.resources);
             executor_record = Some(self.build_executor_record(accept, &executor));
         }
+        let parent = self.executor_container_id(accept, &executor, executor_record.as_ref());
         for (index, task) in tasks.iter().enumerate() {
             let container_id = match executor.kind {
-                // The task gets its own container, nested in the executor's.
-                ExecutorKind::Default => self.ids.next_uuid().to_string(),
-                _ => self.executor_container_id(accept, &executor, executor_record.as_ref()),
+                // The task gets its own container, nested in the executor's. The agent learns the
+                // executor's container ID from this one.
+                ExecutorKind::Default => format!("{parent}.{}", self.ids.next_uuid()),
+                _ => parent.clone(),
             };
             consume_resources(accept, &task.resources);
             // Only the first task carries the `ExecutorInfo`, which may be a thousand times the
@@ -346,7 +348,7 @@ impl Machine {
         };
         if !is_supported {
             return Err(format!(
-                "Agent '{}' does not support task groups: launch command tasks",
+                "Agent '{}' does not support task groups: upgrade it, or launch command tasks",
                 accept.agent_id
             ));
         }
