@@ -130,7 +130,7 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
             "start /shop/web 1 instance",
             "define /lab-dev/database 0 instances: suspended on the source",
             "cannot /store/mounted /role: ",
-            "cannot /pair pods are not supported",
+            "start /pair 2 instances",
             "drop /ticker not kept by the target: /storeUrls(0)\n",
             "secret developer/my-secret is missing",
             "no changes were made; pass --yes to apply this plan",
@@ -139,7 +139,7 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     ensure!(!is_complete && app_count(&services)? == 0, "{printed}");
 
     let (_, printed) = import(&source, &services, &["--yes"])?;
-    assert_contains_all(&printed, &["5 imported;"])?;
+    assert_contains_all(&printed, &["6 imported;"])?;
     let ticker = services.wait_for_app("/ticker", 1)?;
     ensure!(
         ticker["executorResources"] == executor_resources,
@@ -147,6 +147,11 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
     );
     let (_, printed) = import(&source, &services, &["--only=ticker"])?;
     assert_contains_all(&printed, &["1 already imported"])?;
+    wait_for("the imported pod", http::DEFAULT_TIMEOUT, || {
+        let pod = http::get(services.address, "/v2/pods/pair::status")?;
+        let count = pod["instances"].as_array().map(Vec::len);
+        Ok((pod["status"] == "STABLE" && count == Some(2)).then_some(()))
+    })?;
     let web = services.wait_for_app("/shop/web", 1)?;
     assert_registered_with_hostname(&cluster, "marathon")?;
     let info = http::get(services.address, "/v2/info")?;
@@ -181,7 +186,7 @@ fn apps_are_imported_from_running_marathon() -> Result<()> {
             "leave /shop/web has 2 instances on the target and 1 on the source",
             "leave /ticker definition differs on the target",
             "leave /lab-dev the group's dependencies or enforceRole differ",
-            "3 already imported",
+            "4 already imported",
             "nothing to import",
         ],
     )?;

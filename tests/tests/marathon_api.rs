@@ -39,7 +39,12 @@ const WEB_UI_TEST: &str =
 const MIGRATION_TEST: &str = "tests/tests/import.rs apps_are_imported_from_running_marathon";
 const OVERLOAD_TEST: &str =
     "tests/tests/marathon_golden.rs requests_over_concurrency_limit_are_rejected";
-const PODS_STATUS: &str = "lists are empty; changes are rejected";
+const PODS_TEST: &str =
+    "frameworks/marathon/machine/tests/pod_api/mod.rs pod_responses_match_marathon";
+const POD_INSTANCES_TEST: &str =
+    "frameworks/marathon/machine/tests/pod_api/mod.rs instances_are_reported_and_killed";
+const POD_EVENTS_TEST: &str =
+    "frameworks/marathon/machine/tests/pod_api/mod.rs changes_start_deployments_and_emit_events";
 const GONE_STATUS: &str = "410";
 const UNHEALTHY_KILL_STATUS: &str =
     "replaced by `unhealthy_instance_kill_event`, as in Marathon 1.4 and later";
@@ -100,7 +105,14 @@ const RULES: &[SupportRule] = &[
         GONE_STATUS,
         SYSTEM_ENDPOINTS_TEST,
     ),
-    ("*", "/v2/pods*", "*", PODS_STATUS, GOLDEN_TEST),
+    (
+        "*",
+        "/v2/pods/{id}::instances*",
+        "*",
+        "supported",
+        POD_INSTANCES_TEST,
+    ),
+    ("*", "/v2/pods*", "*", "supported", PODS_TEST),
     (
         "endpoint",
         "/v2/leader",
@@ -198,13 +210,7 @@ const RULES: &[SupportRule] = &[
     ("error", "*", "No leader*", "supported", NO_LEADER_TEST),
     ("error", "*", "Overload*", "supported", OVERLOAD_TEST),
     ("error", "*", "*", "supported", GOLDEN_TEST),
-    (
-        "event",
-        "*",
-        "pod_*",
-        "never sent: pods are not supported",
-        SCENARIOS_TEST,
-    ),
+    ("event", "*", "pod_*", "supported", POD_EVENTS_TEST),
     ("event", "*", "scheduler_*", "not sent", SCENARIOS_TEST),
     (
         "event",

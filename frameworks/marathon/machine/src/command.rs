@@ -65,7 +65,7 @@ pub enum RequestedChange {
         /// Create apps that do not exist.
         create: bool,
     },
-    /// `POST` or `PUT` of `/tepui/v1/definitions`: deploys apps and groups in one step.
+    /// `POST` or `PUT` of `/tepui/v1/definitions`: deploys apps, pods and groups in one step.
     Apply {
         /// The complete definition of each app or group.
         definitions: Vec<OrderedJson>,
@@ -83,6 +83,21 @@ pub enum RequestedChange {
     DeleteApp(PathId),
     /// `POST /v2/apps/ID/restart`
     RestartApp(PathId),
+    /// `POST /v2/pods`: creates a pod.
+    CreatePod(OrderedJson),
+    /// `PUT /v2/pods/ID`: replaces or creates a pod.
+    UpdatePod {
+        /// The pod named by the request path.
+        pod: PathId,
+        /// The complete definition.
+        body: OrderedJson,
+    },
+    /// `POST /v2/pods/ID::scale`, with the new instance count.
+    ScalePod(PathId, u32),
+    /// `POST /v2/pods/ID::restart`
+    RestartPod(PathId),
+    /// `DELETE /v2/pods/ID`
+    DeletePod(PathId),
     /// `POST` of a group.
     CreateGroup(PathId, OrderedJson),
     /// `PUT` of a group, with new content, a `version` or `scaleBy`.
@@ -128,7 +143,7 @@ pub enum CommandReply {
         id: DeploymentId,
         /// The new version.
         version: Version,
-        /// The new app, for [`RequestedChange::CreateApp`].
+        /// The new app or the pod, for requests whose response is the definition.
         app: Option<Arc<App>>,
         /// Whether an app or group was newly created.
         created: bool,

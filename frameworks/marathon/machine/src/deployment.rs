@@ -106,8 +106,10 @@ pub struct DeploymentStep {
 pub struct DeploymentAction {
     /// The kind of action.
     pub kind: ActionKind,
-    /// The app to act on.
+    /// The app or pod to act on.
     pub app: PathId,
+    /// Whether it is a pod, whose actions have other names in the API.
+    pub is_pod: bool,
 }
 
 /// The kinds of deployment actions.

@@ -5,7 +5,7 @@ use crate::{
     definition::{from_record, pipeline, roles::RoleSettings, to_record},
 };
 
-/// Parses `data` as an app request body, and asserts that an accepted app round-trips through its
+/// Parses `data` as the request body of an app and of a pod, and asserts that an accepted one round-trips through its
 /// stored record.
 pub fn services(data: &[u8]) {
     let Ok(body) = serde_json::from_slice::<OrderedJson>(data) else {
@@ -13,9 +13,6 @@ pub fn services(data: &[u8]) {
     };
     // Partial updates take a different code path.
     let _ = pipeline::parse_app_update(&body, &Settings::default());
-    let Ok(draft) = pipeline::parse_app(&body) else {
-        return;
-    };
     let roles = RoleSettings {
         default: "*".into(),
         valid: ["*".into(), "ops".into()].into(),
@@ -23,8 +20,12 @@ pub fn services(data: &[u8]) {
         force: false,
         lenient: false,
     };
-    let built = pipeline::build_and_validate(draft, &PathId::root(), &Settings::default(), &roles);
-    if let Ok(app) = built {
+    let (root, settings) = (PathId::root(), Settings::default());
+    let app = pipeline::parse_app(&body)
+        .and_then(|draft| pipeline::build_and_validate(draft, &root, &settings, &roles));
+    let pod = pipeline::parse_and_validate_pod(&body, &settings)
+        .and_then(|(_, draft)| pipeline::build_pod(draft, &settings, &roles));
+    for app in app.into_iter().chain(pod) {
         let decoded = from_record(&to_record(&app)).expect("a stored app can be decoded");
         assert_eq!(decoded, app);
     }

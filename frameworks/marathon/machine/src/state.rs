@@ -71,6 +71,15 @@ pub struct RootGroupChanges {
     pub groups: BTreeMap<PathId, ValueChange<Group>>,
 }
 
+impl RootGroupChanges {
+    /// Returns whether `id` is a pod that was created, updated or deleted.
+    pub fn is_pod(&self, id: &PathId) -> bool {
+        let change = self.apps.get(id);
+        let definition = change.and_then(|it| it.to.as_ref().or(it.from.as_ref()));
+        definition.is_some_and(|it| it.is_pod())
+    }
+}
+
 /// A value before and after a change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ValueChange<T> {

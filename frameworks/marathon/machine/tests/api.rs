@@ -1,6 +1,11 @@
 //! Tests the REST API for tasks, deployments and events: runs requests against a hand-built view
 //! and compares the responses with Marathon's format.
 
+#[path = "definitions/compare.rs"]
+mod compare;
+mod pod_api;
+mod support;
+
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -312,6 +317,7 @@ fn deployment_json_includes_current_step() {
         actions: vec![DeploymentAction {
             kind,
             app: PathId::new("/web"),
+            is_pod: false,
         }],
     };
     let id = DeploymentId(7);

@@ -70,7 +70,8 @@ impl MarathonMetrics {
             MarathonEvent::InstanceChanged(_, Condition::Provisioned) => {
                 "tasks.launched.counter".to_owned()
             }
-            MarathonEvent::StatusUpdate(_, state, _) => {
+            MarathonEvent::StatusUpdate(_, state, _)
+            | MarathonEvent::ContainerStatusUpdate(_, state, ..) => {
                 let state = state.to_ascii_lowercase().replace('_', "-");
                 format!("mesos.task-updates.{state}.counter")
             }
@@ -92,13 +93,14 @@ impl MarathonMetrics {
             }
             killing += f64::from(instance.is_restarting);
         }
+        let pods = state.apps.values().filter(|it| it.is_pod()).count();
         let term = self.lock_term();
         let leader_seconds = term
             .leader_since
             .map_or(0.0, |it| it.elapsed().as_secs_f64());
         let mut metrics = self.http.snapshot();
         metrics.gauges.extend([
-            ("apps.active.gauge", state.apps.len() as f64),
+            ("apps.active.gauge", (state.apps.len() - pods) as f64),
             ("deployments.active.gauge", state.deployments.len() as f64),
             ("groups.active.gauge", state.groups.len() as f64),
             ("http.event-streams.active.gauge", streams as f64),
@@ -106,7 +108,7 @@ impl MarathonMetrics {
             ("instances.running.gauge", running),
             ("instances.staged.gauge", staged),
             ("leadership.duration.gauge.seconds", leader_seconds),
-            ("pods.active.gauge", 0.0),
+            ("pods.active.gauge", pods as f64),
         ]);
         let counters = &mut metrics.counters;
         counters.extend(term.counts.clone());

@@ -51,7 +51,8 @@ pub(super) fn dropped_fields(app: &SourceApp, settings: &Settings) -> Result<Vec
     let mut source = Value::Object(app.body.clone());
     // The import chooses the instance count itself.
     remove_field(&mut source, "", "instances");
-    let stored = build_definition(&source, settings)?;
+    remove_field(&mut source, "", "scaling");
+    let stored = build_definition(&source, app.is_pod(), settings)?;
     let mut paths = Vec::new();
     for (parent, key) in CONVERTED_FIELDS {
         remove_field(&mut source, parent, key);
@@ -89,7 +90,7 @@ fn remove_field(value: &mut Value, parent: &str, key: &str) -> Option<Value> {
 }
 
 /// Returns the definition that the import's request for `body` stores.
-fn build_definition(body: &Value, settings: &Settings) -> Result<Value> {
+fn build_definition(body: &Value, is_pod: bool, settings: &Settings) -> Result<Value> {
     let mut settings = settings.clone();
     // The groups that allow the role exist only on the target.
     if let Some(role) = body["role"].as_str().filter(|_| !settings.lenient_roles) {
@@ -97,12 +98,16 @@ fn build_definition(body: &Value, settings: &Settings) -> Result<Value> {
     }
     let mut state = State::default();
     state.groups.insert(PathId::root(), Arc::default());
-    let command = MarathonCommand {
-        change: RequestedChange::UpdateApps {
+    let change = match is_pod {
+        true => RequestedChange::CreatePod(body.clone().into()),
+        false => RequestedChange::UpdateApps {
             apps: vec![body.clone().into()],
             partial: false,
             create: true,
         },
+    };
+    let command = MarathonCommand {
+        change,
         force: false,
         dry_run: true,
         queue: false,
@@ -218,6 +223,7 @@ mod tests {
         let recordings = [
             include_str!("../../machine/tests/golden/corpus.jsonl"),
             include_str!("../../machine/tests/golden/random.jsonl"),
+            include_str!("../../machine/tests/golden/pods.jsonl"),
         ];
         let mut count = 0;
         for line in recordings.iter().flat_map(|it| it.lines()) {
@@ -225,7 +231,7 @@ mod tests {
             let response = &step["json"];
             for app in [response, &response["app"]] {
                 // A rejected app is not imported at all.
-                if app["cpus"].is_number()
+                if (app["cpus"].is_number() || app["containers"].is_array())
                     && let Ok(paths) = dropped_fields(&SourceApp::new(app), &settings)
                 {
                     assert!(paths.is_empty(), "{paths:?} of {app}");

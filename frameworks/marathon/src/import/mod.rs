@@ -1,4 +1,5 @@
-//! `tepui-marathon import`: copies groups and apps from a running Marathon.
+//! `tepui-marathon import`: copies groups, apps and pods from a running Marathon. Pods are treated
+//! like apps.
 //!
 //! ```text
 //!  GET /v2/groups ──▶ groups and apps ──dry run of each app on the target──▶ plan
@@ -34,7 +35,15 @@ use tepui_framework_runtime::import::{ImportAuthArgs, ImportClient, confirm, pri
 /// Stores a list of complete definitions. Unlike the path of one app, it keeps `executorResources`.
 const PUT_APPS: &str = "/v2/apps?partialUpdate=false";
 
-/// Import groups and apps from a running Marathon, with their current instance counts.
+/// Returns the path at which the target stores these definitions, with the start of a query.
+fn put_path<'a>(mut apps: impl Iterator<Item = &'a SourceApp>) -> String {
+    match apps.any(SourceApp::is_pod) {
+        true => "/tepui/v1/definitions?".to_owned(),
+        false => format!("{PUT_APPS}&"),
+    }
+}
+
+/// Import groups, apps and pods from a running Marathon, with their current instance counts.
 ///
 /// Prints the plan before applying it. The source is only read, and apps that already run on the
 /// target are left unchanged, so the import can be repeated at any time.
@@ -47,7 +56,7 @@ struct ImportArgs {
     /// tepui-marathon to import into
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080")]
     to: String,
-    /// Import only this app, or this group and its contents; can be repeated
+    /// Import only this app or pod, or this group and its contents; can be repeated
     #[arg(long, value_name = "ID")]
     only: Vec<String>,
     /// Create apps with zero instances; run the import again without this flag to start them
@@ -79,11 +88,8 @@ async fn import(args: ImportArgs) -> Result<bool> {
     ));
 
     let selection = PathSelection::new(&args.only);
-    let source = MarathonInventory::new(&source_client.get("/v2/groups").await?, &selection);
-    let target = MarathonInventory::new(
-        &target_client.get("/v2/groups").await?,
-        &PathSelection::default(),
-    );
+    let source = read_inventory(&source_client, &selection, "source").await?;
+    let target = read_inventory(&target_client, &PathSelection::default(), "target").await?;
     let policy = ImportPolicy {
         suspended: args.suspended,
         replace: args.replace,
@@ -102,20 +108,6 @@ async fn import(args: ImportArgs) -> Result<bool> {
                           --replace to overwrite them";
             plan.actions
                 .insert(id.clone(), ImportAction::Skip(reason.to_owned()));
-        }
-    }
-    // Marathon before 1.4 has no pods and no `/v2/pods` endpoint.
-    let pods = source_client
-        .get_optional("/v2/pods")
-        .await
-        .context("cannot list the pods on the source")?;
-    for pod in pods.as_array().into_iter().flatten() {
-        let id = json_str(pod, "id");
-        if selection.contains(id) {
-            let reason =
-                "pods are not supported: define each container as a separate app in one group";
-            plan.actions
-                .insert(id.to_owned(), ImportAction::Reject(reason.to_owned()));
         }
     }
     if plan.actions.is_empty() && plan.groups.is_empty() {
@@ -140,6 +132,20 @@ async fn import(args: ImportArgs) -> Result<bool> {
         is_complete &= plan.apply(policy, &source, &target_client).await;
     }
     Ok(is_complete)
+}
+
+/// Reads the selected groups, apps and pods of the source or the target, as `side` says.
+async fn read_inventory(
+    client: &ImportClient,
+    selection: &PathSelection,
+    side: &str,
+) -> Result<MarathonInventory> {
+    let mut inventory = MarathonInventory::new(&client.get("/v2/groups").await?, selection);
+    // Marathon before 1.4 has no pods and no `/v2/pods` endpoint.
+    let pods = client.get_optional("/v2/pods").await;
+    let pods = pods.with_context(|| format!("cannot list the pods on the {side}"))?;
+    inventory.add_pods(&pods, selection);
+    Ok(inventory)
 }
 
 /// Checks that the target is a `tepui-marathon` and is not the source. Returns the source's
@@ -193,7 +199,7 @@ async fn plan_app_actions(
     for (id, app) in &source.apps {
         let existing = target.apps.get(id);
         let instances = existing.map(|it| it.instances);
-        let path = format!("{PUT_APPS}&dryRun=true");
+        let path = format!("{}dryRun=true", put_path([app].into_iter()));
         let body = json!([policy.request_body(app, instances)]);
         let differs = match target_client.request("PUT", &path, &body).await {
             // The dry run kept the instance count, so any deployment step means that the definition
@@ -333,7 +339,8 @@ impl ImportPlan {
                 Some(policy.request_body(source.apps.get(id)?, instances))
             });
             let body = Value::Array(apps.collect());
-            let path = format!("{PUT_APPS}&queue=true");
+            let members = batch.iter().filter_map(|id| source.apps.get(id));
+            let path = format!("{}queue=true", put_path(members));
             match target_client.request("PUT", &path, &body).await {
                 Ok(_) => count += batch.len(),
                 Err(error) => report_failure(&batch.join(", "), error),

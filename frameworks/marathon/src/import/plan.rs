@@ -1,7 +1,7 @@
 //! Chooses the import action for each app, and formats the plan for the user.
 
 use super::source::SourceApp;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Write as _};
 
 /// The action taken for one app.
@@ -47,7 +47,11 @@ impl ImportPolicy {
     pub fn request_body(self, app: &SourceApp, target_instances: Option<u64>) -> Value {
         let mut body = app.body.clone();
         let instances = target_instances.unwrap_or_else(|| self.initial_instances(app).0);
-        body.insert("instances".to_owned(), instances.into());
+        let (key, value) = match app.is_pod() {
+            true => ("scaling", json!({"kind": "fixed", "instances": instances})),
+            false => ("instances", instances.into()),
+        };
+        body.insert(key.to_owned(), value);
         Value::Object(body)
     }
 
@@ -147,7 +151,6 @@ pub(super) fn format_actions(actions: &BTreeMap<String, ImportAction>) -> String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     fn app(instances: u64, container: Value) -> SourceApp {
         let body = json!({"container": container});

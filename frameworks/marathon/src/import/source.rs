@@ -1,4 +1,4 @@
-//! Reads groups and apps from Marathon's responses, as definitions that can be sent to another
+//! Reads groups, apps and pods from Marathon's responses, as definitions that can be sent to another
 //! Marathon.
 
 use serde_json::{Map, Value};
@@ -36,7 +36,7 @@ const DUPLICATE_FIELDS: [(&str, &str); 5] = [
 pub(super) struct MarathonInventory {
     /// Groups by path, excluding the root.
     pub groups: BTreeMap<String, SourceGroup>,
-    /// Apps by path.
+    /// Apps and pods by path.
     pub apps: BTreeMap<String, SourceApp>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct SourceGroup {
     pub dependencies: Vec<String>,
     /// Whether the group's name is the role of all its apps.
     pub enforces_role: bool,
-    /// Whether the group has apps or subgroups, whose import creates it implicitly.
+    /// Whether the group has apps, pods or subgroups, whose import creates it implicitly.
     pub has_members: bool,
 }
 
@@ -60,7 +60,7 @@ impl SourceGroup {
     }
 }
 
-/// An app as read from Marathon.
+/// An app or pod as read from Marathon.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SourceApp {
     /// The app's definition, without response-only fields.
@@ -119,7 +119,9 @@ impl MarathonInventory {
                         .map(str::to_owned)
                         .collect(),
                     enforces_role: group["enforceRole"] == true,
-                    has_members: !apps.is_empty() || !subgroups.is_empty(),
+                    has_members: ["apps", "pods", "groups"]
+                        .iter()
+                        .any(|it| !json_array(group, it).is_empty()),
                 };
                 inventory.groups.insert(id.to_owned(), it);
             }
@@ -135,10 +137,20 @@ impl MarathonInventory {
         }
         inventory
     }
+
+    /// Adds the selected pods of a response to `GET /v2/pods`.
+    pub fn add_pods(&mut self, pods: &Value, selection: &PathSelection) {
+        for pod in pods.as_array().into_iter().flatten() {
+            let id = json_str(pod, "id");
+            if selection.contains(id) {
+                self.apps.insert(id.to_owned(), SourceApp::new(pod));
+            }
+        }
+    }
 }
 
 impl SourceApp {
-    /// Reads an app of a response.
+    /// Reads an app or pod of a response.
     pub fn new(json: &Value) -> SourceApp {
         let mut body = json.as_object().cloned().unwrap_or_default();
         body.retain(|key, value| !value.is_null() && !RESPONSE_ONLY_FIELDS.contains(&key.as_str()));
@@ -151,18 +163,25 @@ impl SourceApp {
                 body.remove(duplicate);
             }
         }
+        let instances = json.get("scaling").unwrap_or(json)["instances"].as_u64();
         SourceApp {
-            instances: json["instances"].as_u64().unwrap_or(1),
+            instances: instances.unwrap_or(1),
             body,
         }
+    }
+
+    /// Returns whether this is a pod.
+    pub fn is_pod(&self) -> bool {
+        self.body.contains_key("containers")
     }
 
     /// Returns whether the app has persistent or external volumes, whose data is not imported.
     pub fn has_stateful_volumes(&self) -> bool {
         let container = self.body.get("container");
-        let volumes = container.map_or(&[][..], |it| json_array(it, "volumes"));
+        let volumes = container.map_or(self.body.get("volumes"), |it| it.get("volumes"));
+        let volumes = volumes.and_then(Value::as_array).into_iter();
         let is_stateful = |it: &Value| it.get("persistent").or(it.get("external")).is_some();
-        volumes.iter().any(is_stateful)
+        volumes.flatten().any(is_stateful)
     }
 
     /// Returns whether the app has the `executorResources` that `source` sets.

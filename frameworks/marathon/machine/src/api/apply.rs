@@ -1,4 +1,4 @@
-//! Handlers for `/tepui/v1/definitions`, which deploys a list of apps and groups as one change.
+//! Handlers for `/tepui/v1/definitions`, which deploys a list of apps, pods and groups as one change.
 //!
 //! Its dry run also returns the definitions before and after. A client cannot compute them,
 //! because it does not know the defaults or the assigned service ports.
@@ -31,7 +31,7 @@ fn submit(ctx: &RequestContext<'_>, replace: bool) -> HandlerResult {
     let OrderedJson::Array(definitions) = ctx.parse_body()? else {
         return Err(ErrorResponse::unparsable_field(
             "",
-            "expected an array of apps and groups: [{\"id\": ...}]",
+            "expected an array of apps, pods and groups: [{\"id\": ...}]",
         ));
     };
     let change = RequestedChange::Apply {

@@ -10,17 +10,25 @@ use super::{
     serialize::{self, AppRenderer},
 };
 use crate::{
-    OrderedJson, PathId,
+    App, OrderedJson, PathId,
     command::{CommandReply, RequestedChange},
 };
 use http::{StatusCode, header};
+use std::sync::Arc;
+
+/// Leaves out the pods, which the routes of apps and tasks do not show.
+pub(super) fn only_apps<'a>(
+    all: impl Iterator<Item = &'a Arc<App>>,
+) -> impl Iterator<Item = &'a App> {
+    all.map(|it| &**it).filter(|it| !it.is_pod())
+}
 
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     let filter = AppFilter::from_query(ctx)?;
     let state = &ctx.view.state;
     let renderer = AppRenderer::new(state, EmbedOptions::for_app_list(ctx), ctx.now);
     let apps = || {
-        let selected = state.apps.values().filter(|it| filter.matches(it));
+        let selected = only_apps(state.apps.values()).filter(|it| filter.matches(it));
         selected.map(|it| renderer.render(it))
     };
     Ok(response::ok(&SingleKey("apps", LazySeq(apps))).into())
@@ -33,7 +41,7 @@ pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     if let Some(group) = wildcard_group(&ctx.id) {
         require_group(ctx, &group)?;
         let tree = current_tree(state);
-        let apps = || tree.apps_within(&group).map(|it| renderer.render(it));
+        let apps = || only_apps(tree.apps_within(&group)).map(|it| renderer.render(it));
         return Ok(response::ok(&SingleKey("*", LazySeq(apps))).into());
     }
     let app = ctx.app()?;

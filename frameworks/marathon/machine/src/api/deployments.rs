@@ -55,7 +55,7 @@ struct DeploymentJson<'a> {
     id: AsString<DeploymentId>,
     version: Version,
     affected_apps: BTreeSet<&'a PathId>,
-    affected_pods: [(); 0],
+    affected_pods: BTreeSet<&'a PathId>,
     steps: &'a [DeploymentStep],
     current_actions: Vec<CurrentActionJson<'a>>,
     /// Counted from 1.
@@ -75,11 +75,16 @@ impl<'a> DeploymentJson<'a> {
     fn new(state: &'a State, deployment: &'a Deployment) -> DeploymentJson<'a> {
         let current = deployment.steps.get(deployment.current_step);
         let actions = current.into_iter().flat_map(|it| &it.actions);
+        let affected = |is_pod| {
+            let actions = deployment.steps.iter().flat_map(|it| &it.actions);
+            let actions = actions.filter(|it| it.is_pod == is_pod);
+            actions.map(|it| &it.app).collect()
+        };
         DeploymentJson {
             id: AsString(deployment.id),
             version: deployment.version,
-            affected_apps: deployment.affected_apps(),
-            affected_pods: [],
+            affected_apps: affected(false),
+            affected_pods: affected(true),
             steps: &deployment.steps,
             current_actions: actions
                 .map(|it| CurrentActionJson::new(state, it))
@@ -110,7 +115,11 @@ impl Serialize for DeploymentStep {
 
 impl Serialize for DeploymentAction {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map([("action", self.kind.name()), ("app", self.app.as_str())])
+        let (name, key) = match self.is_pod {
+            true => (self.kind.pod_name(), "pod"),
+            false => (self.kind.name(), "app"),
+        };
+        serializer.collect_map([("action", name), (key, self.app.as_str())])
     }
 }
 
@@ -122,6 +131,16 @@ impl ActionKind {
             ActionKind::Scale => "ScaleApplication",
             ActionKind::Restart => "RestartApplication",
             ActionKind::Stop => "StopApplication",
+        }
+    }
+
+    /// Returns the name of the action on a pod.
+    fn pod_name(self) -> &'static str {
+        match self {
+            ActionKind::Start => "StartPod",
+            ActionKind::Scale => "ScalePod",
+            ActionKind::Restart => "RestartPod",
+            ActionKind::Stop => "StopPod",
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Handlers for `/v2/groups`: the group tree.
 
 use super::{
-    apps::{require_group, with_location},
+    apps::{only_apps, require_group, with_location},
     embed::EmbedOptions,
     error::ErrorResponse,
+    pod_status::pod_status_json,
     request::{HandlerResult, RequestContext, render_deployment},
     response::{self, LazySeq},
     serialize::AppRenderer,
@@ -16,6 +17,7 @@ use crate::{
 };
 use http::StatusCode;
 use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Returns the current tree of groups and apps.
@@ -48,7 +50,25 @@ fn get_group(ctx: &RequestContext<'_>) -> HandlerResult {
     let renderer = AppRenderer::new(state, EmbedOptions::for_group(ctx), ctx.now);
     let tree = current_tree(state);
     let index = GroupIndex::new(&tree, state.version, GroupEmbed::from_query(ctx));
-    Ok(response::ok(&index.to_json(&ctx.id, &|app| renderer.render(app))).into())
+    let render = |app| MemberJson::new(ctx, app, |app| renderer.render(app));
+    Ok(response::ok(&index.to_json(&ctx.id, &render)).into())
+}
+
+/// A member of a group: an app in the form `A`, or the status of a pod.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum MemberJson<A> {
+    App(A),
+    Pod(Value),
+}
+
+impl<A> MemberJson<A> {
+    fn new<'a>(ctx: &RequestContext<'_>, app: &'a App, render: impl Fn(&'a App) -> A) -> Self {
+        match app.is_pod() {
+            true => MemberJson::Pod(pod_status_json(&ctx.view.state, app, ctx.now)),
+            false => MemberJson::App(render(app)),
+        }
+    }
 }
 
 /// Lists all apps in a group and its subgroups. An unknown group yields an empty list.
@@ -56,7 +76,7 @@ fn list_apps(ctx: &RequestContext<'_>, group: &PathId) -> HandlerResult {
     let state = &ctx.view.state;
     let renderer = AppRenderer::new(state, EmbedOptions::for_group(ctx), ctx.now);
     let tree = current_tree(state);
-    let apps = || tree.apps_within(group).map(|it| renderer.render(it));
+    let apps = || only_apps(tree.apps_within(group)).map(|it| renderer.render(it));
     Ok(response::ok(&LazySeq(apps)).into())
 }
 
@@ -93,20 +113,23 @@ fn get_version(ctx: &RequestContext<'_>, group: &PathId, version: &str) -> Handl
         return Err(not_found());
     }
     let index = GroupIndex::new(&tree, version, GroupEmbed::from_query(ctx));
-    Ok(response::ok(&index.to_json(group, &|app| app)).into())
+    let render = |app| MemberJson::new(ctx, app, |app| app);
+    Ok(response::ok(&index.to_json(group, &render)).into())
 }
 
 /// The children of a group that `embed` selects.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GroupEmbed {
     apps: bool,
+    pods: bool,
     groups: bool,
 }
 
 impl GroupEmbed {
-    /// Both apps and subgroups.
+    /// Apps, pods and subgroups.
     pub(super) const ALL: GroupEmbed = GroupEmbed {
         apps: true,
+        pods: true,
         groups: true,
     };
 
@@ -117,6 +140,7 @@ impl GroupEmbed {
             None => GroupEmbed::ALL,
             Some(_) => GroupEmbed {
                 apps: has("group.apps"),
+                pods: has("group.pods"),
                 groups: has("group.groups"),
             },
         }
@@ -131,13 +155,13 @@ pub(super) struct GroupIndex<'a> {
     apps: BTreeMap<PathId, Vec<&'a App>>,
 }
 
-/// A group with its apps and subgroups.
+/// A group with its apps, pods and subgroups.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct GroupJson<'a, A> {
     id: PathId,
     apps: Vec<A>,
-    pods: [(); 0],
+    pods: Vec<A>,
     groups: Vec<GroupJson<'a, A>>,
     dependencies: Vec<&'a PathId>,
     version: Version,
@@ -159,7 +183,8 @@ impl<'a> GroupIndex<'a> {
                 index.groups.entry(parent).or_default().push(id);
             }
         }
-        for (id, app) in tree.apps.iter().filter(|_| embed.apps) {
+        let is_embedded = |app: &App| if app.is_pod() { embed.pods } else { embed.apps };
+        for (id, app) in tree.apps.iter().filter(|(_, it)| is_embedded(it)) {
             if let Some(parent) = id.parent() {
                 index.apps.entry(parent).or_default().push(app);
             }
@@ -167,20 +192,21 @@ impl<'a> GroupIndex<'a> {
         index
     }
 
-    /// Builds the JSON form of a group, recursively.
+    /// Builds the JSON form of a group, recursively. `render_app` also renders the pods.
     pub(super) fn to_json<A>(
         &self,
         id: &PathId,
         render_app: &dyn Fn(&'a App) -> A,
     ) -> GroupJson<'a, A> {
         let group = self.tree.groups.get(id);
-        let apps = self.apps.get(id).into_iter().flatten();
+        let members = self.apps.get(id).into_iter().flatten();
+        let (pods, apps): (Vec<&App>, Vec<&App>) = members.copied().partition(|it| it.is_pod());
         let groups = self.groups.get(id).into_iter().flatten();
         let dependencies = group.into_iter().flat_map(|it| &it.dependencies);
         GroupJson {
             id: id.clone(),
-            apps: apps.map(|it| render_app(it)).collect(),
-            pods: [],
+            apps: apps.into_iter().map(render_app).collect(),
+            pods: pods.into_iter().map(render_app).collect(),
             groups: groups.map(|it| self.to_json(it, render_app)).collect(),
             dependencies: dependencies.collect(),
             version: self.version,

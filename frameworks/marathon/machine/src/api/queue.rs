@@ -34,7 +34,9 @@ struct QueueItemJson<'a> {
     /// Tepui-specific: the reason why the app cannot launch regardless of offers.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<&'a str>,
-    app: &'a App,
+    /// The definition, under the key `app` or `pod`.
+    #[serde(flatten)]
+    definition: SingleKey<&'a App>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_unused_offers: Option<Vec<UnusedOfferJson<'a>>>,
 }
@@ -139,7 +141,7 @@ impl<'a> QueueItemJson<'a> {
             since: queued.since,
             processed_offers_summary: OffersSummaryJson::new(&queued.offers, mismatches),
             obstacle: queued.launch_blocker.as_deref().or(general_obstacle),
-            app: &queued.app,
+            definition: SingleKey(if queued.app.is_pod() { "pod" } else { "app" }, &queued.app),
             last_unused_offers: embed_offers.then(|| {
                 let unused = mismatches
                     .iter()
@@ -165,10 +167,10 @@ pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&SingleKey("queue", LazySeq(items))).into())
 }
 
-/// Handles `/tepui/v1/queue/ID`: the queue entry of one app, with its unused offers. The list is
+/// Handles `/tepui/v1/queue/ID`: the queue entry of one app or pod, with its unused offers. The list is
 /// empty if the app is not queued.
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
-    let id = &ctx.app()?.id;
+    let id = &ctx.pod(&ctx.id).or_else(|_| ctx.app())?.id;
     let last_offers = LastOffers::new(ctx.view, ctx.now);
     let item = ctx.view.queue.get(id).map(|it| {
         let mismatches: Vec<_> = last_offers

@@ -91,8 +91,17 @@ impl RequestContext<'_> {
     /// # Errors
     /// 404 if it does not exist.
     pub(super) fn app(&self) -> Result<&Arc<App>, ErrorResponse> {
-        let app = self.view.state.apps.get(&self.id);
+        let app = self.view.state.apps.get(&self.id).filter(|it| !it.is_pod());
         app.ok_or_else(|| ErrorResponse::not_found(format!("App '{}' does not exist", self.id)))
+    }
+
+    /// Returns the pod with this ID.
+    ///
+    /// # Errors
+    /// 404 if it does not exist.
+    pub(super) fn pod(&self, id: &PathId) -> Result<&Arc<App>, ErrorResponse> {
+        let pod = self.view.state.apps.get(id).filter(|it| it.is_pod());
+        pod.ok_or_else(|| ErrorResponse::not_found(format!("Pod '{id}' does not exist")))
     }
 
     /// Submits a change to the state machine. `render` builds the response on success; rejections

@@ -1,8 +1,8 @@
 //! The route table: paths, methods and handlers.
 
 use super::{
-    apply, apps, deployments, groups, pods, queue, request::HandlerResult, request::RequestContext,
-    secrets, server, tasks, versions,
+    apply, apps, deployments, groups, pods, pods_as_apps, queue, request::HandlerResult,
+    request::RequestContext, secrets, server, tasks, versions,
 };
 use crate::PathId;
 
@@ -142,16 +142,14 @@ pub(super) const ROUTES: &[Route] = &[
         &[("GET", server::leader), ("DELETE", server::abdicate)],
     ),
     lenient_route("/v2/plugins", &[("GET", server::plugins)]),
-    json_route(
-        "/v2/pods",
-        &[("GET", pods::list), ("POST", pods::reject_unsupported)],
-    ),
+    json_route("/v2/pods", &[("GET", pods::list), ("POST", pods::create)]),
     json_route(
         "/v2/pods/{id}",
         &[
             ("GET", pods::get),
-            ("PUT", pods::reject_unsupported),
-            ("DELETE", pods::get),
+            ("POST", pods::post),
+            ("PUT", pods::update),
+            ("DELETE", pods::delete),
         ],
     ),
     json_route("/v2/queue", &[("GET", queue::list)]),
@@ -168,6 +166,8 @@ pub(super) const ROUTES: &[Route] = &[
         "/tepui/v1/definitions",
         &[("POST", apply::create), ("PUT", apply::replace)],
     ),
+    json_route("/tepui/v1/pods", &[("GET", pods_as_apps::list)]),
+    json_route("/tepui/v1/pods/{id}", &[("GET", pods_as_apps::get)]),
     json_route("/tepui/v1/queue/{id}", &[("GET", queue::get)]),
 ];
 

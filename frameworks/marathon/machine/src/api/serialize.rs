@@ -8,7 +8,7 @@ use crate::{
     App, DeploymentId, Instance, InstanceId, PathId, State, Version,
     instance::{Condition, LocalVolume, ReadinessResponse, TaskCheckResult, TaskFailure},
 };
-use serde::Serialize;
+use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::Timestamp;
 use tepui_model::id::Uuid;
@@ -17,7 +17,7 @@ use tepui_model::id::Uuid;
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct AppJson<'a> {
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "serialize_app_fields")]
     app: &'a App,
     #[serde(flatten)]
     counts: Option<AppCountsJson>,
@@ -31,6 +31,13 @@ pub(super) struct AppJson<'a> {
     last_task_failure: Option<LastFailureJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tasks_stats: Option<StatsByVersionJson>,
+}
+
+/// Serializes the fields of an app, or those that a pod shares with apps.
+fn serialize_app_fields<S: Serializer>(app: &App, serializer: S) -> Result<S::Ok, S::Error> {
+    let mut map = serializer.serialize_map(None)?;
+    app.serialize_fields(&mut map)?;
+    map.end()
 }
 
 /// Renders the apps of one response.
@@ -262,7 +269,7 @@ impl CheckResultJson {
 /// A persistent volume of an instance.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct LocalVolumeJson<'a> {
+pub(super) struct LocalVolumeJson<'a> {
     run_spec_id: &'a PathId,
     container_path: &'a str,
     uuid: AsString<Uuid>,
@@ -270,7 +277,7 @@ struct LocalVolumeJson<'a> {
 }
 
 impl<'a> LocalVolumeJson<'a> {
-    fn new(app: &'a PathId, volume: &'a LocalVolume) -> LocalVolumeJson<'a> {
+    pub(super) fn new(app: &'a PathId, volume: &'a LocalVolume) -> LocalVolumeJson<'a> {
         LocalVolumeJson {
             run_spec_id: app,
             container_path: &volume.container_path,

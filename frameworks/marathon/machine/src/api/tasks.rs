@@ -1,7 +1,7 @@
 //! Handlers for listing and killing tasks.
 
 use super::{
-    apps::{require_group, wildcard_group},
+    apps::{only_apps, require_group, wildcard_group},
     error::ErrorResponse,
     groups::current_tree,
     request::{HandlerResult, RequestContext, render_deployment},
@@ -14,17 +14,17 @@ use crate::{
     instance::Condition,
 };
 use http::StatusCode;
-use std::{collections::BTreeSet, fmt::Write};
+use std::{collections::BTreeSet, fmt::Write, sync::Arc};
 
 /// Handles `/v2/tasks`.
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     let state = &ctx.view.state;
     if wants_plain_text(ctx)? {
-        return Ok(render_plain_text(state, state.apps.values().map(|it| &**it)).into());
+        return Ok(render_plain_text(state, only_apps(state.apps.values())).into());
     }
     let filter = StatusFilter::from_query(ctx);
     let tasks = || {
-        state.apps.values().flat_map(move |app| {
+        only_apps(state.apps.values()).flat_map(move |app| {
             let ports = service_ports(app);
             app_instances(state, &app.id)
                 .filter(move |it| filter.matches(it.condition))
@@ -42,7 +42,7 @@ pub(super) fn list_for_app(ctx: &RequestContext<'_>) -> HandlerResult {
     let apps: Vec<&App> = match wildcard_group(&ctx.id) {
         Some(group) => {
             require_group(ctx, &group)?;
-            tree.apps_within(&group).map(|it| &**it).collect()
+            only_apps(tree.apps_within(&group)).collect()
         }
         None => vec![ctx.app()?],
     };
@@ -232,8 +232,10 @@ pub(super) fn kill_by_ids(ctx: &RequestContext<'_>) -> HandlerResult {
     })
 }
 
+/// Returns an instance of an app, but not of a pod.
 fn find_instance<'a>(state: &'a State, id: &InstanceId) -> Option<&'a Instance> {
-    Some(state.instances.get(&id.app)?.get(&id.uuid)?)
+    let instance = state.instances.get(&id.app)?.get(&id.uuid)?;
+    (!instance.app.is_pod()).then_some(instance)
 }
 
 /// Returns the `scale` (reduce the instance count) and `wipe` (release reservations and volumes)
@@ -247,11 +249,25 @@ fn parse_kill_flags(ctx: &RequestContext<'_>) -> Result<(bool, bool), ErrorRespo
     }
 }
 
-/// Kills instances. The response shows their state before the kill.
+/// Kills instances of apps. The response shows their tasks before the kill.
 fn kill(
     ctx: &RequestContext<'_>,
     instances: Vec<&Instance>,
     render: fn(&[TaskJson<'_>]) -> response::ApiResponse,
+) -> HandlerResult {
+    kill_instances(ctx, instances, move |killed| {
+        let task = |it| TaskJson::new(it, &service_ports(&it.app));
+        let tasks: Vec<TaskJson<'_>> = killed.iter().map(|it| &**it).filter_map(task).collect();
+        render(&tasks)
+    })
+}
+
+/// Kills instances, with the request's `scale` and `wipe` flags. Without `scale`, `render` gets their
+/// state before the kill.
+pub(super) fn kill_instances(
+    ctx: &RequestContext<'_>,
+    instances: Vec<&Instance>,
+    render: impl FnOnce(&[Arc<Instance>]) -> response::ApiResponse + Send + 'static,
 ) -> HandlerResult {
     let (scale, wipe) = parse_kill_flags(ctx)?;
     // An instance that is waiting for an offer has no task to kill, but may have a reservation to
@@ -270,12 +286,8 @@ fn kill(
         scale,
         wipe,
     };
-    ctx.submit(change, move |reply| {
-        let CommandReply::Killed(killed) = reply else {
-            return render_deployment(reply);
-        };
-        let task = |it| TaskJson::new(it, &service_ports(&it.app));
-        let tasks: Vec<TaskJson<'_>> = killed.iter().map(|it| &**it).filter_map(task).collect();
-        render(&tasks)
+    ctx.submit(change, move |reply| match reply {
+        CommandReply::Killed(killed) => render(&killed),
+        reply => render_deployment(reply),
     })
 }

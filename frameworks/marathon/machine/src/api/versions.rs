@@ -1,6 +1,7 @@
 //! Handlers for the version history of apps.
 
 use super::{
+    apps::only_apps,
     error::ErrorResponse,
     request::{HandlerResult, RequestContext},
     response::{self, LazySeq, SingleKey},
@@ -20,14 +21,20 @@ pub(super) fn parse_version(ctx: &RequestContext<'_>) -> Result<Version, ErrorRe
 pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
     let app = ctx.app()?;
     let history = ctx.view.state.history.apps.get(&app.id);
-    let versions = || history.into_iter().flat_map(|it| it.keys().rev());
+    let versions = || {
+        let apps = only_apps(history.into_iter().flat_map(|it| it.values().rev()));
+        apps.map(|it| it.version)
+    };
     Ok(response::ok(&SingleKey("versions", LazySeq(versions))).into())
 }
 
 pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
     let version = parse_version(ctx)?;
     let history = ctx.view.state.history.apps.get(&ctx.id);
-    match history.and_then(|it| it.get(&version)) {
+    match history
+        .and_then(|it| it.get(&version))
+        .filter(|it| !it.is_pod())
+    {
         Some(app) => Ok(response::ok(&**app).into()),
         None => Err(ErrorResponse::not_found(format!(
             "App '{}' does not exist in version {version}",

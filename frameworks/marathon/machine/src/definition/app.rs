@@ -1,8 +1,9 @@
 //! The app definition.
 
 use super::{
-    Check, Container, HealthCheck, HealthProtocol, KillSelection, Network, Pod, PortDefinition,
-    ReadinessCheck, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy, VolumeKind,
+    Check, Container, ExternalVolume, HealthCheck, HealthProtocol, KillSelection, Network, Pod,
+    PortDefinition, ReadinessCheck, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
+    VolumeKind,
 };
 use crate::{PathId, Version};
 use std::{collections::BTreeMap, sync::Arc};
@@ -128,6 +129,17 @@ impl App {
             || self.instances == 1 && !allows_overlap
     }
 
+    /// Returns whether the app has a Docker volume that only one instance may use.
+    pub(crate) fn has_unshared_external_volume(&self) -> bool {
+        let mut volumes = self.container.iter().flat_map(|it| &it.volumes);
+        volumes.any(|it| {
+            matches!(
+                it.kind,
+                VolumeKind::External(ExternalVolume::Driver { shared: false, .. })
+            )
+        })
+    }
+
     /// Sets `portIndex` 0 on health checks that specify no port, and removes the resulting
     /// duplicates.
     pub(crate) fn default_health_check_ports(&mut self) {
@@ -144,9 +156,8 @@ impl App {
 
     /// Returns whether the app must never have two instances, even briefly.
     pub fn is_single_instance(&self) -> bool {
-        self.labels
-            .get(SINGLE_INSTANCE_LABEL)
-            .is_some_and(|it| it == "true")
+        let label = self.labels.get(SINGLE_INSTANCE_LABEL);
+        !self.is_pod() && label.is_some_and(|it| it == "true")
     }
 }
 
@@ -210,6 +221,15 @@ pub struct ExecutorResources {
     pub mem: f64,
     /// Disk space in megabytes.
     pub disk: f64,
+}
+
+impl ExecutorResources {
+    /// The values of omitted fields.
+    pub(super) const DEFAULT: ExecutorResources = ExecutorResources {
+        cpus: 0.1,
+        mem: 32.0,
+        disk: 10.0,
+    };
 }
 
 /// Resource limits above the requested amounts.

@@ -190,7 +190,7 @@ fn build_docker(draft: DockerDraft, engine: ContainerEngine) -> DockerSpec {
     }
 }
 
-fn build_volume(index: usize, draft: VolumeDraft) -> Result<Volume, CommandRejection> {
+pub(super) fn build_volume(index: usize, draft: VolumeDraft) -> Result<Volume, CommandRejection> {
     let kind = match draft.kind {
         VolumeKindDraft::Host(path) => VolumeKind::Host(path),
         VolumeKindDraft::Secret(name) => VolumeKind::Secret(name),

@@ -6,8 +6,9 @@
 
 use super::{
     CheckCommand, ContainerEngine, EnvValue, ExecutorResources, FetchUri, KillSelection, LinuxInfo,
-    Network, PersistentDiskType, PortDefinition, PortMapping, PortRef, ReadinessCheck,
-    ResourceLimit, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy, VersionInfo,
+    Network, PersistentDiskType, PodBackoff, PodContainer, PortDefinition, PortMapping, PortRef,
+    ReadinessCheck, ResourceLimit, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
+    VersionInfo,
 };
 use crate::Version;
 use std::collections::BTreeMap;
@@ -80,6 +81,34 @@ draft! {
     version: Version,
     /// Read-only for clients; used only in stored records.
     version_info: VersionInfo,
+}
+
+/// A pod as submitted.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct PodDraft {
+    /// The fields that apps have too.
+    pub shared: AppDraft,
+    pub containers: Vec<PodContainer>,
+    /// The name and source of each volume. An ephemeral volume has no source.
+    pub volumes: Vec<(String, Option<VolumeKindDraft>)>,
+    pub linux_info: Option<LinuxInfo>,
+    pub legacy_shared_cgroups: bool,
+    pub backoff: PodBackoff,
+}
+
+impl PodDraft {
+    pub fn networks(&self) -> &[Network] {
+        self.shared.networks.as_deref().unwrap_or_default()
+    }
+
+    pub fn volume_sources(&self) -> impl Iterator<Item = &VolumeKindDraft> {
+        self.volumes.iter().flat_map(|(_, kind)| kind)
+    }
+
+    pub fn declares_secret(&self, name: &str) -> bool {
+        let secrets = self.shared.secrets.as_ref();
+        secrets.is_some_and(|it| it.contains_key(name))
+    }
 }
 
 /// Resource limits as submitted. Marathon accepts any string when parsing and rejects it only

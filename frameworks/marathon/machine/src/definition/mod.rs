@@ -1,4 +1,4 @@
-//! App definitions: types, parsing, validation and serialization.
+//! App and pod definitions: types, parsing, validation and serialization.
 //!
 //! An [`App`] is always valid, in the current format (Marathon 1.11), and has all defaults filled
 //! in.
@@ -13,6 +13,7 @@
 
 mod app;
 mod build;
+mod build_pod;
 mod checks;
 mod container;
 mod draft;
@@ -48,5 +49,6 @@ pub use pod::{
     Endpoint, Pod, PodBackoff, PodContainer, PodHealthCheck, PodHttpProbe, PodImage, PodResources,
     PodVolume, VolumeMount,
 };
+pub(crate) use serialize::without_nulls;
 pub use serialize::{from_record, to_record};
 pub use strategy::{KillSelection, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy};

@@ -2,8 +2,8 @@
 //! JSON, or reports all errors.
 
 use super::{
-    App, NetworkMode, build,
-    draft::{AppDraft, ContainerDraft},
+    App, NetworkMode, build, build_pod,
+    draft::{AppDraft, ContainerDraft, PodDraft},
     json, legacy, parse,
     roles::RoleSettings,
     scala_hash_order,
@@ -136,12 +136,15 @@ pub(crate) fn build_and_validate(
     Ok(app)
 }
 
-/// Runs the second validation pass, on the built app.
+/// Runs the second validation pass, on the built app or pod.
 ///
 /// # Errors
 /// Lists the validation errors.
 pub(crate) fn validate_built_app(app: &App, roles: &RoleSettings) -> Result<(), CommandRejection> {
-    validate::validate_app(app, roles)?;
+    match app.is_pod() {
+        true => validate::validate_pod(app, roles)?,
+        false => validate::validate_app(app, roles)?,
+    }
     // The next leader must be able to read the stored record.
     let round_trip = from_record(&to_record(app));
     round_trip.map(drop).map_err(|error| {
@@ -176,6 +179,12 @@ pub(crate) fn build_app(
     legacy::migrate(&mut draft, &settings.bridge_name)?;
     legacy::apply_network_defaults(&mut draft, has_definitions);
 
+    apply_role_defaults(&mut draft, roles);
+    validate::validate_draft(&draft, settings, roles)?;
+    build::build_app(draft, settings.default_network.as_deref())
+}
+
+fn apply_role_defaults(draft: &mut AppDraft, roles: &RoleSettings) {
     let requested_role = draft.role.take().filter(|_| !roles.lenient);
     let role = requested_role.unwrap_or_else(|| roles.default.clone());
     if let Some(accepted) = &mut draft.accepted_resource_roles {
@@ -187,6 +196,35 @@ pub(crate) fn build_app(
         }
     }
     draft.role = Some(role);
-    validate::validate_draft(&draft, settings, roles)?;
-    build::build_app(draft, settings.default_network.as_deref())
+}
+
+/// Parses a pod definition and runs the first validation pass. Also returns the pod's ID.
+///
+/// # Errors
+/// Lists the fields that cannot be parsed or, if there are none, the validation errors.
+pub(crate) fn parse_and_validate_pod(
+    body: &OrderedJson,
+    settings: &Settings,
+) -> Result<(PathId, PodDraft), CommandRejection> {
+    let mut draft = parse::pod(body).map_err(parse_rejection)?;
+    validate::validate_pod_draft(&draft, settings)?;
+    let id = draft.shared.id.as_deref().unwrap_or_default();
+    let id = PathId::resolve(id, &PathId::root());
+    draft.shared.id = Some(id.to_string());
+    Ok((id, draft))
+}
+
+/// Builds a pod from the result of [`parse_and_validate_pod`], and runs the second validation pass.
+///
+/// # Errors
+/// Lists the validation errors.
+pub(crate) fn build_pod(
+    mut draft: PodDraft,
+    settings: &Settings,
+    roles: &RoleSettings,
+) -> Result<App, CommandRejection> {
+    apply_role_defaults(&mut draft.shared, roles);
+    let pod = build_pod::build_pod(draft, settings.default_network.as_deref())?;
+    validate_built_app(&pod, roles)?;
+    Ok(pod)
 }

@@ -19,10 +19,12 @@ pub struct Pod {
     pub volumes: Vec<PodVolume>,
     /// Linux-specific settings of the executor's container.
     pub linux_info: Option<LinuxInfo>,
-    /// Whether the containers share the executor's cgroups, and so its limits.
+    /// Whether the containers share the executor's cgroups, and so its limits. Never `Some(false)`.
     pub legacy_shared_cgroups: Option<bool>,
     /// The backoff as specified. [`App::backoff`](super::App::backoff) has the values in effect.
     pub backoff: PodBackoff,
+    /// Whether the definition names no network, which means the host's.
+    pub implicit_network: bool,
 }
 
 impl Pod {

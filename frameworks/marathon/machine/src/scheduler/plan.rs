@@ -24,6 +24,7 @@ pub(super) fn plan_steps(target: &RootGroup, changes: &RootGroupChanges) -> Vec<
         let action = |kind| DeploymentAction {
             kind,
             app: id.clone(),
+            is_pod: changes.is_pod(id),
         };
         match (&change.from, &change.to) {
             (Some(_), None) => removed.push(action(ActionKind::Stop)),

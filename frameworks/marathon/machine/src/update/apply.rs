@@ -1,8 +1,8 @@
-//! Applies the apps and groups of a definition file as one change.
+//! Applies the apps, pods and groups of a definition file as one change.
 
 use super::{
     apps, group_body::GroupBody, group_content::GroupContent, group_roles, group_rules, groups,
-    transaction::TreeTransaction,
+    pods, transaction::TreeTransaction,
 };
 use crate::{
     App, OrderedJson, PathId,
@@ -11,7 +11,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Creates each app and group or, if `replace` is set and it exists, replaces its definition.
+/// Creates each app, pod (which has `containers`) and group or, if `replace` is set and it exists, replaces its definition.
 pub(super) fn apply(
     txn: &mut TreeTransaction,
     definitions: &[OrderedJson],
@@ -34,6 +34,8 @@ pub(super) fn apply(
     ordered.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     for (is_app, id, body) in ordered {
         let result = match (is_app, replace) {
+            (true, true) if body.get("containers").is_some() => pods::replace(txn, &id, body),
+            (true, false) if body.get("containers").is_some() => pods::create(txn, body),
             (true, true) => replace_app(txn, &id, body),
             (true, false) => apps::create(txn, body),
             (false, true) => replace_group(txn, &id, body),
@@ -90,7 +92,7 @@ fn keep_equivalent_health_checks(txn: &mut TreeTransaction) {
         app.health_checks
     };
     for (id, before) in &txn.state.apps {
-        let is_equivalent = txn.tree.apps.get(id).is_some_and(|app| {
+        let is_equivalent = txn.app(id).is_some_and(|app| {
             app.health_checks != before.health_checks
                 && explicit_checks(app) == explicit_checks(before)
         });

@@ -31,7 +31,7 @@ pub(super) fn create(
     let roles = group_roles::roles_for_app(txn, &id);
     let app = pipeline::build_and_validate(draft, &root, txn.settings, &roles)?;
     txn.set_event_group(id.parent());
-    if txn.tree.apps.contains_key(&id) {
+    if txn.app(&id).is_some() {
         let error = format!("An app with id [{id}] already exists.");
         return Err(CommandRejection::AlreadyExists(error));
     }
@@ -92,7 +92,7 @@ pub(super) fn update(
     create: bool,
 ) -> Result<(), CommandRejection> {
     let roles = group_roles::roles_for_app(txn, id);
-    txn.created = !txn.tree.apps.contains_key(id);
+    txn.created = txn.app(id).is_none();
     let update = match partial && !txn.created {
         true => AppUpdate::parse_partial(body, txn.settings)?,
         false => AppUpdate::Replace(pipeline::parse_app_with_id(body, id)?),
@@ -157,7 +157,7 @@ pub(super) fn update_all(
     }
     txn.set_event_group(None);
     for (id, update) in changes {
-        if !create && !txn.tree.apps.contains_key(&id) {
+        if !create && txn.app(&id).is_none() {
             return Err(app_not_found(&id));
         }
         let roles = group_roles::roles_for_app(txn, &id);
@@ -183,7 +183,7 @@ fn build_updated_app(
     roles: &RoleSettings,
 ) -> Result<App, CommandRejection> {
     let settings = txn.settings;
-    match (update, txn.tree.apps.get(id)) {
+    match (update, txn.app(id)) {
         (AppUpdate::Replace(draft), _) => pipeline::build_replacement(draft, settings, roles),
         (AppUpdate::Partial(partial_draft), Some(app)) => {
             pipeline::apply_update(app, partial_draft, settings, roles)
@@ -214,6 +214,7 @@ fn app_at_version(
 ) -> Result<App, CommandRejection> {
     let history = txn.state.history.apps.get(id);
     let app = history.and_then(|it| it.get(&version));
+    let app = app.filter(|it| !it.is_pod());
     let not_found =
         || CommandRejection::NotFound(format!("App '{id}' does not exist in version {version}"));
     app.map(|it| App::clone(it)).ok_or_else(not_found)
@@ -236,7 +237,7 @@ fn app_not_found(id: &PathId) -> CommandRejection {
 
 pub(super) fn delete(txn: &mut TreeTransaction, id: &PathId) -> Result<(), CommandRejection> {
     txn.set_event_group(id.parent());
-    if !txn.tree.apps.contains_key(id) {
+    if txn.app(id).is_none() {
         return Err(app_not_found(id));
     }
     txn.remove_app(id);
@@ -245,8 +246,7 @@ pub(super) fn delete(txn: &mut TreeTransaction, id: &PathId) -> Result<(), Comma
 
 pub(super) fn restart(txn: &mut TreeTransaction, id: &PathId) -> Result<(), CommandRejection> {
     txn.set_event_group(id.parent());
-    let app = txn.tree.apps.get(id).ok_or_else(|| app_not_found(id))?;
-    let app = App::clone(app);
+    let app = txn.app(id).cloned().ok_or_else(|| app_not_found(id))?;
     txn.restarted.insert(id.clone());
     txn.put_app(app);
     Ok(())

@@ -3,8 +3,8 @@
 use crate::{
     App,
     definition::{
-        KillSelection, LaunchBackoffConfig, UnhealthyStrategy, UnreachableStrategy,
-        UpgradeStrategy, VersionInfo,
+        KillSelection, LaunchBackoffConfig, Pod, PodBackoff, UnhealthyStrategy,
+        UnreachableStrategy, UpgradeStrategy, VersionInfo,
     },
 };
 
@@ -56,7 +56,12 @@ fn without_version(app: &App) -> App {
 
 /// Returns the app with all fields reset that do not affect running instances.
 fn without_in_place_fields(app: &App) -> App {
+    let without_backoff = |pod: &Pod| Pod {
+        backoff: PodBackoff::default(),
+        ..pod.clone()
+    };
     App {
+        pod: app.pod.as_deref().map(|it| without_backoff(it).into()),
         instances: 0,
         constraints: Vec::new(),
         accepted_resource_roles: None,

@@ -94,7 +94,7 @@ impl GroupContent {
     }
 
     /// Writes the content to the tree. A list of apps or subgroups replaces the group's existing
-    /// ones.
+    /// ones; its pods are kept.
     ///
     /// # Errors
     /// Fails if an app is invalid once its defaults are applied.
@@ -112,7 +112,8 @@ impl GroupContent {
         let is_child = |it: &PathId| it.parent().as_ref() == Some(&self.id);
         if let Some(apps) = self.apps {
             let listed: BTreeSet<&PathId> = apps.iter().map(|it| &it.id).collect();
-            let existing = txn.tree.apps_within(&self.id).map(|it| &it.id);
+            let existing = txn.tree.apps_within(&self.id).filter(|it| !it.is_pod());
+            let existing = existing.map(|it| &it.id);
             let removed = existing.filter(|it| is_child(it) && !listed.contains(it));
             let removed: Vec<PathId> = removed.cloned().collect();
             removed.iter().for_each(|it| txn.remove_app(it));

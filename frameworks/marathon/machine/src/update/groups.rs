@@ -30,7 +30,7 @@ pub(super) fn create(
         () if txn.tree.groups.contains_key(&id) => {
             format!("Group {id} is already created. Use PUT to change this group.")
         }
-        () if txn.tree.apps.contains_key(&id) => {
+        () if txn.app(&id).is_some() => {
             format!("An app with the path {id} already exists.")
         }
         () => {
@@ -58,7 +58,7 @@ pub(super) fn update(
 enum GroupOperation {
     /// Roll back to this version.
     Rollback(Version),
-    /// Multiply the instance count of every app by this factor.
+    /// Multiply the instance count of every app and pod by this factor.
     Scale(f64),
     /// Replace the group's content.
     Replace(GroupContent),

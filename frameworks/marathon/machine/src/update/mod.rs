@@ -4,7 +4,7 @@
 //! group, complete and validated. This is the only place where the desired state is decided, and it
 //! does not deal with instances or deployments.
 //!
-//! `apps` and `groups` apply the change to a copy of the tree (`transaction`). The copy is then
+//! `apps`, `pods` and `groups` apply the change to a copy of the tree (`transaction`). The copy is then
 //! assigned service ports and versions, and validated as a whole (`validate_root`).
 
 mod apply;
@@ -16,6 +16,7 @@ mod group_content;
 mod group_roles;
 mod group_rules;
 mod groups;
+mod pods;
 mod ports;
 mod transaction;
 mod validate_root;
@@ -46,7 +47,7 @@ pub struct RootGroupUpdate {
     /// The group that the change targeted, for events.
     pub group: PathId,
     /// The app created by a `POST`, as it appears in the response: without its assigned service
-    /// ports.
+    /// ports. For a `POST` or `PUT` of a pod, the pod as stored.
     pub created_app: Option<Arc<App>>,
     /// Whether an app or group was newly created. This matters for `PUT`, which usually updates an
     /// existing one.
@@ -116,6 +117,11 @@ fn apply_change(
             scale: true,
             ..
         } => apps::scale_down(txn, instances),
+        RequestedChange::CreatePod(body) => pods::create(txn, body),
+        RequestedChange::UpdatePod { pod, body } => pods::replace(txn, pod, body),
+        RequestedChange::ScalePod(id, instances) => pods::scale(txn, id, *instances),
+        RequestedChange::RestartPod(id) => pods::restart(txn, id),
+        RequestedChange::DeletePod(id) => pods::delete(txn, id),
         RequestedChange::CreateGroup(path, body) => groups::create(txn, path, body),
         RequestedChange::UpdateGroup(path, body) => groups::update(txn, path, body),
         RequestedChange::DeleteGroup(path) => groups::delete(txn, path),

@@ -122,6 +122,24 @@ impl<'a> TreeTransaction<'a> {
         self.tree.apps_within(path).next().is_none()
     }
 
+    /// Returns the app with this ID, but not a pod.
+    pub fn app(&self, id: &PathId) -> Option<&App> {
+        self.tree
+            .apps
+            .get(id)
+            .map(|it| &**it)
+            .filter(|it| !it.is_pod())
+    }
+
+    /// Returns the pod with this ID.
+    pub fn pod(&self, id: &PathId) -> Option<&App> {
+        self.tree
+            .apps
+            .get(id)
+            .map(|it| &**it)
+            .filter(|it| it.is_pod())
+    }
+
     pub fn put_app(&mut self, app: App) {
         if self.tree.groups.contains_key(&app.id) && self.has_no_apps(&app.id) {
             // An app replaces an empty group with the same path.
@@ -159,6 +177,9 @@ impl<'a> TreeTransaction<'a> {
                 .collect(),
         };
         validate_root::validate(&self, &changes)?;
+        if let Some(pod) = self.created_app.take_if(|it| it.is_pod()) {
+            self.created_app = self.tree.apps.get(&pod.id).cloned();
+        }
         Ok(RootGroupUpdate {
             tree: self.tree,
             ports,

@@ -31,6 +31,7 @@ pub(super) fn validate(
     let mut collector = ValidationErrors::default();
     let errors = &mut collector;
     check_path_conflicts(&txn.tree, changes, errors);
+    check_kind_changes(&txn.tree, changes, errors);
     if let Some(limit) = txn.settings.max_apps
         && txn.tree.apps.len() > limit.max(txn.state.apps.len())
     {
@@ -77,7 +78,8 @@ pub(super) fn validate(
     collector.into_result()?;
 
     let mut collector = ValidationErrors::default();
-    check_resident_updates(changes, &mut collector);
+    check_resident_updates(changes, "app", &mut collector);
+    check_resident_updates(changes, "pod", &mut collector);
     check_external_volume_conflicts(txn, changes, &mut collector);
     collector.into_result()
 }
@@ -108,8 +110,30 @@ fn check_path_conflicts(
             Some(index) => format!("/groups({index})"),
             None => "/".to_owned(),
         };
-        errors.add(path, format!("'{id}' cannot be both an app and a group"));
+        let kind = match tree.apps.get(id).is_some_and(|it| it.is_pod()) {
+            true => "a pod",
+            false => "an app",
+        };
+        errors.add(path, format!("'{id}' cannot be both {kind} and a group"));
     }
+}
+
+/// An app cannot take the place of a pod, nor a pod that of an app. Marathon reports the conflict
+/// for every enclosing group.
+fn check_kind_changes(tree: &RootGroup, changes: &RootGroupChanges, errors: &mut ValidationErrors) {
+    let mut changes = changes.apps.iter();
+    let conflict = changes.find(|(_, it)| {
+        let both = it.from.as_ref().zip(it.to.as_ref());
+        both.is_some_and(|(from, to)| from.is_pod() != to.is_pod())
+    });
+    let Some((id, _)) = conflict else {
+        return;
+    };
+    let error = format!("'{id}' cannot be both an app and a pod; delete the existing one first");
+    for (group, index) in group_indexes(tree) {
+        errors.ensure(!id.is_within(&group), &format!("/groups({index})"), &error);
+    }
+    errors.add("/", error);
 }
 
 /// Returns each group's index in Marathon's flattened list: first the top-level groups, then the
@@ -134,27 +158,30 @@ fn group_indexes(tree: &RootGroup) -> BTreeMap<PathId, usize> {
     indexes
 }
 
-/// Rejects changes to the persistent volumes, resources or ports of a resident app.
-fn check_resident_updates(changes: &RootGroupChanges, to: &mut ValidationErrors) {
+/// Rejects changes to the persistent volumes, resources or ports of a resident app or pod, as
+/// `kind` selects.
+fn check_resident_updates(changes: &RootGroupChanges, kind: &str, to: &mut ValidationErrors) {
     let changed = changes
         .apps
         .values()
-        .filter_map(|it| it.to.as_ref().map(|to| (&it.from, to)));
+        .filter_map(|it| it.to.as_ref().map(|to| (&it.from, to)))
+        .filter(|(_, it)| it.is_pod() == (kind == "pod"));
     for (index, (from, app)) in changed.enumerate() {
         if let Some(from) = from
             .as_ref()
             .filter(|it| it.is_resident() || app.is_resident())
         {
-            let path = format!("/app({index})");
+            let path = format!("/{kind}({index})");
             to.ensure(
                 persistent_volumes(from) == persistent_volumes(app),
                 &path,
-                "persistent volumes cannot be changed; create a new app instead",
+                &format!("persistent volumes cannot be changed; create a new {kind} instead"),
             );
             to.ensure(
-                reserved_resources(from) == reserved_resources(app),
+                reserved_resources(from) == reserved_resources(app)
+                    && (!app.is_pod() || from.executor_resources == app.executor_resources),
                 &path,
-                "the resources and ports of an app with persistent volumes cannot be changed",
+                "resources and ports cannot be changed with persistent volumes",
             );
         }
     }
@@ -195,7 +222,10 @@ fn check_external_volume_conflicts(
         let Some((owner, _)) = others.find(|(_, is_exclusive)| **is_exclusive) else {
             continue;
         };
-        let path = format!("{}/container", group_roles::app_field_path(txn, id));
+        let path = match txn.pod(id) {
+            Some(_) => "/volumes".to_owned(),
+            None => format!("{}/container", group_roles::app_field_path(txn, id)),
+        };
         errors.add(
             path,
             format!("'{id}' uses the external volume '{name}', which '{owner}' uses exclusively"),
@@ -221,6 +251,8 @@ fn reserved_resources(app: &App) -> ([f64; 3], u32, bool, Vec<Option<u16>>) {
         .flat_map(|it| &it.port_mappings)
         .flatten();
     let mut ports: Vec<_> = mappings.map(|it| it.host_port).collect();
+    let endpoints = app.pod.iter().flat_map(|it| it.endpoints());
+    ports.extend(endpoints.map(|it| it.host_port));
     ports.sort_unstable();
     ports.dedup();
     (

@@ -118,7 +118,7 @@ fn parse_port_mapping(value: &OrderedJson) -> ParseResult<PortMapping> {
     fields.finish(mapping)
 }
 
-fn parse_linux_info(value: &OrderedJson) -> ParseResult<LinuxInfo> {
+pub(super) fn parse_linux_info(value: &OrderedJson) -> ParseResult<LinuxInfo> {
     let mut fields = object(value)?;
     let info = LinuxInfo {
         seccomp: fields.optional("seccomp", |value| {
@@ -198,7 +198,7 @@ fn parse_external_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
     })
 }
 
-fn parse_persistent(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
+pub(super) fn parse_persistent(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
     let size = || integer(0, i64::MAX);
     let mut fields = ObjectParser::new(value);
     let persistent = VolumeKindDraft::Persistent {
@@ -211,7 +211,7 @@ fn parse_persistent(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
     fields.finish(persistent)
 }
 
-fn parse_dvdi_volume(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
+pub(super) fn parse_dvdi_volume(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
     let mut fields = ObjectParser::new(value);
     let driver = VolumeKindDraft::Driver {
         size: fields.optional("size", integer(0, i64::MAX)),

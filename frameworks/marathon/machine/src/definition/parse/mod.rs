@@ -5,9 +5,11 @@
 
 mod checks;
 mod container;
+mod pod;
 
 pub(super) use checks::SCHEMES;
 pub(super) use container::{DISK_TYPES, ENGINES, IPC_MODES, VOLUME_MODES};
+pub(super) use pod::{pod, stored_pod};
 
 use super::{
     EnvValue, ExecutorResources, FetchUri, KillSelection, Network, NetworkMode, PortDefinition,
@@ -72,18 +74,24 @@ struct ParseLimits {
     /// Limited because every instance record stores each check's result, and a task has at most 64
     /// probes, including readiness checks.
     max_health_checks: usize,
+    /// Limited because every instance record of a pod stores each container's state.
+    max_containers: usize,
     /// Skips the validation of fetch URIs and network names, which the deprecated fields did not
     /// restrict.
     allow_any_name: bool,
 }
 
+/// The maximum number of ports in a client's definition.
+pub(super) const MAX_PORTS: usize = 1_000;
+
 /// Limits for client requests.
 const REQUEST_LIMITS: ParseLimits = ParseLimits {
-    max_ports: 1_000,
+    max_ports: MAX_PORTS,
     max_port_number: u16::MAX as i64,
     max_constraints: 100,
     max_volumes: 100,
     max_health_checks: 50,
+    max_containers: 50,
     allow_any_name: false,
 };
 
@@ -95,6 +103,7 @@ const STORED_LIMITS: ParseLimits = ParseLimits {
     max_constraints: usize::MAX,
     max_volumes: usize::MAX,
     max_health_checks: usize::MAX,
+    max_containers: usize::MAX,
     allow_any_name: true,
 };
 
@@ -271,10 +280,11 @@ fn parse_limit(value: &OrderedJson) -> ParseResult<Result<ResourceLimit, String>
 
 fn parse_executor_resources(value: &OrderedJson) -> ParseResult<ExecutorResources> {
     let mut fields = ObjectParser::new(value);
+    let default = ExecutorResources::DEFAULT;
     let resources = ExecutorResources {
-        cpus: fields.with_default("cpus", 0.1, number(0.0)),
-        mem: fields.with_default("mem", 32.0, number(32.0)),
-        disk: fields.with_default("disk", 10.0, number(10.0)),
+        cpus: fields.with_default("cpus", default.cpus, number(0.0)),
+        mem: fields.with_default("mem", default.mem, number(default.mem)),
+        disk: fields.with_default("disk", default.disk, number(default.disk)),
     };
     fields.finish(resources)
 }
@@ -357,14 +367,23 @@ fn parse_discovery_port(value: &OrderedJson) -> ParseResult<PortMapping> {
 }
 
 fn parse_upgrade_strategy(value: &OrderedJson) -> ParseResult<UpgradeStrategy> {
+    parse_upgrade_fields(value, None)
+}
+
+/// Parses an upgrade strategy. Without a `default`, both capacities are required.
+fn parse_upgrade_fields(value: &OrderedJson, default: Option<f64>) -> ParseResult<UpgradeStrategy> {
     let fraction = |value: &OrderedJson| match number(0.0)(value)? {
         fraction if fraction <= 1.0 => Ok(fraction),
         fraction => parse_error(format!("{fraction} is greater than 1")),
     };
     let mut fields = ObjectParser::new(value);
+    let mut capacity = |name| match default {
+        Some(default) => fields.with_default(name, default, fraction),
+        None => fields.required(name, fraction),
+    };
     let upgrade = UpgradeStrategy {
-        maximum_over_capacity: fields.required("maximumOverCapacity", fraction),
-        minimum_health_capacity: fields.required("minimumHealthCapacity", fraction),
+        maximum_over_capacity: capacity("maximumOverCapacity"),
+        minimum_health_capacity: capacity("minimumHealthCapacity"),
         in_place: fields.with_default("inPlace", false, boolean),
         deadline_seconds: fields.optional("deadlineSeconds", integer(1, i32::MAX.into())),
         max_failures: fields.optional("maxFailures", non_negative_int),
@@ -401,7 +420,7 @@ pub(crate) fn parse_version(value: &OrderedJson) -> ParseResult<Version> {
         .or_else(|it: InvalidTimestamp| parse_error(it.to_string()))
 }
 
-fn parse_version_info(value: &OrderedJson) -> ParseResult<VersionInfo> {
+pub(super) fn parse_version_info(value: &OrderedJson) -> ParseResult<VersionInfo> {
     let mut fields = object(value)?;
     let info = VersionInfo {
         scaled_at: fields.required("lastScalingAt", parse_version),

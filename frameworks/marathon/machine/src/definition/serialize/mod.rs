@@ -6,6 +6,7 @@
 
 mod checks;
 mod container;
+mod pod;
 mod record;
 
 pub use record::{from_record, to_record};
@@ -20,18 +21,23 @@ use serde::{
     Serialize, Serializer,
     ser::{SerializeMap, SerializeSeq},
 };
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 impl Serialize for App {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        self.serialize_fields(&mut map)?;
+        match &self.pod {
+            Some(pod) => pod::serialize_pod(self, pod, &mut map)?,
+            None => self.serialize_fields(&mut map)?,
+        }
         map.end()
     }
 }
 
 impl App {
-    /// Serializes the app's fields into `map`, to which the caller may add others.
+    /// Serializes the app's fields into `map`, to which the caller may add others. For a pod, these
+    /// are the fields that it shares with apps.
     ///
     /// # Errors
     /// Propagates serializer errors.
@@ -73,13 +79,7 @@ impl App {
         }
         serialize_if_some(map, "resourceLimits", &self.resource_limits)?;
         map.serialize_entry("requirePorts", &self.require_ports)?;
-        if !self.secrets.is_empty() {
-            let sources = self
-                .secrets
-                .iter()
-                .map(|(name, source)| (name, SecretSourceJson { source }));
-            map.serialize_entry("secrets", &sources.collect::<BTreeMap<_, _>>())?;
-        }
+        serialize_secrets(map, &self.secrets)?;
         serialize_if_some(map, "taskKillGracePeriodSeconds", &self.kill_grace_seconds)?;
         map.serialize_entry("upgradeStrategy", &self.upgrade)?;
         serialize_if_some(map, "user", &self.user)?;
@@ -105,6 +105,23 @@ impl App {
         }
         Ok(())
     }
+}
+
+fn serialize_secrets<M: SerializeMap>(
+    map: &mut M,
+    secrets: &BTreeMap<String, String>,
+) -> Result<(), M::Error> {
+    let sources = secrets.iter();
+    let sources = sources.map(|(name, source)| (name.clone(), SecretSourceJson { source }));
+    serialize_map_if_non_empty(map, "secrets", &sources.collect())
+}
+
+/// Returns the object without its `null` fields.
+pub(crate) fn without_nulls(mut object: Value) -> Value {
+    if let Value::Object(fields) = &mut object {
+        fields.retain(|_, it| !it.is_null());
+    }
+    object
 }
 
 /// Serializes an optional field, omitting it if it is `None`.

@@ -1,26 +1,39 @@
-//! The storage format of an app: its API JSON plus one internal field.
+//! The storage format of an app: its API JSON plus one internal field. A pod's JSON is nested under
+//! a key of its own.
 
 use crate::{
     App, OrderedJson, Version,
-    definition::{build, json, parse},
+    definition::{build, build_pod, json, parse},
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 /// Key of the internal field, which clients never see.
 const RENEWED_AT_KEY: &str = "renewedAt";
 
+/// Key of a pod's definition.
+const POD_KEY: &str = "pod";
+
 struct StoredApp<'a>(&'a App);
 
 impl Serialize for StoredApp<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        self.0.serialize_fields(&mut map)?;
+        if self.0.is_pod() {
+            map.serialize_entry("id", &self.0.id)?;
+            map.serialize_entry(POD_KEY, self.0)?;
+            // A release without pods ignores unknown keys, and would run the record as an app. It
+            // cannot parse this value.
+            map.serialize_entry("instances", POD_KEY)?;
+            map.serialize_entry("versionInfo", &self.0.version_info)?;
+        } else {
+            self.0.serialize_fields(&mut map)?;
+        }
         map.serialize_entry(RENEWED_AT_KEY, &self.0.version_info.renewed_at)?;
         map.end()
     }
 }
 
-/// Encodes an app as a record value.
+/// Encodes an app or pod as a record value.
 pub fn to_record(app: &App) -> Vec<u8> {
     // Cannot fail: all keys are strings and all numbers are finite.
     serde_json::to_vec(&StoredApp(app)).unwrap_or_default()
@@ -33,15 +46,34 @@ pub fn to_record(app: &App) -> Vec<u8> {
 /// Returns a message that describes what cannot be parsed.
 pub fn from_record(record: &[u8]) -> Result<App, String> {
     let value: OrderedJson = serde_json::from_slice(record).map_err(|it| it.to_string())?;
-    let draft = parse::stored_app(&value).map_err(|parse_errors| {
+    let describe = |parse_errors| {
         let errors = json::group_by_field(parse_errors).into_iter();
         let errors = errors.map(|it| format!("{}: {}", it.path, it.errors.join(", ")));
         errors.collect::<Vec<_>>().join("; ")
-    })?;
+    };
+    let (version, info, app) = match value.get(POD_KEY) {
+        Some(pod) => {
+            let draft = parse::stored_pod(pod).map_err(describe)?;
+            let info = value.get("versionInfo").map(parse::parse_version_info);
+            let info = info.transpose().map_err(describe)?;
+            (
+                draft.shared.version,
+                info,
+                build_pod::build_pod(draft, None),
+            )
+        }
+        None => {
+            let draft = parse::stored_app(&value).map_err(describe)?;
+            (
+                draft.version,
+                draft.version_info,
+                build::build_app(draft, None),
+            )
+        }
+    };
     let renewed_at = value.get(RENEWED_AT_KEY).and_then(OrderedJson::as_str);
     let renewed_at = renewed_at.and_then(|it| it.parse::<Version>().ok());
-    let (version, info) = (draft.version, draft.version_info);
-    let mut app = build::build_app(draft, None).map_err(|it| it.to_string())?;
+    let mut app = app.map_err(|it| it.to_string())?;
     app.version = version.unwrap_or_default();
     app.version_info = info.unwrap_or_default();
     app.version_info.renewed_at = renewed_at.unwrap_or_default();

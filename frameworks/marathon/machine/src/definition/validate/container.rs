@@ -3,7 +3,7 @@
 use super::{external, missing_feature_error};
 use crate::{
     definition::{
-        ContainerEngine, NetworkMode, PersistentDiskType, PortDefinition, PortMapping,
+        ContainerEngine, LinuxInfo, NetworkMode, PersistentDiskType, PortDefinition, PortMapping,
         draft::{AppDraft, ContainerDraft, VolumeDraft, VolumeKindDraft},
         validation_errors::ValidationErrors,
     },
@@ -75,20 +75,23 @@ fn check_image(
 /// Validates `linuxInfo`. It is ignored for Docker, which uses `parameters` instead.
 fn check_linux_info(container: &ContainerDraft, errors: &mut ValidationErrors) {
     let linux = container.linux_info.as_ref();
-    let Some(linux) = linux.filter(|_| container.engine == ContainerEngine::Mesos) else {
-        return;
-    };
+    if let Some(linux) = linux.filter(|_| container.engine == ContainerEngine::Mesos) {
+        check_linux_settings("/container/linuxInfo", linux, errors);
+    }
+}
+
+pub(super) fn check_linux_settings(path: &str, linux: &LinuxInfo, errors: &mut ValidationErrors) {
     if let Some((profile, unconfined)) = &linux.seccomp {
         errors.ensure(
             profile.is_some() != *unconfined,
-            "/container/linuxInfo/seccomp",
+            &format!("{path}/seccomp"),
             "specify exactly one of profileName and \"unconfined\": true",
         );
     }
     if let Some((is_private, size)) = linux.ipc {
         errors.ensure(
             is_private || size.is_none(),
-            "/container/linuxInfo/ipcInfo",
+            &format!("{path}/ipcInfo"),
             "shmSize requires mode PRIVATE: the parent's shared memory already has a size",
         );
     }
@@ -214,6 +217,10 @@ fn check_persistent_volume(volume: &VolumeDraft, errors: &mut ScopedErrors) {
         "/persistent",
         "constraints require type path or mount",
     );
+    check_volume_constraints(constraints, errors);
+}
+
+pub(super) fn check_volume_constraints(constraints: &[Vec<String>], errors: &mut ScopedErrors) {
     for constraint in constraints {
         let parts: Vec<&str> = constraint.iter().map(String::as_str).collect();
         let is_valid = match parts[..] {

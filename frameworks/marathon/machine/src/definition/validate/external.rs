@@ -110,7 +110,11 @@ fn is_dvdi(provider: &Option<String>) -> bool {
     provider.as_deref() == Some("dvdi")
 }
 
-fn check_volume(volume: &VolumeDraft, engine: ContainerEngine, errors: &mut ScopedErrors) {
+pub(super) fn check_volume(
+    volume: &VolumeDraft,
+    engine: ContainerEngine,
+    errors: &mut ScopedErrors,
+) {
     let VolumeKindDraft::Driver {
         name,
         provider,

@@ -8,8 +8,10 @@ mod container;
 mod external;
 mod health;
 mod normalized;
+mod pod;
 
 pub(crate) use normalized::validate_app;
+pub(crate) use pod::{validate_pod, validate_pod_draft};
 
 use super::{
     ContainerEngine, EnvValue, Network, NetworkMode, ResourceLimit, SINGLE_INSTANCE_LABEL,
@@ -43,7 +45,8 @@ pub(crate) fn validate_draft(
     container::validate(draft, settings, errors);
     health::validate(draft, errors);
     check_limits(draft, errors);
-    check_secrets(draft, settings, errors);
+    check_secret_names(draft, settings, errors);
+    check_env("/env", draft.env.iter().flatten(), draft, settings, errors);
     check_roles(draft, roles, errors);
     check_strategies(draft, errors);
     check_dcos_migration_labels(draft, errors);
@@ -105,8 +108,7 @@ fn check_command(draft: &AppDraft, errors: &mut ValidationErrors) {
     errors.ensure(is_valid, "/", "cmd must have more than one character");
 }
 
-fn check_networks(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
-    let networks = draft.networks.as_deref().unwrap_or_default();
+fn check_network_list(networks: &[Network], settings: &Settings, errors: &mut ValidationErrors) {
     let count = |mode| networks.iter().filter(|it| it.mode == mode).count();
     let [host, bridge, container] = [
         count(NetworkMode::Host),
@@ -150,16 +152,22 @@ fn check_networks(draft: &AppDraft, settings: &Settings, errors: &mut Validation
         unnamed == 0 || settings.default_network.is_some(),
         "a container network requires a name, because --default_network_name is not set",
     );
+}
+
+fn check_networks(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
+    let networks = draft.networks.as_deref().unwrap_or_default();
+    check_network_list(networks, settings, errors);
+    let count = |mode| networks.iter().filter(|it| it.mode == mode).count();
     let is_docker = draft
         .container
         .as_ref()
         .is_some_and(|it| it.engine == ContainerEngine::Docker);
     errors.ensure(
-        !is_docker || container <= 1,
+        !is_docker || count(NetworkMode::Container) <= 1,
         "/",
         "containers of type DOCKER can join only one container network",
     );
-    let uses_host_network = host > 0;
+    let uses_host_network = count(NetworkMode::Host) > 0;
     let mappings = draft.container.iter().flat_map(|it| &it.port_mappings);
     let is_mapped = mappings.flatten().next().is_some();
     errors.ensure(
@@ -203,38 +211,41 @@ pub(super) fn missing_feature_error(settings: &Settings, feature: &str) -> Optio
     (!enabled).then(|| format!("requires --enable_features {feature}"))
 }
 
-fn check_secrets(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
-    let no_secrets = BTreeMap::new();
-    let secrets = draft.secrets.as_ref().unwrap_or(&no_secrets);
-    let env = draft.env.iter().flatten();
-    let used: Vec<(&String, &String)> = env
-        .clone()
-        .filter_map(|(name, value)| match value {
-            EnvValue::Secret(secret) => Some((name, secret)),
-            EnvValue::Literal(_) => None,
-        })
-        .collect();
+fn check_secret_names(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
+    let secrets = || draft.secrets.iter().flatten();
     if let Some(error) = missing_feature_error(settings, "secrets") {
-        errors.ensure(secrets.is_empty(), "/secrets", &error);
-        errors.ensure(used.is_empty(), "/env", &error);
+        errors.ensure(secrets().next().is_none(), "/secrets", &error);
     }
-    for (name, secret) in used.iter().filter(|(_, it)| !secrets.contains_key(*it)) {
-        errors.add(
-            format!("/env/{name}/secret"),
-            format!("'{secret}' is not declared in the app's secrets"),
-        );
-    }
-    for (index, (name, _)) in env.enumerate() {
-        let path = format!("/env/keys({index})");
-        errors.ensure(
-            !name.is_empty(),
-            &path,
-            "the variable name must not be empty",
-        );
-    }
-    for (index, name) in secrets.keys().enumerate() {
+    for (index, (name, _)) in secrets().enumerate() {
         let path = format!("/secrets/keys({index})");
         errors.ensure(!name.is_empty(), &path, "the secret name must not be empty");
+    }
+}
+
+/// Checks the environment variables at `path`, which may refer to the secrets of `draft`.
+fn check_env<'a>(
+    path: &str,
+    env: impl IntoIterator<Item = (&'a String, &'a EnvValue)>,
+    draft: &AppDraft,
+    settings: &Settings,
+    errors: &mut ValidationErrors,
+) {
+    let mut feature_error = missing_feature_error(settings, "secrets");
+    for (index, (name, value)) in env.into_iter().enumerate() {
+        if name.is_empty() {
+            let path = format!("{path}/keys({index})");
+            errors.add(path, "the variable name must not be empty");
+        }
+        let EnvValue::Secret(secret) = value else {
+            continue;
+        };
+        if let Some(error) = feature_error.take() {
+            errors.add(path, error);
+        }
+        if !(draft.secrets.as_ref()).is_some_and(|it| it.contains_key(secret)) {
+            let error = format!("'{secret}' is not declared in secrets");
+            errors.add(format!("{path}/{name}/secret"), error);
+        }
     }
 }
 

@@ -67,11 +67,11 @@ pub(crate) fn validate_app(app: &App, roles: &RoleSettings) -> Result<(), Comman
     collector.into_result()
 }
 
-fn check_role(app: &App, roles: &RoleSettings, errors: &mut ValidationErrors) {
+pub(super) fn check_role(app: &App, roles: &RoleSettings, errors: &mut ValidationErrors) {
     if !app.is_resident() || roles.lenient {
         return;
     }
-    let error = "an app with persistent volumes requires a role that can reserve resources, not *";
+    let error = "persistent volumes require a role that can reserve resources, not *";
     errors.ensure(app.role != "*", "/role", error);
     let is_unchanged = roles.current.as_ref().is_none_or(|it| *it == app.role);
     errors.ensure(

@@ -80,9 +80,11 @@ impl DeploymentRecord {
         progress: Option<ProgressRecord>,
     ) -> Deployment {
         let steps = self.steps.into_iter().map(|actions| {
-            let actions = actions
-                .into_iter()
-                .map(|(kind, app)| DeploymentAction { kind, app });
+            let actions = actions.into_iter().map(|(kind, app)| DeploymentAction {
+                kind,
+                is_pod: changes.is_pod(&app),
+                app,
+            });
             DeploymentStep {
                 actions: actions.collect(),
             }
