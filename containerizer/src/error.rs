@@ -44,6 +44,9 @@ pub enum ContainerizerError {
     /// A command could not be run inside a container.
     #[error("failed to run a command in container {0}: {1}")]
     Exec(String, String),
+    /// A signal could not be sent to a container.
+    #[error("failed to signal container {0}: {1}")]
+    Signal(String, String),
 }
 
 impl ContainerizerError {

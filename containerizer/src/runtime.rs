@@ -5,6 +5,8 @@
 //! | `launch.json` | containerizer, before anything else | the parts of the [`ContainerSpec`] that are needed after launch |
 //! | `control` | containerizer | commands for the shim; see its protocol |
 //! | `state`, `exit` | shim | process IDs and exit status |
+//! | `socket` | shim | requests for the task's standard input and environment |
+//! | `session.<marker>` | containerizer | ID of the Docker exec of a running session |
 //! | `started` | containerizer | start time of a Docker task; whether a kill was requested |
 //! | `checks` | containerizer | times and counters for resuming checks |
 //! | `cursor` | Docker log reader | how much of the engine's log has been copied |
@@ -170,7 +172,7 @@ impl ContainerDir {
     pub fn remove(&self) -> io::Result<()> {
         // Fast path: most process tasks leave only these files, and unlinking them is cheaper than
         // listing the directory.
-        for name in ["launch.json", "state", "exit"] {
+        for name in ["launch.json", "state", "exit", "socket"] {
             let _ = fs::remove_file(self.file(name));
         }
         match fs::remove_dir(&self.path) {

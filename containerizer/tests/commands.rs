@@ -3,6 +3,8 @@
 #![allow(unsafe_code)]
 
 mod common;
+#[path = "commands/sessions.rs"]
+mod sessions;
 
 use common::{TestEnv, eventually, is_running, read};
 use std::time::Duration;

@@ -294,6 +294,10 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ),
     ("agent/src/api/output.rs", "checks that a sandbox exists"),
     ("agent/src/api/authorization.rs", "the owner of a sandbox"),
+    (
+        "agent/src/nested/recovery.rs",
+        "records in the work directory",
+    ),
     ("agent/src/resources.rs", "kernel interfaces"),
     ("agent/src/shell/containers.rs", "the root of a volume"),
     (
@@ -328,6 +332,31 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("containerizer/src/docker/relay.rs", "the runtime directory"),
     ("containerizer/src/docker/volumes.rs", "host directories"),
     ("containerizer/src/fuzzing.rs", "a private directory"),
+    (
+        "containerizer/src/docker/pause_image.rs",
+        "the shim and its libraries",
+    ),
+    (
+        "containerizer/src/network/cni_config.rs",
+        "the operator's CNI configurations",
+    ),
+    (
+        "containerizer/src/network/etc_files.rs",
+        "the state of networks",
+    ),
+    ("containerizer/src/network/mod.rs", "the state of networks"),
+    (
+        "containerizer/src/network/namespace.rs",
+        "the state of networks",
+    ),
+    (
+        "containerizer/src/network/plugins.rs",
+        "the state of networks",
+    ),
+    (
+        "containerizer/src/network/record.rs",
+        "the state of networks",
+    ),
     ("containerizer/src/ownership_label.rs", "the work directory"),
     ("containerizer/src/tmpfs.rs", "private directories"),
     ("containerizer/src/runtime_dirs.rs", "the runtime directory"),
@@ -345,6 +374,15 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "the runtime directory, the host's resolv.conf",
     ),
     ("containerizer/src/process/shim.rs", "the runtime directory"),
+    ("containerizer/src/process/session.rs", "kernel interfaces"),
+    (
+        "containerizer/src/process/task_input.rs",
+        "the runtime directory",
+    ),
+    (
+        "containerizer/src/docker/session.rs",
+        "the runtime directory",
+    ),
     ("containerizer/src/process/orphans.rs", "kernel interfaces"),
     ("containerizer/src/process/volumes.rs", "host directories"),
     ("containerizer/src/readers.rs", "the runtime directory"),

@@ -4,15 +4,20 @@
 use super::lock;
 use crate::{
     error::ContainerizerError,
-    event::{Limitation, StartedContainer},
+    event::{Exit, Limitation, StartedContainer},
     runtime::{ContainerDir, now_ms},
+    session::SessionSender,
     spec::{ContainerSpec, ResourceAmounts},
 };
 use std::{
-    sync::{Mutex, atomic::AtomicU64},
+    sync::{Mutex, OnceLock, atomic::AtomicU64},
     time::Duration,
 };
-use tokio::{sync::watch, task::AbortHandle, time::Instant};
+use tokio::{
+    sync::{OnceCell, watch},
+    task::AbortHandle,
+    time::Instant,
+};
 
 /// Shared state of one container.
 pub(crate) struct ContainerHandle {
@@ -25,6 +30,10 @@ pub(crate) struct ContainerHandle {
     pub(super) kill: watch::Sender<Option<KillRequest>>,
     pub(super) phase: Mutex<ContainerPhase>,
     pub(super) ended: watch::Sender<bool>,
+    /// How the command exited; set before `ended`.
+    pub(super) exit: OnceLock<Exit>,
+    /// The command's input, which all attached sessions share.
+    pub(super) input: OnceCell<SessionSender>,
     pub(super) driver: Mutex<Option<AbortHandle>>,
 }
 
@@ -56,6 +65,8 @@ impl ContainerHandle {
             kill: watch::channel(None).0,
             phase: Mutex::new(ContainerPhase::Launching),
             ended: watch::channel(false).0,
+            exit: OnceLock::new(),
+            input: OnceCell::new(),
             driver: Mutex::default(),
         }
     }
@@ -118,6 +129,17 @@ impl ContainerHandle {
     pub(crate) async fn wait_for_kill(&self) {
         // The sender lives in `self`, so this cannot fail.
         let _ = self.kill.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Waits until the container has ended.
+    pub(crate) async fn wait_for_end(&self) {
+        let _ = self.ended.subscribe().wait_for(|it| *it).await;
+    }
+
+    /// Returns how the container exited, once all of its output is in the sandbox.
+    pub(crate) fn exit(&self) -> Option<Exit> {
+        let has_ended = *self.ended.borrow();
+        has_ended.then(|| self.exit.get().copied().unwrap_or(Exit::Unknown))
     }
 
     pub(super) fn kill_reason(&self) -> (bool, Option<Limitation>) {

@@ -8,13 +8,14 @@ use tepui_model::wire::{
     linux_info::IpcMode,
 };
 
-/// Applies `rlimit_info`, `tty_info` and `linux_info`.
+/// Applies `rlimit_info`, `tty_info` and `linux_info`, and opens standard input if it is used.
 ///
 /// # Errors
 /// Names the field that Docker does not support, and the alternative.
 pub(super) fn apply(
     request: &mut CreateRequest,
     container: &wire::ContainerInfo,
+    open_stdin: bool,
 ) -> Result<(), String> {
     for limit in container.rlimit_info.iter().flat_map(|it| &it.rlimits) {
         request
@@ -23,10 +24,18 @@ pub(super) fn apply(
             .get_or_insert_default()
             .push(to_ulimit(limit)?);
     }
+    if open_stdin || container.tty_info.is_some() {
+        request.body.open_stdin = Some(true);
+        // Otherwise the engine does not pass on the end of the input.
+        request.body.stdin_once = Some(container.tty_info.is_none());
+    }
     if let Some(info) = &container.tty_info {
         request.body.tty = Some(true);
         if let Some(size) = &info.window_size {
-            request.require_api_version("container.tty_info.window_size", 42..);
+            // The client of an interactive task sets the size when it attaches.
+            if !open_stdin {
+                request.require_api_version("container.tty_info.window_size", 42..);
+            }
             let size = [size.rows, size.columns].map(|it| it as usize);
             request.host_config().console_size = Some(size.into());
         }
@@ -141,7 +150,7 @@ pub(super) fn apply_network_info(
         request.publish_port(it.host_port, it.container_port, it.protocol.as_deref());
     }
     if !info.groups.is_empty() {
-        return field_error("groups are not supported");
+        return field_error("groups need a CNI network");
     }
     for address in info
         .ip_addresses

@@ -16,13 +16,19 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_errors::chain;
-use tokio::sync::OnceCell;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::UnixStream,
+    sync::OnceCell,
+};
 
 /// Bollard's own response timeout. The per-call timeouts are shorter; this one must not abort a
 /// slow start.
 const BOLLARD_TIMEOUT_SECONDS: u64 = 3600;
 /// Maximum duration of a slow call while the engine still responds to pings.
 const MAX_CALL_DURATION: Duration = Duration::from_secs(600);
+/// Maximum size of the response headers that precede a raw stream.
+const MAX_RESPONSE_HEAD_BYTES: usize = 4 << 10;
 
 /// Error from a Docker Engine API call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -267,6 +273,48 @@ impl EngineClient {
         Ok(request.header("X-Registry-Auth", URL_SAFE.encode(json)))
     }
 
+    /// Posts `body` to an endpoint that turns the connection into a raw stream, and returns that.
+    /// This bypasses Bollard, which guesses whether the stream is framed and so corrupts some
+    /// terminal output.
+    pub async fn hijack(
+        &self,
+        call: &'static str,
+        path: &str,
+        body: &str,
+    ) -> Result<UnixStream, EngineError> {
+        let request = format!(
+            "POST /v1.{}/{path} HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            self.minor_version().await?,
+            body.len()
+        );
+        let exchange = async {
+            let mut stream = UnixStream::connect(&self.socket).await?;
+            stream.write_all(request.as_bytes()).await?;
+            // Read one byte at a time, because the stream directly follows the headers.
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") && head.len() < MAX_RESPONSE_HEAD_BYTES {
+                head.push(stream.read_u8().await?);
+            }
+            std::io::Result::Ok((stream, head))
+        };
+        let exchange = async {
+            exchange
+                .await
+                .map_err(|it| EngineError::Unreachable(it.to_string()))
+        };
+        let (stream, head) = self.with_timeout(call, exchange).await?;
+        let head = String::from_utf8_lossy(&head);
+        let status_line = head.lines().next().unwrap_or_default();
+        match status_line.split(' ').nth(1).and_then(|it| it.parse().ok()) {
+            Some(101 | 200) => Ok(stream),
+            status => Err(EngineError::Rejected {
+                status: status.unwrap_or(0),
+                message: format!("Docker API call '{call}' failed with {status_line}"),
+            }),
+        }
+    }
+
     /// Starts a container.
     pub async fn start(&self, name: &str, is_killed: impl Fn() -> bool) -> Result<(), EngineError> {
         let docker = self.docker().await?;
@@ -313,7 +361,6 @@ impl EngineClient {
 mod tests {
     use super::*;
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
     async fn api_version_is_renegotiated_after_reset() {

@@ -1,14 +1,20 @@
-//! Runs check commands inside a container.
+//! Commands inside a container: creates, signals and kills execs, and runs those of checks.
 
 use super::{
-    DockerBackend,
+    DockerBackend, EngineError,
+    engine::EngineClient,
     exec_processes::{ExecProcesses, MARKER_VARIABLE},
 };
 use crate::{blocking_io::run_blocking_with_timeout, event::Exit, spec::ContainerSpec};
-use bollard::models::ExecConfig;
+use bollard::models::{ExecConfig, ExecInspectResponse};
 use futures_util::StreamExt;
+use rustix::process::Signal;
 use std::time::Duration;
 use tepui_model::wire;
+
+/// How long and how often the engine is asked for the process of an exec that it is still starting.
+const START_POLL_ATTEMPTS: usize = 500;
+const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl DockerBackend {
     /// Runs a command inside a container. If it times out, all of its processes are killed.
@@ -19,29 +25,8 @@ impl DockerBackend {
         timeout: Option<Duration>,
     ) -> Result<Exit, String> {
         let name = spec.docker_name();
-        let marker = uuid::Uuid::new_v4().to_string();
-        let config = ExecConfig {
-            attach_stdout: Some(true),
-            attach_stderr: Some(true),
-            cmd: Some(exec_argv(command)?),
-            env: Some(
-                crate::environment::command_variables(command)
-                    .map_err(|it| it.message)?
-                    .into_iter()
-                    .map(|(name, value)| format!("{name}={value}"))
-                    .chain([format!("{MARKER_VARIABLE}={marker}")])
-                    .collect(),
-            ),
-            // No user is set, so the command runs as the container's user, like the task.
-            ..ExecConfig::default()
-        };
-        let exec = self
-            .client
-            .call("create exec", async |docker| {
-                docker.create_exec(&name, config).await
-            })
-            .await
-            .map_err(|it| it.to_string())?;
+        // No user is set, so the command runs as the container's user, like the task.
+        let exec = Exec::create(&self.client, spec, command, ExecConfig::default()).await?;
         let output = self
             .client
             .call("start exec", async |docker| {
@@ -60,7 +45,7 @@ impl DockerBackend {
                 }
             };
             if !done {
-                if let Err(error) = self.kill_exec(&exec.id, marker).await {
+                if let Err(error) = exec.kill().await {
                     tracing::warn!(
                         container = name,
                         error,
@@ -71,42 +56,113 @@ impl DockerBackend {
                 return Err(format!("timed out after {limit} ms"));
             }
         }
-        let state = self
-            .client
-            .call("inspect exec", async |docker| {
-                docker.inspect_exec(&exec.id).await
-            })
-            .await
-            .map_err(|it| it.to_string())?;
+        let state = exec.inspect().await.map_err(|it| it.to_string())?;
         Ok(state
             .exit_code
             .map_or(Exit::Unknown, |it| Exit::Code(it as i32)))
     }
+}
 
-    /// Kills an exec and everything that it started.
-    async fn kill_exec(&self, id: &str, marker: String) -> Result<(), String> {
-        let state = self
-            .client
-            .call("inspect exec", async |docker| docker.inspect_exec(id).await)
-            .await
-            .map_err(|it| it.to_string())?;
-        let container = state.container_id.filter(|it| !it.is_empty());
-        let pid = state.pid.and_then(|it| i32::try_from(it).ok());
-        let processes = ExecProcesses {
-            container: container.ok_or("the engine did not name the container")?,
+/// An exec of the engine.
+pub(super) struct Exec {
+    pub client: EngineClient,
+    pub id: String,
+    /// Value of [`MARKER_VARIABLE`] in its processes.
+    pub marker: String,
+}
+
+impl Exec {
+    /// Creates an exec without starting it. `config` has the options other than the command and its
+    /// output.
+    pub async fn create(
+        client: &EngineClient,
+        spec: &ContainerSpec,
+        command: &wire::CommandInfo,
+        config: ExecConfig,
+    ) -> Result<Exec, String> {
+        let (name, marker) = (spec.docker_name(), uuid::Uuid::new_v4().to_string());
+        let variables = crate::environment::command_variables(command).map_err(|it| it.message)?;
+        let variables = variables
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        let config = ExecConfig {
+            attach_stdout: Some(true),
+            attach_stderr: Some(true),
+            cmd: Some(exec_argv(command)?),
+            env: Some(
+                variables
+                    .chain([format!("{MARKER_VARIABLE}={marker}")])
+                    .collect(),
+            ),
+            ..config
+        };
+        let created = client.call("create exec", async |docker| {
+            docker.create_exec(&name, config).await
+        });
+        Ok(Exec {
+            client: client.clone(),
+            id: created.await.map_err(|it| it.to_string())?.id,
             marker,
-            // Inside a PID namespace, 0 is also the parent of every process started from outside.
-            pid: pid.filter(|it| *it > 0),
-            is_running: state.running == Some(true),
+        })
+    }
+
+    pub async fn inspect(&self) -> Result<ExecInspectResponse, EngineError> {
+        let inspect = self.client.call("inspect exec", async |docker| {
+            docker.inspect_exec(&self.id).await
+        });
+        inspect.await
+    }
+
+    /// Signals the command, but not its children.
+    pub async fn signal(&self, signal: Signal) -> Result<(), String> {
+        let Some(processes) = self.processes().await? else {
+            return Ok(());
+        };
+        processes.signal_command(signal);
+        Ok(())
+    }
+
+    /// Kills the command and everything that it started.
+    pub async fn kill(&self) -> Result<(), String> {
+        let Some(processes) = self.processes().await? else {
+            return Ok(());
         };
         match run_blocking_with_timeout(move || processes.kill()).await? {
             true => Ok(()),
             false => Err("some of its processes are still running".into()),
         }
     }
+
+    /// Identifies the exec's processes, or returns `None` if the engine has forgotten it. The engine
+    /// accepts a start before the command runs, so this waits for that.
+    async fn processes(&self) -> Result<Option<ExecProcesses>, String> {
+        let mut attempts = 0;
+        loop {
+            let state = match self.inspect().await {
+                Err(error) if error.is_not_found() => return Ok(None),
+                state => state.map_err(|it| it.to_string())?,
+            };
+            // Inside a PID namespace, 0 is also the parent of every process started from outside.
+            let pid = state
+                .pid
+                .and_then(|it| i32::try_from(it).ok())
+                .filter(|it| *it > 0);
+            attempts += 1;
+            if pid.is_some() || state.exit_code.is_some() || attempts == START_POLL_ATTEMPTS {
+                let container = state.container_id.filter(|it| !it.is_empty());
+                return Ok(Some(ExecProcesses {
+                    container: container.ok_or("the engine did not name the container")?,
+                    marker: self.marker.clone(),
+                    pid,
+                    is_running: state.running == Some(true),
+                }));
+            }
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
+    }
 }
 
-/// Returns the argv that runs a check's command inside a container.
+/// Returns the argv that runs a command inside a container.
 fn exec_argv(command: &wire::CommandInfo) -> Result<Vec<String>, String> {
     let value = command.value.clone().ok_or("command.value is missing")?;
     if command.shell.unwrap_or(true) {

@@ -1,4 +1,4 @@
-//! Finds and kills the processes of a timed-out exec, since the Engine API has no call for that.
+//! Finds, signals and kills the processes of an exec, since the Engine API has no call for that.
 //!
 //! They share their namespaces and cgroup with the task. What sets them apart is their parent,
 //! their session (the runtime starts a new one for each exec) and, for a daemon that has left both,
@@ -36,6 +36,18 @@ pub(super) struct ExecProcesses {
 }
 
 impl ExecProcesses {
+    /// Signals the command itself, if it is still running.
+    pub fn signal_command(&self, signal: Signal) {
+        if let Some(pid) = self.pid.filter(|_| self.is_running)
+            && let Ok(process) = Process::new(pid)
+            && self.is_in_container(&process)
+            && let Ok(stat) = process.stat()
+        {
+            let start_time = stat.starttime;
+            signal_process(ProcessIdentity { pid, start_time }, signal);
+        }
+    }
+
     /// Kills all processes of the exec. Blocks. Returns `false` if some may be left.
     ///
     /// Children are killed before their parents, so that the parents reap them. An orphan would go

@@ -279,6 +279,7 @@ impl DockerBackend {
     ) -> Result<RecoveredDockerContainer, EngineError> {
         let event_rx = self.events.register(&spec.container_id);
         let progress = container_dir.read_progress();
+        self.kill_abandoned_sessions(container_dir);
         match self.inspect_state(&spec.docker_name()).await {
             Ok(InspectedState::Running(inspect, json)) => {
                 let mut started = started_from_inspect(&inspect, &json, spec);

@@ -65,20 +65,29 @@ pub(super) fn put_command(
     Ok(())
 }
 
+/// Returns the variables that every process of a task gets, together with `from_agent`.
+pub(super) fn base_environment(
+    spec: &ContainerSpec,
+    from_agent: &[(String, String)],
+) -> Environment {
+    let sandbox = spec.sandbox.to_string_lossy().into_owned();
+    let mut variables = Environment::default();
+    variables.extend([default_path()]);
+    variables.extend(from_agent.iter().cloned());
+    variables.extend([
+        ("MESOS_DIRECTORY".to_owned(), sandbox.clone()),
+        ("MESOS_SANDBOX".to_owned(), sandbox),
+    ]);
+    variables
+}
+
 /// Writes the environment in order. A later value overrides an earlier one of the same name.
 pub(super) fn put_environment(
     out: &mut SpecWriter,
     spec: &ContainerSpec,
     command: &wire::CommandInfo,
 ) -> Result<(), LaunchError> {
-    let sandbox = spec.sandbox.to_string_lossy().into_owned();
-    let mut variables = Environment::default();
-    variables.extend([default_path()]);
-    variables.extend(spec.environment.iter().cloned());
-    variables.extend([
-        ("MESOS_DIRECTORY".to_owned(), sandbox.clone()),
-        ("MESOS_SANDBOX".to_owned(), sandbox),
-    ]);
+    let mut variables = base_environment(spec, &spec.environment);
     variables.extend(environment::command_variables(&spec.command)?);
     // A check's command can add its own variables.
     if !std::ptr::eq(command, &spec.command) {

@@ -1,21 +1,17 @@
 //! Client of the shim fork server.
 //!
 //! Executing a program costs more than everything else that a shim does for a short task, so one
-//! long-lived process (`tepui-shim ready`) forks all shims. The shim's `ready.rs` documents the
+//! long-lived process (`tepui-shim ready`) forks all shims. The shim's `fork_server.rs` documents the
 //! protocol.
 
+use super::packets::{receive_reply, send_message, send_packet, seqpacket_pair};
 use crate::{runtime::MAX_ID_LEN, runtime_dirs::RuntimeDirs};
-use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair,
-};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
-    io::{self, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
+    io,
     os::{
         fd::{AsFd, BorrowedFd, OwnedFd},
-        unix::{self, ffi::OsStrExt},
+        unix::ffi::OsStrExt,
     },
     path::{Path, PathBuf},
     process::Stdio,
@@ -28,12 +24,6 @@ use tokio::{
     process::{Child, Command},
     time::timeout,
 };
-
-/// Maximum size of one packet of a spec; small enough for any socket buffer.
-const MAX_PACKET_BYTES: usize = 16 << 10;
-
-/// Size of the reply buffer; larger than any reply of a shim.
-const MAX_REPLY_BYTES: usize = 4 << 10;
 
 /// Appended to the path in a request to make the shim the init of a PID namespace.
 const INIT_SUFFIX: &[u8] = b"\0init";
@@ -215,61 +205,7 @@ impl ForkedShim {
     /// # Errors
     /// The shim died before it received the whole spec.
     pub async fn run(&self, spec: &[u8]) -> io::Result<String> {
-        for packet in spec.chunks(MAX_PACKET_BYTES) {
-            let socket = &self.socket;
-            socket
-                .async_io(Interest::WRITABLE, || send_packet(socket, packet, &[]))
-                .await?;
-        }
+        send_message(&self.socket, spec).await?;
         Ok(receive_reply(&self.socket).await?.0)
     }
-}
-
-async fn receive_reply(socket: &UnixStream) -> io::Result<(String, Option<OwnedFd>)> {
-    let mut buffer = vec![0; MAX_REPLY_BYTES];
-    let received = socket.async_io(Interest::READABLE, || receive_packet(socket, &mut buffer));
-    let (length, descriptor) = received.await?;
-    Ok((
-        String::from_utf8_lossy(&buffer[..length]).into_owned(),
-        descriptor,
-    ))
-}
-
-/// Creates a `SOCK_SEQPACKET` socket pair, and returns the local end and the peer's end.
-fn seqpacket_pair() -> io::Result<(UnixStream, OwnedFd)> {
-    let (kind, flags) = (SocketType::SEQPACKET, SocketFlags::CLOEXEC);
-    let (local, peer) = socketpair(AddressFamily::UNIX, kind, flags, None)?;
-    let local = unix::net::UnixStream::from(local);
-    local.set_nonblocking(true)?;
-    Ok((UnixStream::from_std(local)?, peer))
-}
-
-/// Sends a packet with up to two descriptors (`SCM_RIGHTS`).
-fn send_packet(
-    socket: &UnixStream,
-    bytes: &[u8],
-    descriptors: &[BorrowedFd<'_>],
-) -> io::Result<()> {
-    let mut control_buffer = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-    let mut ancillary = SendAncillaryBuffer::new(&mut control_buffer);
-    if !descriptors.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(descriptors)) {
-        return Err(io::ErrorKind::InvalidInput.into());
-    }
-    let parts = [IoSlice::new(bytes)];
-    sendmsg(socket, &parts, &mut ancillary, SendFlags::NOSIGNAL)?;
-    Ok(())
-}
-
-/// Receives a packet. Returns its length (0 at EOF) and the descriptor passed with it, if any.
-fn receive_packet(socket: &UnixStream, buffer: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
-    let mut control_buffer = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut ancillary = RecvAncillaryBuffer::new(&mut control_buffer);
-    let mut parts = [IoSliceMut::new(buffer)];
-    let received = recvmsg(socket, &mut parts, &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
-    let descriptors = ancillary.drain().filter_map(|it| match it {
-        RecvAncillaryMessage::ScmRights(descriptors) => Some(descriptors),
-        _ => None,
-    });
-    let descriptor = descriptors.flatten().next();
-    Ok((received.bytes, descriptor))
 }

@@ -1,10 +1,26 @@
 //! Interactive sessions: a new command in a running container, or a connection to the container's
 //! own command.
 
-use crate::{containerizer::Containerizer, error::ContainerizerError, event::Exit};
+mod follow;
+mod input;
+
+pub(crate) use follow::Follower;
+pub(crate) use input::{CommandInput, InputQueues};
+
+use crate::event::Exit;
 use bytes::Bytes;
+use rustix::process::Signal;
 use tepui_model::wire;
-use tokio::sync::mpsc::{self, error::SendError};
+use tokio::sync::{
+    mpsc::{self, error::SendError},
+    watch,
+};
+
+/// Bytes of output in one message, at most twice this with added carriage returns.
+pub(crate) const CHUNK_BYTES: usize = 32 << 10;
+
+/// Messages that may wait for the client. A short queue passes backpressure on to the command.
+const OUTPUT_CAPACITY: usize = 4;
 
 /// Size of a terminal in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +45,7 @@ pub struct SessionRequest {
 pub enum SessionInput {
     /// Data for standard input.
     Stdin(Bytes),
-    /// The end of standard input.
+    /// The end of standard input. A terminal gets Ctrl-D.
     CloseStdin,
     /// A new terminal size. Ignored without a terminal.
     Resize(WindowSize),
@@ -53,6 +69,7 @@ pub enum SessionOutput {
 pub struct SessionSender {
     stdin: mpsc::Sender<SessionInput>,
     control: mpsc::Sender<SessionInput>,
+    activity: watch::Sender<()>,
 }
 
 impl SessionSender {
@@ -62,10 +79,16 @@ impl SessionSender {
     /// # Errors
     /// Fails if the session has ended or takes no input.
     pub async fn send(&self, input: SessionInput) -> Result<(), SendError<SessionInput>> {
+        self.activity.send_replace(());
         match input {
             SessionInput::Stdin(_) | SessionInput::CloseStdin => self.stdin.send(input).await,
             SessionInput::Resize(_) | SessionInput::Signal(_) => self.control.send(input).await,
         }
+    }
+
+    /// Returns a receiver that changes with each message.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.activity.subscribe()
     }
 }
 
@@ -83,26 +106,24 @@ pub struct Session {
     pub has_terminal: bool,
 }
 
-impl Containerizer {
-    /// Runs a command in a running container. A command that cannot be run reports why on its
-    /// output and exits with 126, or with 127 if it does not exist.
-    ///
-    /// # Errors
-    /// Fails if the container is unknown or not running, or if the request is invalid.
-    pub async fn exec_session(
-        &self,
-        id: &str,
-        _request: SessionRequest,
-    ) -> Result<Session, ContainerizerError> {
-        Err(ContainerizerError::NotRunning(id.to_owned()))
+impl Session {
+    /// Returns a session and the sender of its output.
+    pub(crate) fn new(
+        input: SessionSender,
+        has_terminal: bool,
+    ) -> (Session, mpsc::Sender<SessionOutput>) {
+        let (sender, output) = mpsc::channel(OUTPUT_CAPACITY);
+        let session = Session {
+            input,
+            output,
+            no_input_reason: None,
+            has_terminal,
+        };
+        (session, sender)
     }
+}
 
-    /// Connects to a container's own command. Output begins at its first byte if `from_start` is
-    /// set, and otherwise now.
-    ///
-    /// # Errors
-    /// Fails if the container is unknown.
-    pub async fn attach(&self, id: &str, _from_start: bool) -> Result<Session, ContainerizerError> {
-        Err(ContainerizerError::NotRunning(id.to_owned()))
-    }
+/// Returns the signal with this number.
+pub(crate) fn parse_signal(number: i32) -> Result<Signal, String> {
+    Signal::from_named_raw(number).ok_or_else(|| format!("signal must be 1 to 31, not {number}"))
 }
