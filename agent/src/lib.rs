@@ -21,6 +21,7 @@ mod flag_values;
 mod flags;
 #[doc(hidden)]
 pub mod fuzzing;
+mod nested;
 mod render;
 mod resources;
 mod shell;
@@ -31,6 +32,7 @@ use crate::{
     config::{AgentIdentity, AgentSettings},
     flag_values::RecoverMode,
     flags::FLAG_TABLE,
+    nested::NestedContainers,
     shell::{
         clock::AgentClock,
         container_spec::ContainerLaunchContext,
@@ -224,7 +226,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
         log.compact(&compacted_records)
             .context("cannot write the checkpoint log")?;
     }
-    let expected = barrier.machine().expected_containers();
+    let mut expected = barrier.machine().expected_containers();
     let known_masters = barrier.machine().masters().to_vec();
 
     let files = AttachedFiles::new();
@@ -247,9 +249,17 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
     let volumes = Arc::new(VolumeManager::new(&settings.work_dir));
     let executors = ExecutorRegistry::new(&settings.work_dir).context("--work_dir")?;
     let executors = Arc::new(executors);
+    let context = ContainerLaunchContext::new(&settings, identity.address, executors.clone());
+    let nested = NestedContainers::new(containerizer.clone(), context.clone(), collector.clone());
+    let nested = Arc::new(nested);
+    expected.extend(
+        nested
+            .load()
+            .context("cannot read the records of standalone containers")?,
+    );
     let (containers, commands) = ContainerManager::new(
         containerizer.clone(),
-        ContainerLaunchContext::new(&settings, identity.address, executors.clone()),
+        context,
         inbox.clone(),
         collector.clone(),
         volumes.clone(),
@@ -267,7 +277,12 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
 
     let mut tasks = vec![
         tokio::spawn(containers.clone().dispatch_commands(commands)).abort_handle(),
-        tokio::spawn(containers.clone().forward_events(container_events)).abort_handle(),
+        tokio::spawn(
+            containers
+                .clone()
+                .forward_events(container_events, nested.clone()),
+        )
+        .abort_handle(),
         tokio::spawn(collector.clone().run(settings.disk_watch_interval)).abort_handle(),
     ];
     let recovery_start = std::time::Instant::now();
@@ -299,13 +314,14 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
             collector,
             counters: counters.clone(),
             executors,
+            nested: nested.clone(),
         },
     ));
     tasks.push(tokio::spawn(track_registered_master(links.clone(), app.clone())).abort_handle());
     let router = api::router(app);
     links.reverse_proxy.set_router(router.clone());
     let server = tokio::spawn(listener.serve(router, shutdown_signal.clone()));
-    if let Err(error) = containers.recover(&expected).await {
+    if let Err(error) = containers.recover(&expected, &nested).await {
         shutdown_signal.stop();
         for task in &tasks {
             task.abort();
@@ -323,6 +339,7 @@ async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHand
         inbox,
         links,
         containers,
+        nested,
         exited,
         thread,
         tasks,
@@ -395,6 +412,7 @@ pub struct AgentHandle {
     inbox: MachineInbox,
     links: Arc<MasterLinks>,
     containers: Arc<ContainerManager>,
+    nested: Arc<NestedContainers>,
     exited: watch::Receiver<Option<String>>,
     thread: std::thread::JoinHandle<()>,
     tasks: Vec<AbortHandle>,
@@ -458,6 +476,7 @@ impl AgentHandle {
     /// Shuts the agent down. Its tasks keep running and are recovered by the next agent that uses
     /// the same work directory.
     pub async fn shutdown(self) {
+        self.nested.stop_sessions();
         self.links.stop();
         self.inbox.stop().await;
         let thread = self.thread;

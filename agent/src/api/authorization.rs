@@ -8,12 +8,10 @@ use std::{os::unix::fs::MetadataExt, path::Path};
 use tepui_agent_machine::{
     model::{
         link,
-        wire::{
-            self,
-            agent::{Call, call::Type},
-        },
+        wire::{self, agent::call::Type},
     },
     output::{AgentView, FrameworkView, TaskView},
+    parent_container_id,
 };
 use tepui_containerizer::{sandbox, users};
 use tepui_service::{
@@ -51,6 +49,19 @@ fn task_user(
 fn all_tasks(view: &AgentView) -> impl DoubleEndedIterator<Item = (&FrameworkView, &TaskView)> {
     let frameworks = view.frameworks.iter();
     frameworks.flat_map(|it| it.tasks.iter().map(move |task| (it, task)))
+}
+
+/// Returns the user of the task or executor that runs in a container.
+pub(super) fn container_user(view: &AgentView, id: &str) -> Option<String> {
+    if let Some(executor) = view.executors.iter().find(|it| it.container_id == id) {
+        let info = wire::ExecutorInfo::decode(executor.info_payload.clone()).ok()?;
+        return match info.command.and_then(|it| it.user) {
+            Some(user) => Some(effective_user(&user).to_owned()),
+            None => framework_user(view, &executor.framework_id),
+        };
+    }
+    let (framework, task) = all_tasks(view).find(|(_, task)| task.task.container_id == id)?;
+    task_user(&view.executors, framework, task)
 }
 
 /// Removes the frameworks that the client may not view, and the tasks and executors of users for
@@ -158,6 +169,18 @@ pub(super) async fn authorize_file(
             .rev()
             .find(|(_, task)| run.matches_task(task))
     });
+    if let (Some((_, task)), Some(run)) = (task, &run)
+        && run.container != Some(&task.task.container_id)
+        && let Some(group) = parent_container_id(&task.task.container_id)
+    {
+        // The sandboxes of all of a group's tasks are linked in its own.
+        let mut members = all_tasks(&view)
+            .filter(|(_, it)| parent_container_id(&it.task.container_id) == Some(group));
+        return members.try_for_each(|(framework, task)| {
+            let user = task_user(&view.executors, framework, task);
+            authorize(app, client, Action::AccessSandboxes, user.as_deref())
+        });
+    }
     let user = task.and_then(|(framework, task)| task_user(&view.executors, framework, task));
     let user = match (user, &run) {
         (None, Some(run)) => match framework_user(&view, run.framework) {
@@ -247,7 +270,10 @@ impl SandboxPath<'_> {
 
     fn matches_task(&self, task: &TaskView) -> bool {
         let launched = &task.task;
-        let container_matches = self.container.is_none_or(|it| launched.container_id == it);
+        let group = parent_container_id(&launched.container_id);
+        let container_matches = self
+            .container
+            .is_none_or(|it| launched.container_id == it || group == Some(it));
         launched.framework_id == self.framework
             && launched.executor_id == self.executor
             && container_matches
@@ -259,74 +285,25 @@ impl SandboxPath<'_> {
 ///
 /// # Errors
 /// Returns 403 if the client is not authorized.
-pub(super) async fn authorize_call(
+pub(super) fn authorize_call(
     app: &ApiContext,
     client: &ClientIdentity,
     kind: Type,
-    call: &Call,
 ) -> Result<(), ApiError> {
-    let required = required_permissions(kind, call);
-    if required.is_empty() || app.rules().allows_all_reads() {
+    let Some(action) = required_action(kind) else {
         return Ok(());
-    }
-    let view = app.view().await?;
-    for (action, object) in required {
-        let user = match object {
-            AclObject::All => None,
-            AclObject::User(name) => name.map(|it| effective_user(it).to_owned()),
-            AclObject::ContainerUser(id) => id.and_then(|id| {
-                let id = root_container_id(id);
-                let task = all_tasks(&view).find(|(_, task)| task.task.container_id == id);
-                task.and_then(|(framework, task)| task_user(&view.executors, framework, task))
-            }),
-        };
-        authorize(app, client, action, user.as_deref())
-            .map_err(|forbidden| deny(client, kind.as_str_name(), &forbidden))?;
-    }
-    Ok(())
+    };
+    authorize(app, client, action, None).map_err(|it| deny(client, kind.as_str_name(), &it))
 }
 
-/// The object that an action is authorized against.
-enum AclObject<'a> {
-    /// All objects; the action is not specific to a user.
-    All,
-    /// The user that a command runs as.
-    User(Option<&'a str>),
-    /// The user of the task that encloses this container.
-    ContainerUser(Option<&'a wire::ContainerId>),
-}
-
-fn root_container_id(mut id: &wire::ContainerId) -> &str {
-    while let Some(parent) = &id.parent {
-        id = parent;
-    }
-    &id.value
-}
-
-/// Returns the permissions that a call requires.
+/// Returns the action that a call requires regardless of its arguments.
 #[allow(deprecated)]
-fn required_permissions(kind: Type, call: &Call) -> Vec<(Action, AclObject<'_>)> {
-    use AclObject::{All, ContainerUser, User};
-    fn command_user(command: Option<&wire::CommandInfo>) -> Option<&str> {
-        command.and_then(|it| it.user.as_deref())
-    }
-    /// A nested container is authorized against its task's user; a standalone container has no
-    /// user.
-    fn container_permissions(
-        id: Option<&wire::ContainerId>,
-        nested: Action,
-        standalone: Action,
-    ) -> Vec<(Action, AclObject<'_>)> {
-        match id.is_some_and(|it| it.parent.is_some()) {
-            true => vec![(nested, ContainerUser(id))],
-            false => vec![(standalone, All)],
-        }
-    }
+fn required_action(kind: Type) -> Option<Action> {
     match kind {
         // Allowed for every client.
-        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetLoggingLevel => Vec::new(),
+        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetLoggingLevel => None,
         // Authorized like `/metrics/snapshot`, in `common_endpoints::get_metrics`.
-        Type::GetMetrics => Vec::new(),
+        Type::GetMetrics => None,
         // The results are filtered by `filter_view`.
         Type::GetState
         | Type::GetContainers
@@ -334,102 +311,29 @@ fn required_permissions(kind: Type, call: &Call) -> Vec<(Action, AclObject<'_>)>
         | Type::GetExecutors
         | Type::GetOperations
         | Type::GetTasks
-        | Type::GetAgent => Vec::new(),
+        | Type::GetAgent => None,
         // Authorized per file by `authorize_file`.
-        Type::ListFiles | Type::ReadFile => Vec::new(),
-        Type::GetFlags => vec![(Action::ViewFlags, All)],
-        Type::SetLoggingLevel => vec![(Action::SetLogLevel, All)],
-        Type::GetResourceProviders => vec![(Action::ViewResourceProviders, All)],
-        Type::LaunchNestedContainer => {
-            let message = call.launch_nested_container.as_ref();
-            vec![
-                (
-                    Action::LaunchNestedContainersAsUser,
-                    User(command_user(message.and_then(|it| it.command.as_ref()))),
-                ),
-                (
-                    Action::LaunchNestedContainersUnderParentWithUser,
-                    ContainerUser(message.map(|it| &it.container_id)),
-                ),
-            ]
-        }
-        Type::LaunchNestedContainerSession => {
-            let message = call.launch_nested_container_session.as_ref();
-            vec![
-                (
-                    Action::LaunchNestedContainerSessionsAsUser,
-                    User(command_user(message.and_then(|it| it.command.as_ref()))),
-                ),
-                (
-                    Action::LaunchNestedContainerSessionsUnderParentWithUser,
-                    ContainerUser(message.map(|it| &it.container_id)),
-                ),
-            ]
-        }
-        Type::WaitNestedContainer => {
-            let id = call.wait_nested_container.as_ref();
-            let id = id.map(|it| &it.container_id);
-            vec![(Action::WaitNestedContainers, ContainerUser(id))]
-        }
-        Type::KillNestedContainer => {
-            let id = call.kill_nested_container.as_ref();
-            let id = id.map(|it| &it.container_id);
-            vec![(Action::KillNestedContainers, ContainerUser(id))]
-        }
-        Type::RemoveNestedContainer => {
-            let id = call.remove_nested_container.as_ref();
-            let id = id.map(|it| &it.container_id);
-            vec![(Action::RemoveNestedContainers, ContainerUser(id))]
-        }
-        Type::AttachContainerInput => {
-            let id = call.attach_container_input.as_ref();
-            let id = id.and_then(|it| it.container_id.as_ref());
-            vec![(Action::AttachContainersInput, ContainerUser(id))]
-        }
-        Type::AttachContainerOutput => {
-            let id = call.attach_container_output.as_ref();
-            let id = id.map(|it| &it.container_id);
-            vec![(Action::AttachContainersOutput, ContainerUser(id))]
-        }
-        Type::LaunchContainer => {
-            let message = call.launch_container.as_ref();
-            let id = message.map(|it| &it.container_id);
-            let mut required = container_permissions(
-                id,
-                Action::LaunchNestedContainersUnderParentWithUser,
-                Action::LaunchStandaloneContainers,
-            );
-            if id.is_some_and(|it| it.parent.is_some()) {
-                let command = message.and_then(|it| it.command.as_ref());
-                required.push((
-                    Action::LaunchNestedContainersAsUser,
-                    User(command_user(command)),
-                ));
-            }
-            required
-        }
-        Type::WaitContainer => container_permissions(
-            call.wait_container.as_ref().map(|it| &it.container_id),
-            Action::WaitNestedContainers,
-            Action::WaitStandaloneContainers,
-        ),
-        Type::KillContainer => container_permissions(
-            call.kill_container.as_ref().map(|it| &it.container_id),
-            Action::KillNestedContainers,
-            Action::KillStandaloneContainers,
-        ),
-        Type::RemoveContainer => container_permissions(
-            call.remove_container.as_ref().map(|it| &it.container_id),
-            Action::RemoveNestedContainers,
-            Action::RemoveStandaloneContainers,
-        ),
+        Type::ListFiles | Type::ReadFile => None,
+        // Authorized per container in `container_access`.
+        Type::LaunchContainer
+        | Type::LaunchNestedContainer
+        | Type::LaunchNestedContainerSession
+        | Type::WaitContainer
+        | Type::WaitNestedContainer
+        | Type::KillContainer
+        | Type::KillNestedContainer
+        | Type::RemoveContainer
+        | Type::RemoveNestedContainer
+        | Type::AttachContainerInput
+        | Type::AttachContainerOutput => None,
+        Type::GetFlags => Some(Action::ViewFlags),
+        Type::SetLoggingLevel => Some(Action::SetLogLevel),
+        Type::GetResourceProviders => Some(Action::ViewResourceProviders),
         Type::AddResourceProviderConfig
         | Type::UpdateResourceProviderConfig
-        | Type::RemoveResourceProviderConfig => {
-            vec![(Action::ModifyResourceProviderConfigs, All)]
-        }
-        Type::MarkResourceProviderGone => vec![(Action::MarkResourceProvidersGone, All)],
-        Type::PruneImages => vec![(Action::PruneImages, All)],
+        | Type::RemoveResourceProviderConfig => Some(Action::ModifyResourceProviderConfigs),
+        Type::MarkResourceProviderGone => Some(Action::MarkResourceProvidersGone),
+        Type::PruneImages => Some(Action::PruneImages),
     }
 }
 

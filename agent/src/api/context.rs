@@ -3,8 +3,10 @@
 use super::{authorization, metrics};
 use crate::{
     config::{AgentIdentity, AgentSettings, CAPABILITIES},
+    nested::NestedContainers,
     render::{
-        containers::{ContainerFilter, ContainerReport, running_containers},
+        containers::{self, ContainerFilter, ContainerReport, running_containers},
+        executors::group_members,
         state::AgentMetadata,
     },
     shell::{
@@ -18,12 +20,16 @@ use crate::{
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
 };
 use tepui_agent_machine::{
-    model::wire,
+    model::wire::{
+        self,
+        agent::{call::GetContainers, response::get_containers::Container},
+    },
     output::{AgentView, TaskView},
+    wire_container_id,
 };
 use tepui_containerizer::Containerizer;
 use tepui_service::{
@@ -37,7 +43,7 @@ use tepui_service::{
     },
     observability::{system, version},
     security::{
-        access::{Authenticator, ClientIdentity},
+        access::{Authenticator, ClientIdentity, authorize},
         accounts,
     },
 };
@@ -51,6 +57,7 @@ pub(crate) struct SharedComponents {
     pub(crate) collector: Arc<SandboxCollector>,
     pub(crate) counters: Arc<AgentCounters>,
     pub(crate) executors: Arc<ExecutorRegistry>,
+    pub(crate) nested: Arc<NestedContainers>,
 }
 
 /// State shared by all handlers.
@@ -65,6 +72,7 @@ pub(crate) struct ApiContext {
     pub(crate) collector: Arc<SandboxCollector>,
     pub(crate) counters: Arc<AgentCounters>,
     pub(crate) executors: Arc<ExecutorRegistry>,
+    pub(crate) nested: Arc<NestedContainers>,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
     /// Host name of the master that the agent is registered with.
@@ -92,6 +100,7 @@ impl ApiContext {
             collector: shared.collector,
             counters: shared.counters,
             executors: shared.executors,
+            nested: shared.nested,
             start_time: system::now(),
             master_hostname: Mutex::new(None),
         }
@@ -183,6 +192,48 @@ impl ApiContext {
             .collect()
             .await
     }
+
+    /// Returns the nested and standalone containers that `options` ask for. A container nested in a
+    /// task or an executor is included if that is in `view`.
+    pub(crate) async fn other_containers(
+        &self,
+        client: &ClientIdentity,
+        view: &AgentView,
+        options: GetContainers,
+    ) -> Vec<Container> {
+        let mut selected = Vec::new();
+        let mut visible = BTreeSet::new();
+        if options.show_nested() {
+            visible.extend(running_containers(view).map(|it| it.task.container_id));
+            for id in group_members(view).map(|it| &it.task.container_id) {
+                visible.insert(id.clone());
+                selected.push((wire_container_id(id), Some(id.clone())));
+            }
+        }
+        let show_standalone = options.show_standalone()
+            && authorize(self, client, Action::ViewStandaloneContainers, None).is_ok();
+        for (id, runtime_id) in self.nested.list() {
+            let mut ancestors = std::iter::successors(Some(&id), |it| it.parent.as_deref());
+            let is_shown = match ancestors.find(|it| self.nested.is_task(it)) {
+                Some(task) => visible.contains(&task.to_string()),
+                None => show_standalone && (id.parent.is_none() || options.show_nested()),
+            };
+            if is_shown {
+                selected.push((id.to_wire(), runtime_id));
+            }
+        }
+        let requests = selected.into_iter().map(|(id, runtime_id)| async move {
+            let usage = match runtime_id {
+                Some(it) => status_and_statistics(&self.containerizer, &it).await,
+                None => (None, None),
+            };
+            containers::without_executor(id, usage.0, usage.1)
+        });
+        stream::iter(requests)
+            .buffered(MAX_CONCURRENT_STATISTICS)
+            .collect()
+            .await
+    }
 }
 
 impl Authenticator for ApiContext {
@@ -197,6 +248,20 @@ impl Authenticator for ApiContext {
 
     fn rules(&self) -> Arc<Authorizer> {
         self.settings.authorizer.current()
+    }
+
+    /// If writes require a password, the principal must have an account on this agent too.
+    fn accepts_forwarded(&self, realm: Realm, principal: &Principal) -> bool {
+        let authenticator = self.settings.authenticator.current();
+        let certificates =
+            tepui_service::security::tls::client_cert_mode(&self.settings.startup_info.common);
+        realm != Realm::ReadWrite
+            || !authenticator.requires(realm)
+            || certificates != tepui_tls::ClientAuth::No
+            || authenticator
+                .credentials()
+                .secret(principal.as_str())
+                .is_some()
     }
 }
 
@@ -220,9 +285,18 @@ impl CommonEndpoints for ApiContext {
 }
 
 async fn inspect_container(containerizer: Containerizer, task: TaskView) -> ContainerReport {
-    let id = &task.task.container_id;
-    let statistics = fetch_statistics(&containerizer, id).await;
-    let result = tokio::time::timeout(STATISTICS_TIMEOUT, containerizer.status(id)).await;
-    let status = result.ok().and_then(Result::ok);
+    let (status, statistics) = status_and_statistics(&containerizer, &task.task.container_id).await;
     ContainerReport::new(&task, status, statistics)
+}
+
+async fn status_and_statistics(
+    containerizer: &Containerizer,
+    id: &str,
+) -> (
+    Option<wire::ContainerStatus>,
+    Option<wire::ResourceStatistics>,
+) {
+    let statistics = fetch_statistics(containerizer, id).await;
+    let result = tokio::time::timeout(STATISTICS_TIMEOUT, containerizer.status(id)).await;
+    (result.ok().and_then(Result::ok), statistics)
 }

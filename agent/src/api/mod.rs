@@ -4,6 +4,8 @@
 //! themselves, so that a slow client or an unresponsive Docker engine delays no other request.
 
 mod authorization;
+mod container_access;
+mod container_calls;
 pub(crate) mod context;
 mod executors;
 mod get_handlers;
@@ -11,6 +13,7 @@ pub(crate) mod metrics;
 mod operator;
 mod output;
 mod output_interleaved;
+mod process_io;
 mod search;
 
 use axum::{Router, extract, response::Response};
@@ -36,6 +39,8 @@ use tepui_service::{
 
 /// Virtual path of the agent's log under `/files`.
 pub(crate) const LOG_VIRTUAL_PATH: &str = "/slave/log";
+/// The optional first segment of every path.
+const ACTORS: &[&str] = &["slave(1)", "slave%281%29"];
 const OUTPUT_PERMISSION: RequiredPermission = PerObject(&[AccessSandboxes]);
 
 /// Returns the route table: the Mesos endpoints and the Tepui-specific ones.
@@ -98,14 +103,23 @@ fn routes() -> RouteTable<ApiContext> {
             search::handle_runs,
         ),
     ]);
-    RouteTable::new(&["slave(1)", "slave%281%29"], routes)
+    RouteTable::new(ACTORS, routes)
 }
 
 /// Builds the HTTP router.
 pub(crate) fn router(app: Arc<ApiContext>) -> Router {
+    // Executors have no accounts. The handler decides what their tokens allow.
+    let operator_api = Route::call("api/v1", Public, operator::handle_call);
+    let executor_api = Route::call("api/v1/executor", Public, executors::handle_call);
+    let token_routes = Arc::new(RouteTable::new(ACTORS, vec![operator_api, executor_api]));
     let routes = Arc::new(routes());
     Router::new().fallback(move |request: extract::Request| {
-        let (app, routes) = (app.clone(), routes.clone());
+        let has_token = container_access::token_container(&app, request.headers()).is_some();
+        let routes = match has_token && request.uri().path().contains("api/v1") {
+            true => token_routes.clone(),
+            false => routes.clone(),
+        };
+        let app = app.clone();
         async move { routes.dispatch(app, request).await }
     })
 }

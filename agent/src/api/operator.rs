@@ -1,28 +1,27 @@
 //! The agent operator API, `/api/v1`.
 
-use super::{authorization, context::ApiContext};
+use super::{
+    authorization,
+    container_access::Caller,
+    container_calls::{self, ContainerCall},
+    context::ApiContext,
+};
 use crate::render::{containers::ContainerFilter, state};
 use axum::response::Response;
 use http::{StatusCode, header, request::Parts};
 use std::sync::Arc;
-use tepui_agent_machine::model::wire::{
-    self,
-    agent::{Call, Response as Answer, call::Type, response},
-};
+use tepui_agent_machine::model::wire::agent::{Call, Response as Answer, call::Type, response};
 use tepui_service::{
     auth::acls::Action,
     http::{
         api_error::ApiError,
-        body::{self, HttpRejection},
+        body::{self, CallStream, HttpRejection},
         common_endpoints::{self, run_blocking},
         respond::{self, ResponseOptions},
         routing::RoutedRequest,
     },
     observability::{logging, version},
-    proto::{
-        json,
-        media::{self, ContentType},
-    },
+    proto::{json, media::ContentType},
     security::{access::ClientIdentity, acl_file::resource_roles},
 };
 
@@ -38,20 +37,31 @@ pub(super) async fn handle_call(
         ..
     } = request;
     let is_stream = parts.method == http::Method::POST && is_recordio_request(&parts);
-    let call = match is_stream {
-        true => body::read_first_call::<Call>(&parts.headers, body).await?,
-        false => body::read_call::<Call>(&parts.method, &parts.headers, body).await?,
+    let (mut call, input) = match is_stream {
+        true => {
+            let (first, rest) = CallStream::open::<Call>(&parts.headers, body).await?;
+            (first, Some(rest))
+        }
+        false => {
+            let call = body::read_call::<Call>(&parts.method, &parts.headers, body).await?;
+            (call.message, None)
+        }
     };
-    let call = call.message;
     let kind = validate_call(&call)?;
+    let container_call = ContainerCall::take(kind, &mut call)?;
     if is_stream != (kind == Type::AttachContainerInput) {
         let reason = "'Content-Type' must be application/recordio for ATTACH_CONTAINER_INPUT, and only \
              for that call\n";
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         return Err(ApiError::new(status, reason).into());
     }
-    let accept = negotiate_content_type(kind, &parts)?;
-    authorization::authorize_call(&app, &client, kind, &call).await?;
+    let id = container_call.as_ref().map(|it| &it.id);
+    let caller = Caller::identify(&app, client, &parts.headers, id)?;
+    if let Some(call) = container_call {
+        return container_calls::execute(&app, &caller, &parts, call, input).await;
+    }
+    let (client, accept) = (caller.client, body::negotiate(&parts.headers)?);
+    authorization::authorize_call(&app, &client, kind)?;
     let Some(reply) = execute_call(&app, &client, kind, call).await? else {
         return Ok(respond::empty(StatusCode::OK));
     };
@@ -76,25 +86,8 @@ fn is_recordio_request(parts: &Parts) -> bool {
         .is_some_and(|it| it.as_bytes() == b"application/recordio")
 }
 
-/// Returns the content type of the response, or of its messages if it is a stream.
-///
-/// # Errors
-/// Returns 406 if the client accepts no supported type.
-fn negotiate_content_type(kind: Type, parts: &Parts) -> Result<ContentType, HttpRejection> {
-    let has_streaming_response = matches!(
-        kind,
-        Type::AttachContainerInput
-            | Type::AttachContainerOutput
-            | Type::LaunchNestedContainerSession
-    );
-    let accepted = body::accept_header(&parts.headers);
-    match has_streaming_response && media::accepts(accepted.as_deref(), ContentType::RecordIo) {
-        true => Ok(ContentType::Json),
-        false => body::negotiate(&parts.headers),
-    }
-}
-
 /// Returns the call's type after checking that the field for that type is present.
+/// [`ContainerCall::take`] checks the calls on containers.
 ///
 /// # Errors
 /// Returns 400 with the name of the missing field, or 501 for UNKNOWN.
@@ -114,53 +107,6 @@ fn validate_call(call: &Call) -> Result<Type, ApiError> {
         Type::SetLoggingLevel => ("set_logging_level", call.set_logging_level.is_some()),
         Type::ListFiles => ("list_files", call.list_files.is_some()),
         Type::ReadFile => ("read_file", call.read_file.is_some()),
-        Type::LaunchNestedContainer => match &call.launch_nested_container {
-            Some(it) => (
-                "launch_nested_container.container_id.parent",
-                has_parent(&it.container_id),
-            ),
-            None => ("launch_nested_container", false),
-        },
-        Type::WaitNestedContainer => match &call.wait_nested_container {
-            Some(it) => (
-                "wait_nested_container.container_id.parent",
-                has_parent(&it.container_id),
-            ),
-            None => ("wait_nested_container", false),
-        },
-        Type::KillNestedContainer => match &call.kill_nested_container {
-            Some(it) => (
-                "kill_nested_container.container_id.parent",
-                has_parent(&it.container_id),
-            ),
-            None => ("kill_nested_container", false),
-        },
-        Type::RemoveNestedContainer => match &call.remove_nested_container {
-            Some(it) => (
-                "remove_nested_container.container_id.parent",
-                has_parent(&it.container_id),
-            ),
-            None => ("remove_nested_container", false),
-        },
-        Type::LaunchNestedContainerSession => match &call.launch_nested_container_session {
-            Some(it) => (
-                "launch_nested_container_session.container_id.parent",
-                has_parent(&it.container_id),
-            ),
-            None => ("launch_nested_container_session", false),
-        },
-        Type::AttachContainerInput => (
-            "attach_container_input",
-            call.attach_container_input.is_some(),
-        ),
-        Type::AttachContainerOutput => (
-            "attach_container_output",
-            call.attach_container_output.is_some(),
-        ),
-        Type::LaunchContainer => ("launch_container", call.launch_container.is_some()),
-        Type::WaitContainer => ("wait_container", call.wait_container.is_some()),
-        Type::KillContainer => ("kill_container", call.kill_container.is_some()),
-        Type::RemoveContainer => ("remove_container", call.remove_container.is_some()),
         Type::AddResourceProviderConfig => (
             "add_resource_provider_config",
             call.add_resource_provider_config.is_some(),
@@ -183,10 +129,6 @@ fn validate_call(call: &Call) -> Result<Type, ApiError> {
         true => Ok(kind),
         false => Err(missing(field)),
     }
-}
-
-fn has_parent(id: &wire::ContainerId) -> bool {
-    id.parent.is_some()
 }
 
 /// Executes a call that passed [`validate_call`]. Returns `None` if the response has no body.
@@ -277,7 +219,9 @@ async fn execute_call(
                 .authorized_view(client, &[Action::ViewContainers])
                 .await?;
             let all = app.containers(&view, &ContainerFilter::default()).await;
-            let containers: Vec<_> = all.into_iter().map(|it| it.into_v1()).collect();
+            let mut containers: Vec<_> = all.into_iter().map(|it| it.into_v1()).collect();
+            let options = call.get_containers.unwrap_or_default();
+            containers.extend(app.other_containers(client, &view, options).await);
             Answer {
                 // Omitted when empty, as in Mesos.
                 get_containers: (!containers.is_empty())
@@ -326,27 +270,8 @@ async fn execute_call(
             get_resource_providers: Some(response::GetResourceProviders::default()),
             ..empty_response(response::Type::GetResourceProviders)
         },
-        // Nested and standalone containers cannot be launched, so none can be found.
-        Type::WaitContainer
-        | Type::WaitNestedContainer
-        | Type::KillContainer
-        | Type::KillNestedContainer
-        | Type::AttachContainerInput
-        | Type::AttachContainerOutput => {
-            let reason = "container not found: this agent does not support nested or standalone \
-                 containers yet\n";
-            return Err(ApiError::new(StatusCode::NOT_FOUND, reason));
-        }
-        Type::Unknown
-        | Type::LaunchNestedContainer
-        | Type::RemoveNestedContainer
-        | Type::LaunchNestedContainerSession
-        | Type::LaunchContainer
-        | Type::RemoveContainer
-        | Type::AddResourceProviderConfig
-        | Type::UpdateResourceProviderConfig
-        | Type::RemoveResourceProviderConfig
-        | Type::MarkResourceProviderGone => {
+        // The calls on resource providers. Those on containers never get here.
+        _ => {
             let reason = format!(
                 "{} is not supported by this agent yet\n",
                 kind.as_str_name()
@@ -377,14 +302,6 @@ mod tests {
             ("{}", "'type'"),
             (r#"{"type":"READ_FILE"}"#, "'read_file'"),
             (r#"{"type":"GET_METRICS"}"#, "'get_metrics'"),
-            (
-                r#"{"type":"REMOVE_NESTED_CONTAINER"}"#,
-                "'remove_nested_container'",
-            ),
-            (
-                r#"{"type":"LAUNCH_NESTED_CONTAINER","launch_nested_container":{"container_id":{"value":"x"}}}"#,
-                "'launch_nested_container.container_id.parent'",
-            ),
         ] {
             let (status, message) = validation_error(text);
             assert_eq!(status, 400, "{text}");

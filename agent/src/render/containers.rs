@@ -47,6 +47,35 @@ impl ContainerFilter {
     }
 }
 
+/// Containers on the host network have no addresses to report.
+fn without_host_network(mut status: wire::ContainerStatus) -> wire::ContainerStatus {
+    status
+        .network_infos
+        .retain(|it| !it.ip_addresses.is_empty());
+    status
+}
+
+/// Returns the entry of a nested or standalone container for GET_CONTAINERS. As in Mesos, only the
+/// ID in its status names the parent.
+pub(crate) fn without_executor(
+    id: wire::ContainerId,
+    status: Option<wire::ContainerStatus>,
+    statistics: Option<wire::ResourceStatistics>,
+) -> wire::agent::response::get_containers::Container {
+    wire::agent::response::get_containers::Container {
+        container_id: wire::ContainerId {
+            value: id.value.clone(),
+            parent: None,
+        },
+        container_status: Some(wire::ContainerStatus {
+            container_id: Some(id),
+            ..without_host_network(status.unwrap_or_default())
+        }),
+        resource_statistics: statistics,
+        ..Default::default()
+    }
+}
+
 impl ContainerReport {
     /// Combines a task with the status and statistics from the containerizer.
     pub(crate) fn new(
@@ -72,11 +101,7 @@ impl ContainerReport {
             executor_name: executors::executor_name(task),
             source: task.task.task_id.clone(),
             container_id: task.task.container_id.clone(),
-            status: status.map(|mut it| {
-                // Containers on the host network have no addresses to report.
-                it.network_infos.retain(|it| !it.ip_addresses.is_empty());
-                it
-            }),
+            status: status.map(without_host_network),
             statistics,
         }
     }

@@ -186,7 +186,7 @@ actions! {
     RemoveStandaloneContainers: "remove_standalone_containers", "users" AnyOrNone, Agent, Permissive,
         "REMOVE_CONTAINER";
     ViewStandaloneContainers: "view_standalone_containers", "users" AnyOrNone, Agent, Permissive,
-        "viewing standalone containers (Tepui has none)";
+        "GET_CONTAINERS with `show_standalone`: unauthorized entries are omitted";
     ModifyResourceProviderConfigs: "modify_resource_provider_configs", "resource_providers" AnyOrNone, Agent, Permissive,
         "ADD_, UPDATE_ and REMOVE_RESOURCE_PROVIDER_CONFIG";
     MarkResourceProvidersGone: "mark_resource_providers_gone", "resource_providers" AnyOrNone, Agent, Permissive,

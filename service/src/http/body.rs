@@ -402,44 +402,64 @@ pub async fn run_decoder<T: Send + 'static>(
         .ok()
 }
 
-/// Reads the first call of an `application/recordio` stream, encoded as given by
-/// `Message-Content-Type`. The rest of the stream is ignored.
-///
-/// # Errors
-/// 400, 408 or 415, with a message.
-pub async fn read_first_call<M: prost::Message + prost::Name + Default>(
-    headers: &HeaderMap,
-    mut body: Body,
-) -> Result<DecodedCall<M>, HttpRejection> {
-    let Some(value) = headers.get("message-content-type") else {
-        return Err(reject(respond::bad_request(
-            "Expecting 'Message-Content-Type' to be present",
-        )));
-    };
-    let content_type = message_type(value, "Message-Content-Type")?;
-    let mut decoder = recordio::Decoder::new(SMALL_BODY_LIMIT);
-    let first = async {
+/// An `application/recordio` request body: a stream of calls, encoded as given by
+/// `Message-Content-Type`.
+#[derive(Debug)]
+pub struct CallStream {
+    body: Body,
+    decoder: recordio::Decoder,
+    content_type: ContentType,
+}
+
+impl CallStream {
+    /// Reads the first call, and returns it with the rest of the stream.
+    ///
+    /// # Errors
+    /// 400, 408 or 415, with a message.
+    pub async fn open<M: prost::Message + prost::Name + Default>(
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Result<(M, CallStream), HttpRejection> {
+        let value = headers.get("message-content-type").ok_or_else(|| {
+            reject(respond::bad_request(
+                "Expecting 'Message-Content-Type' to be present",
+            ))
+        })?;
+        let mut stream = CallStream {
+            body,
+            decoder: recordio::Decoder::new(SMALL_BODY_LIMIT),
+            content_type: message_type(value, "Message-Content-Type")?,
+        };
+        let first = timeout(BODY_READ_TIMEOUT, stream.next_call()).await;
+        let first = first.map_err(|_| timed_out())??.ok_or_else(|| {
+            reject(respond::bad_request(
+                "the stream ended before its first call",
+            ))
+        })?;
+        Ok((first, stream))
+    }
+
+    /// Waits for the next call, without a timeout. Returns `None` at the end of the stream.
+    ///
+    /// # Errors
+    /// 400 if a record is malformed, too large or incomplete.
+    pub async fn next_call<M: prost::Message + prost::Name + Default>(
+        &mut self,
+    ) -> Result<Option<M>, HttpRejection> {
+        let bad_request = |reason: String| reject(respond::bad_request(reason));
         loop {
-            let record = decoder.next_record();
-            let bad_request = |reason: String| reject(respond::bad_request(reason));
+            let record = self.decoder.next_record();
             if let Some(record) = record.map_err(|error| bad_request(error.to_string()))? {
-                return Ok(record);
+                return decode(self.content_type, record).map(|it| Some(it.message));
             }
-            match body.frame().await {
-                None => {
-                    return Err(bad_request(
-                        "the stream ended before its first call".to_owned(),
-                    ));
-                }
-                Some(Ok(frame)) => decoder.push(frame.data_ref().map_or(&[], |it| it)),
+            match self.body.frame().await {
+                None if self.decoder.is_between_records() => return Ok(None),
+                None => return Err(bad_request("the stream ended inside a record".to_owned())),
+                Some(Ok(frame)) => self.decoder.push(frame.data_ref().map_or(&[], |it| it)),
                 Some(Err(error)) => return Err(read_failed(&error)),
             }
         }
-    };
-    let record = timeout(BODY_READ_TIMEOUT, first)
-        .await
-        .map_err(|_| timed_out())??;
-    decode(content_type, record)
+    }
 }
 
 /// Decodes a JSON or protobuf body.
