@@ -6,6 +6,7 @@ use crate::{
     definition::HealthCheck,
     deployment::DeploymentStep,
     instance::{Condition, Instance, InstanceId},
+    state::ValueChange,
 };
 use std::sync::Arc;
 use tepui_framework_machine::Timestamp;
@@ -19,11 +20,37 @@ pub struct TimestampedEvent {
     pub event: MarathonEvent,
 }
 
+/// What a client has done to a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PodChange {
+    /// The pod is new.
+    Created,
+    /// The pod has a new version.
+    Updated,
+    /// The pod is removed.
+    Deleted,
+}
+
+impl PodChange {
+    /// Returns the kind of a change of a definition, or `None` if it is an app's.
+    pub(crate) fn of(change: &ValueChange<App>) -> Option<PodChange> {
+        let is_pod = |it: &Option<Arc<App>>| it.as_ref().is_some_and(|it| it.is_pod());
+        match (is_pod(&change.from), is_pod(&change.to)) {
+            (false, true) => Some(PodChange::Created),
+            (true, true) => Some(PodChange::Updated),
+            (true, false) => Some(PodChange::Deleted),
+            (false, false) => None,
+        }
+    }
+}
+
 /// Scheduler events. Each variant is documented with its Marathon event type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MarathonEvent {
     /// `api_post_event`: a client created or updated this app.
     ApiPost(RequestOrigin, Arc<App>),
+    /// `pod_created_event`, `pod_updated_event` or `pod_deleted_event`
+    PodChanged(RequestOrigin, PodChange),
     /// `group_change_success`
     GroupChanged(PathId, Version),
     /// `group_change_failed`
@@ -40,6 +67,8 @@ pub enum MarathonEvent {
     AppTerminated(PathId),
     /// `status_update_event`: the instance after the update, with the task's state and message.
     StatusUpdate(Arc<Instance>, &'static str, String),
+    /// `status_update_event` for the container of a pod instance with this index.
+    ContainerStatusUpdate(Arc<Instance>, &'static str, String, usize),
     /// `instance_changed_event`: the instance and the condition to report.
     InstanceChanged(Arc<Instance>, Condition),
     /// `instance_health_changed_event`

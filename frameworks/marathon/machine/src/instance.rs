@@ -9,6 +9,9 @@ use tepui_model::id::Uuid;
 /// The result of one health check for an instance.
 pub use tepui_framework_machine::health::HealthCheckState;
 
+/// Stands in an app's task IDs where a pod's have the container name.
+pub(crate) const APP_TASK_NAME: &str = "_app";
+
 /// The ID of an instance, stable across restarts of its task: `shop_web.instance-<uuid>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceId {
@@ -21,7 +24,7 @@ pub struct InstanceId {
 impl InstanceId {
     /// Returns the task ID for an incarnation, counted from 1: `shop_web.instance-<uuid>._app.1`.
     pub fn task_id(&self, incarnation: u32) -> String {
-        format!("{self}._app.{incarnation}")
+        self.container_task_id(APP_TASK_NAME, incarnation)
     }
 
     /// Returns the task ID of a pod's container: `shop_web.instance-<uuid>.<container>.1`.
@@ -74,7 +77,7 @@ impl fmt::Debug for InstanceId {
     }
 }
 
-/// The stored state of an app instance.
+/// The stored state of an instance of an app or pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Instance {
     /// The instance's ID.
@@ -98,7 +101,8 @@ pub struct Instance {
     pub started_at: Option<Timestamp>,
     /// IP addresses of the task, as reported by its agent.
     pub addresses: Vec<String>,
-    /// Health check results, in definition order. Empty if the app has no health checks.
+    /// Health check results, in definition order. Empty if the app has no health checks. For a pod,
+    /// see [`Instance::container_health`].
     pub health: Vec<HealthCheckState>,
     /// The latest readiness check result. `None` before the first result, or if the app has no
     /// readiness check.
@@ -131,10 +135,6 @@ pub struct ContainerTask {
     pub since: Timestamp,
     /// When the task was first seen running.
     pub started_at: Option<Timestamp>,
-    /// The health check's result. `None` if the container has no health check or has terminated.
-    pub health: Option<HealthCheckState>,
-    /// The latest result of the container's report-only `check`. Not stored.
-    pub check: Option<TaskCheckResult>,
     /// The message of the terminal status update.
     pub message: Option<String>,
     /// The exit code of a terminated task, if its agent reported one.

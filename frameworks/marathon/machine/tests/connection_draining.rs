@@ -5,6 +5,7 @@ mod support;
 use serde_json::json;
 use std::time::Duration;
 use support::SchedulerHarness;
+use tepui_framework_machine::Scheduler;
 use tepui_marathon_machine::{PathId, Settings, command::RequestedChange};
 
 /// Returns a cluster with two instances of `/web`, of which one is being scaled away.
@@ -15,7 +16,7 @@ fn scaling_down(balanced: Option<&[&str]>) -> SchedulerHarness {
     });
     world
         .cluster
-        .add_agent("a", "cpus:8;mem:4096;ports:[31000-31099]", "");
+        .add_agent("a", "cpus:8;mem:4096;disk:100;ports:[31000-31099]", "");
     world.subscribe();
     if balanced.is_some() {
         report(&mut world, balanced, Vec::new());
@@ -71,4 +72,30 @@ fn app_without_a_balancer_waits_for_nothing_once_that_is_known() {
     assert_eq!(killed(&world), 0);
     report(&mut world, Some(&[]), Vec::new());
     assert_eq!(killed(&world), 1);
+}
+
+#[test]
+fn no_container_is_killed_until_the_pod_instance_is_drained() {
+    let mut world = scaling_down(Some(&["/pod"]));
+    let container = |name| {
+        let (exec, resources) = (
+            json!({"command": {"shell": "serve"}}),
+            json!({"cpus": 0.1, "mem": 8}),
+        );
+        json!({"name": name, "exec": exec, "resources": resources})
+    };
+    world.put_pod(
+        "/pod",
+        json!({"containers": [container("web"), container("sidecar")]}),
+        "",
+    );
+    world.run_until_idle();
+    let instances = &world.scheduler.view().state.instances["/pod"];
+    let row = Vec::from_iter(instances.values().map(|it| it.task_id()));
+    world.send_command(RequestedChange::DeletePod(PathId::new("/pod")), "");
+    world.fail_over();
+    report(&mut world, Some(&["/pod"]), Vec::new());
+    assert_eq!(killed(&world), 0);
+    report(&mut world, None, row);
+    assert_eq!(killed(&world), 2);
 }

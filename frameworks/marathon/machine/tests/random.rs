@@ -15,6 +15,7 @@ use tepui_marathon_machine::{
 use tepui_model::{Resources, hash, wire::TaskState};
 
 const APPS: [&str; 5] = ["/web", "/shop/front", "/shop/back", "/dev/db", "/log"];
+const PODS: [&str; 2] = ["/shop/pod", "/dev/pod"];
 const AGENTS: [&str; 3] = ["a", "b", "c"];
 
 struct SeededRng(u64, u64);
@@ -81,7 +82,7 @@ fn run(seed: u64, steps: usize, show_steps: bool) {
 /// Performs one random client request or cluster event.
 fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
     let view = world.scheduler.view();
-    match rng.below(22) {
+    match rng.below(28) {
         0..=3 => {
             let id = rng.pick(&APPS).expect("list is not empty");
             let options = rng.pick(&["", "force", "queue", ""]).expect("options");
@@ -117,7 +118,20 @@ fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
             }
         }
         7..=9 => drop(world.send_offers()),
-        10..=15 => random_task_transition(world, rng),
+        22 | 23 => {
+            let id = rng.pick(&PODS).expect("list is not empty");
+            let options = rng.pick(&["", "force", "queue", ""]).expect("options");
+            world.put_pod(id, random_pod(id, rng), options);
+        }
+        24 => {
+            let id = PathId::new(rng.pick(&PODS).expect("list is not empty"));
+            let change = match rng.one_in(2) {
+                true => RequestedChange::RestartPod(id),
+                false => RequestedChange::DeletePod(id),
+            };
+            world.send_command(change, "force");
+        }
+        10..=15 | 25..=27 => random_task_transition(world, rng),
         16 => {
             let agent = rng.pick(&AGENTS).expect("list is not empty");
             let is_reached = &mut world
@@ -173,6 +187,34 @@ fn random_definition(id: &str, rng: &mut SeededRng) -> Value {
         }
         "/shop/back" => body["constraints"] = json!([["rack", "GROUP_BY", "3"]]),
         _ => {}
+    }
+    body
+}
+
+fn random_pod(id: &str, rng: &mut SeededRng) -> Value {
+    let container = |name: &str| {
+        json!({
+            "name": name, "exec": {"command": {"shell": "sleep 1000"}},
+            "resources": {"cpus": 0.1, "mem": 16}, "endpoints": [{"name": name, "hostPort": 0}],
+        })
+    };
+    let names = &["web", "sidecar", "init"][..=rng.below(3)];
+    let mut body = json!({
+        "containers": Value::from_iter(names.iter().map(|it| container(it))),
+        "scaling": {"kind": "fixed", "instances": rng.below(4)},
+        "environment": {"A": rng.below(3).to_string()},
+        "scheduling": {"backoff": {"maxLaunchDelay": 3}},
+    });
+    body["containers"][0]["healthCheck"] = json!({"tcp": {"endpoint": "web"}});
+    if id == "/dev/pod" {
+        // The resources of a resident pod cannot change.
+        body["containers"] = json!([container("web"), container("sidecar")]);
+        body["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "data"}]);
+        body["volumes"] = json!([{"name": "data", "persistent": {"size": 10}}]);
+        body["role"] = json!("dev");
+        body["scheduling"]["upgrade"] =
+            json!({"minimumHealthCapacity": 0.5, "maximumOverCapacity": 0});
+        body["scheduling"]["unreachableStrategy"] = json!("disabled");
     }
     body
 }
@@ -251,7 +293,7 @@ fn assert_converges(world: &mut SchedulerHarness) {
             false => app.instances as usize,
         };
         assert_eq!(up.len(), expected, "app {}: {up:#?}", app.id);
-        tasks.extend(up.iter().map(|it| it.task_id()));
+        tasks.extend(up.iter().flat_map(|it| it.live_task_ids()));
     }
     let running: BTreeSet<String> = world.cluster.tasks.keys().cloned().collect();
     assert_eq!(
@@ -292,8 +334,9 @@ fn check_recovery(world: &mut SchedulerHarness, view: &SchedulerView) {
     assert_eq!(recovered.state.history.changes, view.state.history.changes);
     assert_eq!(recovered.state.history.apps, view.state.history.apps);
     let tasks = |view: &SchedulerView| -> BTreeSet<String> {
-        let instances = view.state.instances.values().flat_map(|it| it.values());
-        instances.map(|it| it.task_id()).collect()
+        let all = || view.state.instances.values().flat_map(|it| it.values());
+        let live = all().flat_map(|it| it.live_task_ids());
+        all().map(|it| it.task_id()).chain(live).collect()
     };
     assert_eq!(tasks(&recovered), tasks(view));
 }

@@ -5,18 +5,23 @@
 //! |---|---|
 //! | `agent NAME RESOURCES [ATTRIBUTES]` | adds an agent |
 //! | `put ID JSON [force queue dry-run]`, `group ID JSON`, `patch ID JSON`, `delete ID`, `restart ID` | a client changes an app or a group |
+//! | `pod ID JSON`, `unpod ID` | a client changes or deletes a pod |
+//! | `outdated AGENT` | the agent cannot run task groups |
 //! | `kill NAME [scale] [wipe]`, `cancel N [force]`, `secret NAME VALUE`, `undelay ID` | other client commands |
 //! | `offers` | the master offers free resources to the unsuppressed roles |
 //! | `task NAME STATE [MESSAGE]` | sets the state of an instance's task |
 //! | `probe NAME CHECK yes/no FAILURES` | reports a check result for an instance's task |
 //! | `lose AGENT [SECONDS]`, `return AGENT` | an agent becomes unreachable (the master's clock is `SECONDS` ahead), or reachable again |
+//! | `updates` | delivers the status updates that the master has queued |
 //! | `tick TIME` | advances the clock |
 //! | `settle` | runs without faults until the cluster is idle; writes and calls are not traced |
 //! | `successor` | fails over to a new leader, which recovers from the stored records |
 //! | `show` | prints the instances, the launch queue and why each agent's offer does not match |
 //! | `info NAME` | prints the `TaskInfo` of an instance's task |
+//! | `executor NAME` | prints the `ExecutorInfo` of a task's group |
 //!
 //! `/web.1` is the oldest instance of an app and `/web.-1` the newest; 1 is the oldest deployment.
+//! `/web.1:main` is the task of a pod's container.
 
 mod support;
 
@@ -120,12 +125,21 @@ impl ScenarioRunner {
         let world = &mut self.world;
         match command {
             "agent" => world.cluster.add_agent(word(0), word(1), word(2)),
-            "put" | "group" | "patch" => {
+            "outdated" => {
+                world
+                    .cluster
+                    .agents
+                    .get_mut(word(0))
+                    .expect("agent exists")
+                    .is_outdated = true
+            }
+            "put" | "pod" | "group" | "patch" => {
                 let (id, rest) = rest.split_once(' ').expect("command has an ID and a body");
                 let end = rest.rfind('}').expect("command has a JSON body") + 1;
                 let body: Value = serde_json::from_str(&rest[..end]).expect("JSON");
                 match command {
                     "put" => drop(world.put_app(id, body, &rest[end..])),
+                    "pod" => drop(world.put_pod(id, body, &rest[end..])),
                     _ => {
                         let (id, body) = (PathId::new(id), body.into());
                         let change = match command {
@@ -138,6 +152,9 @@ impl ScenarioRunner {
             }
             "delete" => {
                 world.send_command(RequestedChange::DeleteApp(PathId::new(word(0))), rest);
+            }
+            "unpod" => {
+                world.send_command(RequestedChange::DeletePod(PathId::new(word(0))), rest);
             }
             "restart" => {
                 world.send_command(RequestedChange::RestartApp(PathId::new(word(0))), rest);
@@ -168,7 +185,7 @@ impl ScenarioRunner {
                 world.send_offers();
             }
             "task" => {
-                let task = self.instance(word(0)).task_id();
+                let task = self.task_id(word(0));
                 let state = format!("TASK_{}", word(1));
                 let state = TaskState::from_str_name(&state).expect("valid task state");
                 self.world
@@ -177,7 +194,7 @@ impl ScenarioRunner {
                 self.world.deliver_status_updates();
             }
             "probe" => {
-                let task = self.instance(word(0)).task_id();
+                let task = self.task_id(word(0));
                 let status = ProbeStatus {
                     name: word(1).to_owned(),
                     success: word(2) == "yes",
@@ -218,6 +235,7 @@ impl ScenarioRunner {
                 let seconds: f64 = word(0).trim_end_matches('s').parse().expect("seconds");
                 world.advance(Duration::from_secs_f64(seconds));
             }
+            "updates" => world.deliver_status_updates(),
             "settle" => {
                 world.run_until_idle();
                 world.output.writes.clear();
@@ -226,14 +244,32 @@ impl ScenarioRunner {
             "successor" => world.fail_over(),
             "show" => return self.show(),
             "info" => {
-                let task = self.instance(word(0)).task_id();
+                let task = self.task_id(word(0));
                 let info = format_task_info(&self.world.cluster.tasks[&task].info);
                 return self.names.shorten(&info);
+            }
+            "executor" => {
+                let executor = &self.world.cluster.tasks[&self.task_id(word(0))].executor;
+                let executor = executor.as_deref().expect("the task is in a group");
+                let mut json = tepui_proto::json::to_value(executor);
+                json["resources"].take();
+                return self.names.shorten(&format!("{json}\n"));
             }
             other => panic!("unknown command '{other}'"),
         }
         let output = std::mem::take(&mut self.world.output);
         trace::format_output(&mut self.names, &output)
+    }
+
+    fn task_id(&self, name: &str) -> String {
+        let (name, container) = name.split_once(':').unwrap_or((name, ""));
+        let instance = self.instance(name);
+        instance.task_id_of(
+            instance
+                .containers
+                .iter()
+                .position(|it| it.name == container),
+        )
     }
 
     /// Looks up an instance by name: `/web.1` is the app's oldest existing instance, `/web.-1` the
@@ -260,6 +296,23 @@ impl ScenarioRunner {
                 it.id, it.goal, it.condition, it.app.version
             );
             let _ = writeln!(out, "{}", self.names.shorten(&text));
+            for task in &it.containers {
+                let health = it.container_health(&task.name).map(|it| it.alive);
+                let (name, condition, code) = (&task.name, task.condition, task.exit_code);
+                let _ = writeln!(
+                    out,
+                    "  {name} {condition:?} health={health:?} exit={code:?} {:?}",
+                    task.ports
+                );
+            }
+            let failure = view.state.failures.get(&it.id.app);
+            if let Some(failure) = failure.filter(|_| it.app.is_pod()) {
+                let text = format!(
+                    "  last failure: {} {} {}",
+                    failure.task_id, failure.state, failure.message
+                );
+                let _ = writeln!(out, "{}", self.names.shorten(text.trim_end()));
+            }
         }
         for (id, it) in &view.queue {
             let backoff = it

@@ -8,11 +8,14 @@ use super::{
     groups::{self, GroupEmbed, GroupIndex, GroupJson},
     request::RequestContext,
     response::{AsString, SingleKey},
-    serialize::{InstanceTaskId, IpAddressJson},
+    serialize::IpAddressJson,
 };
 use crate::{
     Deployment, DeploymentId, Instance, InstanceId, PathId, State, TimestampedEvent, Version,
-    definition::HealthCheck, deployment::DeploymentStep, event::MarathonEvent, instance::Condition,
+    definition::HealthCheck,
+    deployment::DeploymentStep,
+    event::{MarathonEvent, PodChange},
+    instance::Condition,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -94,6 +97,9 @@ fn encode_subscriber_event(name: &'static str, remote_address: &str, at: Timesta
 pub fn event_type(event: &MarathonEvent) -> &'static str {
     match event {
         MarathonEvent::ApiPost(..) => "api_post_event",
+        MarathonEvent::PodChanged(_, PodChange::Created) => "pod_created_event",
+        MarathonEvent::PodChanged(_, PodChange::Updated) => "pod_updated_event",
+        MarathonEvent::PodChanged(_, PodChange::Deleted) => "pod_deleted_event",
         MarathonEvent::GroupChanged(..) => "group_change_success",
         MarathonEvent::GroupChangeFailed(..) => "group_change_failed",
         MarathonEvent::DeploymentStepStarted(..) => "deployment_info",
@@ -101,7 +107,9 @@ pub fn event_type(event: &MarathonEvent) -> &'static str {
         MarathonEvent::DeploymentSucceeded(..) => "deployment_success",
         MarathonEvent::DeploymentFailed(..) => "deployment_failed",
         MarathonEvent::AppTerminated(..) => "app_terminated_event",
-        MarathonEvent::StatusUpdate(..) => "status_update_event",
+        MarathonEvent::StatusUpdate(..) | MarathonEvent::ContainerStatusUpdate(..) => {
+            "status_update_event"
+        }
         MarathonEvent::InstanceChanged(..) => "instance_changed_event",
         MarathonEvent::InstanceHealthChanged(..) => "instance_health_changed_event",
         MarathonEvent::HealthCheckFailed(..) => "failed_health_check_event",
@@ -155,7 +163,12 @@ impl FrameWriter<'_> {
             MarathonEvent::ApiPost(origin, app) => self.write(ApiPostJson {
                 client_ip: &origin.address,
                 uri: &origin.uri,
-                app_definition: to_json_with_integers(app),
+                app_definition: Some(to_json_with_integers(app)),
+            }),
+            MarathonEvent::PodChanged(origin, _) => self.write(ApiPostJson {
+                client_ip: &origin.address,
+                uri: &origin.uri,
+                app_definition: None,
             }),
             MarathonEvent::GroupChanged(group_id, version) => self.write(GroupChangeJson {
                 group_id,
@@ -209,6 +222,7 @@ impl FrameWriter<'_> {
                 deployments: blockers.iter().map(|it| AsString(*it)).collect(),
             }),
             MarathonEvent::StatusUpdate(instance, ..)
+            | MarathonEvent::ContainerStatusUpdate(instance, ..)
             | MarathonEvent::InstanceChanged(instance, ..)
             | MarathonEvent::InstanceHealthChanged(instance, ..)
             | MarathonEvent::HealthCheckFailed(instance, ..)
@@ -225,23 +239,31 @@ impl FrameWriter<'_> {
         let agent = placement.map(|it| it.agent_id.as_str());
         let id = AsString(&instance.id);
         let (app, version) = (&instance.id.app, instance.app.version);
-        let task_id = AsString(InstanceTaskId(&instance.id, instance.incarnation));
+        let status_update = |task_status, message, task_id, ports| StatusUpdateJson {
+            slave_id: agent,
+            task_id,
+            task_status,
+            message,
+            app_id: app,
+            host,
+            ip_addresses: (instance.addresses.iter())
+                .map(|it| IpAddressJson::new(it))
+                .collect(),
+            ports,
+            version,
+        };
         match event {
-            MarathonEvent::StatusUpdate(_, state, message) => self.write(StatusUpdateJson {
-                slave_id: agent,
-                task_id,
-                task_status: state,
-                message,
-                app_id: app,
-                host,
-                ip_addresses: instance
-                    .addresses
-                    .iter()
-                    .map(|it| IpAddressJson::new(it))
-                    .collect(),
-                ports: placement.map_or(&[], |it| &it.ports),
-                version,
-            }),
+            MarathonEvent::StatusUpdate(_, state, message) => {
+                let ports = placement.map(|it| it.ports.clone()).unwrap_or_default();
+                self.write(status_update(state, message, instance.task_id(), ports))
+            }
+            MarathonEvent::ContainerStatusUpdate(_, state, message, index) => {
+                let own = &instance.containers[*index].ports;
+                let mut ports = placement.map(|it| it.ports.clone()).unwrap_or_default();
+                ports.retain(|port| own.values().any(|it| it == port));
+                let task_id = instance.task_id_of(Some(*index));
+                self.write(status_update(state, message, task_id, ports))
+            }
             MarathonEvent::InstanceChanged(_, condition) => self.write(InstanceChangedJson {
                 instance_id: id,
                 condition: condition_name(*condition),
@@ -266,7 +288,7 @@ impl FrameWriter<'_> {
             }),
             MarathonEvent::UnhealthyInstanceKilled(_, reason) => self.write(UnhealthyKillJson {
                 app_id: app,
-                task_id,
+                task_id: instance.task_id(),
                 instance_id: id,
                 version,
                 reason,
@@ -317,7 +339,8 @@ fn condition_name(condition: Condition) -> String {
 struct ApiPostJson<'a> {
     client_ip: &'a str,
     uri: &'a str,
-    app_definition: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    app_definition: Option<Value>,
 }
 
 #[derive(Serialize)]
@@ -392,13 +415,13 @@ impl<'a> PlanJson<'a> {
 #[serde(rename_all = "camelCase")]
 struct StatusUpdateJson<'a> {
     slave_id: Option<&'a str>,
-    task_id: AsString<InstanceTaskId<'a>>,
+    task_id: String,
     task_status: &'a str,
     message: &'a str,
     app_id: &'a PathId,
     host: Option<&'a str>,
     ip_addresses: Vec<IpAddressJson<'a>>,
-    ports: &'a [u16],
+    ports: Vec<u16>,
     version: Version,
 }
 
@@ -446,7 +469,7 @@ struct HealthCheckEventJson<'a> {
 #[serde(rename_all = "camelCase")]
 struct UnhealthyKillJson<'a> {
     app_id: &'a PathId,
-    task_id: AsString<InstanceTaskId<'a>>,
+    task_id: String,
     instance_id: AsString<&'a InstanceId>,
     version: Version,
     reason: &'a str,

@@ -2,7 +2,7 @@
 
 use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
 use crate::definition::{
-    Container, ContainerEngine, CsiVolumeSpec, DockerSpec, ExternalVolume, NetworkMode, Volume,
+    ContainerEngine, CsiVolumeSpec, DockerSpec, ExternalVolume, LinuxInfo, NetworkMode, Volume,
     VolumeKind,
 };
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ pub(super) fn build_container_info(
         docker,
         mesos,
         network_infos: build_network_infos(launch, mode, engine, ports),
-        linux_info: container.and_then(build_linux_info),
+        linux_info: container.and_then(|it| it.linux_info.as_ref().map(build_linux_info)),
         tty_info: tty_info.map(|_| wire::TtyInfo::default()),
         ..ContainerInfo::default()
     }))
@@ -103,7 +103,10 @@ fn build_docker_info(
     }
 }
 
-fn build_image(launch: &LaunchContext<'_>, docker: &DockerSpec) -> Result<Image, MissingSecret> {
+pub(super) fn build_image(
+    launch: &LaunchContext<'_>,
+    docker: &DockerSpec,
+) -> Result<Image, MissingSecret> {
     let config = docker.pull_secret.as_ref();
     let config = config.map(|it| resolve_secret(launch, it)).transpose()?;
     Ok(Image {
@@ -120,7 +123,7 @@ fn build_image(launch: &LaunchContext<'_>, docker: &DockerSpec) -> Result<Image,
 
 /// Builds a `NetworkInfo` for each non-host network. Docker's bridge network is set in `DockerInfo`
 /// instead.
-fn build_network_infos(
+pub(super) fn build_network_infos(
     launch: &LaunchContext<'_>,
     mode: NetworkMode,
     engine: ContainerEngine,
@@ -164,11 +167,10 @@ fn build_network_infos(
     networks.collect()
 }
 
-fn build_linux_info(container: &Container) -> Option<wire::LinuxInfo> {
+pub(super) fn build_linux_info(info: &LinuxInfo) -> wire::LinuxInfo {
     use wire::linux_info::IpcMode;
-    let info = container.linux_info.as_ref()?;
     let seccomp = info.seccomp.as_ref();
-    Some(wire::LinuxInfo {
+    wire::LinuxInfo {
         seccomp: seccomp.map(|(profile_name, unconfined)| wire::SeccompInfo {
             profile_name: profile_name.clone(),
             unconfined: Some(*unconfined),
@@ -179,12 +181,12 @@ fn build_linux_info(container: &Container) -> Option<wire::LinuxInfo> {
         }),
         shm_size: info.ipc.and_then(|(_, size)| size),
         ..wire::LinuxInfo::default()
-    })
+    }
 }
 
 /// Builds a volume mount. Returns `None` for a persistent volume, which is part of the task's
 /// resources instead.
-fn build_volume(
+pub(super) fn build_volume(
     launch: &LaunchContext<'_>,
     engine: ContainerEngine,
     volume: &Volume,

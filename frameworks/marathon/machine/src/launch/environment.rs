@@ -1,7 +1,7 @@
-//! Builds a task's environment from the app's `env` and the variables generated for every task.
+//! Builds a task's environment from its definition and the variables generated for every task.
 
 use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
-use crate::definition::EnvValue;
+use crate::definition::{EnvValue, NetworkMode, Pod, PodContainer};
 use std::collections::BTreeMap;
 use tepui_model::wire::{Environment, environment::Variable};
 
@@ -16,24 +16,95 @@ pub(super) fn build_environment(
 ) -> Result<Environment, MissingSecret> {
     let prefix = launch.settings.env_prefix.as_deref().unwrap_or_default();
     let generated = generated_variables(launch, ports).into_iter();
-    let generated = generated.map(|(name, value)| (format!("{prefix}{name}"), value));
-    let mut variables: BTreeMap<String, Variable> = generated
-        .map(|(name, value)| (name.clone(), value_variable(name, value)))
-        .collect();
-    for (name, value) in &launch.app.env {
-        let variable = match value {
-            EnvValue::Literal(text) => value_variable(name.clone(), text.clone()),
-            EnvValue::Secret(secret_name) => Variable {
-                name: name.clone(),
-                r#type: Some(tepui_model::wire::environment::variable::Type::Secret as i32),
-                secret: Some(resolve_secret(launch, secret_name)?),
-                value: None,
-            },
+    let generated = generated.map(|(name, it)| (format!("{prefix}{name}"), EnvValue::Literal(it)));
+    resolve(launch, generated.chain(launch.app.env.clone()))
+}
+
+/// Builds the environment of a pod's container. Its variables override the pod's and, unlike in an
+/// app, generated variables override both. `shared` is the result of [`pod_variables`].
+pub(super) fn build_container_environment(
+    launch: &LaunchContext<'_>,
+    container: &PodContainer,
+    task_id: &str,
+    shared: &BTreeMap<String, String>,
+) -> Result<Environment, MissingSecret> {
+    let (app, resources) = (launch.app, container.resources);
+    let mut generated = shared.clone();
+    let mut set = |name: &str, value: String| drop(generated.insert(name.to_owned(), value));
+    set("MESOS_TASK_ID", task_id.to_owned());
+    set("MARATHON_CONTAINER_ID", container.name.clone());
+    set(
+        "MARATHON_CONTAINER_RESOURCE_CPUS",
+        format!("{:?}", resources.cpus),
+    );
+    set(
+        "MARATHON_CONTAINER_RESOURCE_MEM",
+        format!("{:?}", resources.mem),
+    );
+    set(
+        "MARATHON_CONTAINER_RESOURCE_DISK",
+        format!("{:?}", resources.disk),
+    );
+    set(
+        "MARATHON_CONTAINER_RESOURCE_GPUS",
+        resources.gpus.to_string(),
+    );
+    let mut labels = app.labels.clone();
+    labels.extend(container.labels.clone());
+    generated.extend(label_variables(&labels));
+    let generated = generated.into_iter();
+    let generated = generated.map(|(name, value)| (name, EnvValue::Literal(value)));
+    let defined = app.env.clone().into_iter().chain(container.env.clone());
+    resolve(launch, defined.chain(generated))
+}
+
+/// Returns the variables that all containers of a pod instance get. Only those of endpoints have
+/// the configured prefix.
+pub(super) fn pod_variables(
+    launch: &LaunchContext<'_>,
+    pod: &Pod,
+    ports: &[AssignedPort<'_>],
+    executor_id: &str,
+) -> BTreeMap<String, String> {
+    let mut variables = instance_variables(launch);
+    variables.insert("MESOS_EXECUTOR_ID".to_owned(), executor_id.to_owned());
+    let prefix = launch.settings.env_prefix.as_deref().unwrap_or_default();
+    let prefix = prefix.to_uppercase();
+    let is_host = super::ports::network_mode(launch.app) == NetworkMode::Host;
+    for (endpoint, port) in pod.endpoints().zip(ports) {
+        let name = sanitize_variable_name(&endpoint.name);
+        let container_port = match is_host {
+            true => endpoint.container_port,
+            false => Some(port.container_port),
         };
-        variables.insert(name.clone(), variable);
+        for (kind, number) in [
+            ("ENDPOINT", Some(port.container_port)),
+            ("EP_HOST", port.host_port),
+            ("EP_CONTAINER", container_port),
+        ] {
+            variables.extend(number.map(|it| (format!("{prefix}{kind}_{name}"), it.to_string())));
+        }
     }
+    variables
+}
+
+/// Resolves the secrets among the variables. Of those with the same name, the last one counts.
+fn resolve(
+    launch: &LaunchContext<'_>,
+    variables: impl Iterator<Item = (String, EnvValue)>,
+) -> Result<Environment, MissingSecret> {
+    let variables: BTreeMap<String, EnvValue> = variables.collect();
+    let variables = variables.into_iter().map(|(name, value)| match value {
+        EnvValue::Literal(text) => Ok(value_variable(name, text)),
+        EnvValue::Secret(secret_name) => Ok(Variable {
+            name,
+            r#type: Some(tepui_model::wire::environment::variable::Type::Secret as i32),
+            secret: Some(resolve_secret(launch, &secret_name)?),
+            value: None,
+        }),
+    });
     Ok(Environment {
-        variables: variables.into_values().collect(),
+        variables: variables.collect::<Result<_, _>>()?,
     })
 }
 
@@ -45,17 +116,27 @@ fn value_variable(name: String, value: String) -> Variable {
     }
 }
 
+/// Returns the variables that apps and pods have in common.
+fn instance_variables(launch: &LaunchContext<'_>) -> BTreeMap<String, String> {
+    let mut variables = BTreeMap::new();
+    let mut set = |name: &str, value: String| drop(variables.insert(name.to_owned(), value));
+    set("HOST", launch.hostname.to_owned());
+    set("MARATHON_APP_ID", launch.app.id.to_string());
+    set("MARATHON_APP_VERSION", launch.app.version.to_string());
+    if let Some(enforces) = launch.enforces_role {
+        set("MARATHON_APP_ENFORCE_GROUP_ROLE", enforces.to_string());
+    }
+    variables
+}
+
 fn generated_variables(
     launch: &LaunchContext<'_>,
     ports: &[AssignedPort<'_>],
 ) -> BTreeMap<String, String> {
     let app = launch.app;
-    let mut variables = BTreeMap::new();
+    let mut variables = instance_variables(launch);
     let mut set = |name: &str, value: String| drop(variables.insert(name.to_owned(), value));
-    set("HOST", launch.hostname.to_owned());
     set("MESOS_TASK_ID", launch.task_id.clone());
-    set("MARATHON_APP_ID", app.id.to_string());
-    set("MARATHON_APP_VERSION", app.version.to_string());
     // Formatted like Java doubles: `16.0`.
     set("MARATHON_APP_RESOURCE_CPUS", format!("{:?}", app.cpus));
     set("MARATHON_APP_RESOURCE_MEM", format!("{:?}", app.mem));
@@ -64,9 +145,6 @@ fn generated_variables(
     let container = app.container.as_ref();
     if let Some(docker) = container.and_then(|it| it.docker.as_ref()) {
         set("MARATHON_APP_DOCKER_IMAGE", docker.image.clone());
-    }
-    if let Some(enforces) = launch.enforces_role {
-        set("MARATHON_APP_ENFORCE_GROUP_ROLE", enforces.to_string());
     }
     variables.extend(label_variables(&app.labels));
     variables.extend(port_variables(ports));

@@ -1,4 +1,4 @@
-//! Builds the Mesos `TaskInfo` for an instance from its app definition and the matched offer.
+//! Builds the Mesos task, or a pod's task group, from an instance's definition and the matched offer.
 
 mod container;
 mod environment;
@@ -6,13 +6,15 @@ mod ports;
 mod probes;
 #[cfg(test)]
 mod probes_tests;
+mod task_group;
 
 pub(crate) use probes::{READINESS_PROBE_NAME, health_check_index};
+pub(crate) use task_group::{GroupIdentity, build_task_group, host_ports_by_container};
 
 use crate::{
     App, Settings,
     command::SecretValue,
-    definition::{self, Container, NetworkMode, ResourceLimit},
+    definition::{self, Container, FetchUri, NetworkMode, ResourceLimit, ResourceLimits},
 };
 use imbl::OrdMap;
 use ports::AssignedPort;
@@ -27,7 +29,7 @@ use tepui_model::{
 pub(crate) struct LaunchContext<'a> {
     /// The app definition to run.
     pub app: &'a App,
-    /// The task's ID.
+    /// The [task's ID](crate::Instance::task_id).
     pub task_id: String,
     /// The agent's ID.
     pub agent_id: wire::AgentId,
@@ -45,16 +47,49 @@ pub(crate) struct LaunchContext<'a> {
     pub settings: &'a Settings,
 }
 
+impl<'a> LaunchContext<'a> {
+    fn assigned_ports(&self) -> Vec<AssignedPort<'a>> {
+        let seed = hash::bytes(hash::SEED, self.task_id.as_bytes());
+        ports::assign_ports(self.app, self.ports, seed)
+    }
+}
+
 /// Error for a reference to a secret that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("secret '{0}' does not exist")]
 pub(crate) struct MissingSecret(pub String);
 
+/// Converts an amount from a definition. Definitions are validated, so only one too large to
+/// represent can fail. It becomes one that no agent has.
+fn amount(name: &str, value: f64) -> Scalar {
+    Scalar::from_f64(name, value).unwrap_or(Scalar::MAX)
+}
+
+/// Returns the CPUs, memory and disk of one instance, which for a pod include its executor's.
+fn scalar_requests(app: &App) -> [Scalar; 3] {
+    let convert = |cpus, mem, disk| {
+        [
+            amount("cpus", cpus),
+            amount("mem", mem),
+            amount("disk", disk),
+        ]
+    };
+    let (Some(pod), Some(executor)) = (&app.pod, app.executor_resources) else {
+        return convert(app.cpus, app.mem, app.disk);
+    };
+    // Amounts are rounded before they are added, so that the sum covers every task.
+    let mut sums = convert(executor.cpus, executor.mem, executor.disk);
+    for requests in pod.containers.iter().map(task_group::requests) {
+        for (sum, (_, request)) in sums.iter_mut().zip(requests) {
+            *sum = sum.saturating_add(request);
+        }
+    }
+    sums
+}
+
 /// Returns the resources that one instance of `app` needs from an agent.
 pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceRequirements {
-    // Definitions are validated, so only an amount too large to represent can fail. It becomes one
-    // that no agent has.
-    let amount = |name, value| Scalar::from_f64(name, value).unwrap_or(Scalar::MAX);
+    let [cpus, mem, disk] = scalar_requests(app);
     let defaults = ResourceRequirements::new(Role::from(app.role.as_str()));
     let role = |it: &String| Role::from(it.as_str());
     let app_roles = app.accepted_resource_roles.as_ref();
@@ -66,9 +101,9 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
             .or(default_roles)
             .unwrap_or_else(|| defaults.accepted_roles.clone()),
         may_waste_gpus: settings.unrestricted_gpus,
-        cpus: amount("cpus", app.cpus),
-        mem: amount("mem", app.mem),
-        disk: amount("disk", app.disk),
+        cpus,
+        mem,
+        disk,
         gpus: Scalar::from_units(app.gpus.into()),
         ports: ports::port_requests(app),
         ..defaults
@@ -80,9 +115,7 @@ pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceR
 /// # Errors
 /// Fails if the app references a secret that does not exist.
 pub(crate) fn build_task_info(launch: LaunchContext<'_>) -> Result<TaskInfo, MissingSecret> {
-    let app = launch.app;
-    let seed = hash::bytes(hash::SEED, launch.task_id.as_bytes());
-    let ports = ports::assign_ports(app, launch.ports, seed);
+    let (app, ports) = (launch.app, launch.assigned_ports());
     let grace_seconds = app.kill_grace_seconds;
     let mut labels = app.labels.clone();
     labels.extend(probes::address_labels(app, &ports));
@@ -109,12 +142,10 @@ pub(crate) fn build_task_info(launch: LaunchContext<'_>) -> Result<TaskInfo, Mis
             .then(|| definition::to_record(app).into()),
         executor,
         check: probes::build_check_info(app, &ports),
-        kill_policy: grace_seconds.map(|it| wire::KillPolicy {
-            grace_period: Some(time::duration_to_wire(Duration::from_secs(it.into()))),
-        }),
+        kill_policy: grace_seconds.map(|it| kill_policy(Duration::from_secs(it.into()))),
         labels: to_wire_labels(&labels),
         discovery: Some(build_discovery_info(app, &ports)),
-        limits: resource_limits(app),
+        limits: resource_limits(app.resource_limits),
         probes: probes::build_probes(app, &ports),
         agent_id: launch.agent_id,
         resources: launch.resources,
@@ -182,13 +213,6 @@ fn build_command_info(
 ) -> Result<CommandInfo, MissingSecret> {
     let app = launch.app;
     let has_image = app.container.as_ref().is_some_and(Container::has_image);
-    let uris = app.fetch.iter().map(|it| Uri {
-        value: it.uri.clone(),
-        executable: Some(it.executable),
-        extract: Some(it.extract),
-        cache: Some(it.cache),
-        output_file: it.dest_path.clone(),
-    });
     let (shell, value) = match &app.cmd {
         Some(line) => (true, Some(line.clone())),
         // The image's entry point receives all the arguments.
@@ -196,7 +220,7 @@ fn build_command_info(
         None => (false, app.args.first().cloned()),
     };
     Ok(CommandInfo {
-        uris: uris.collect(),
+        uris: app.fetch.iter().map(to_wire_uri).collect(),
         environment: Some(environment::build_environment(launch, ports)?),
         shell: Some(shell),
         value,
@@ -256,8 +280,8 @@ fn network_scope_labels(app: &App, port: &AssignedPort<'_>) -> Vec<Vec<(&'static
 }
 
 /// Returns the resource limits up to which the task may burst above its requests.
-fn resource_limits(app: &App) -> BTreeMap<String, wire::value::Scalar> {
-    let limits = app.resource_limits.unwrap_or_default();
+fn resource_limits(limits: Option<ResourceLimits>) -> BTreeMap<String, wire::value::Scalar> {
+    let limits = limits.unwrap_or_default();
     let by_name = [("cpus", limits.cpus), ("mem", limits.mem)];
     let configured = by_name.into_iter().filter_map(|(name, limit)| {
         let value = match limit? {
@@ -267,6 +291,22 @@ fn resource_limits(app: &App) -> BTreeMap<String, wire::value::Scalar> {
         Some((name.to_owned(), wire::value::Scalar { value }))
     });
     configured.collect()
+}
+
+fn kill_policy(grace: Duration) -> wire::KillPolicy {
+    wire::KillPolicy {
+        grace_period: Some(time::duration_to_wire(grace)),
+    }
+}
+
+fn to_wire_uri(uri: &FetchUri) -> Uri {
+    Uri {
+        value: uri.uri.clone(),
+        executable: Some(uri.executable),
+        extract: Some(uri.extract),
+        cache: Some(uri.cache),
+        output_file: uri.dest_path.clone(),
+    }
 }
 
 fn to_wire_labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {

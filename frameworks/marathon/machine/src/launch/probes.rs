@@ -76,7 +76,7 @@ fn absolute_path(path: &str) -> String {
     format!("/{}", path.strip_prefix('/').unwrap_or(path))
 }
 
-fn build_health_probe(
+pub(super) fn build_health_probe(
     app: &App,
     ports: &[AssignedPort<'_>],
     index: usize,

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     CommandRejection, CommandReply, Deployment, DeploymentId, MarathonCommand, PathId, Version,
     command::{RequestedChange, SecretValue},
-    event::MarathonEvent,
+    event::{MarathonEvent, PodChange},
     state::{self, RootGroupChanges},
     update::{self, RejectedUpdate, RootGroupUpdate},
 };
@@ -105,9 +105,16 @@ impl MarathonScheduler {
             RequestedChange::UpdateApp { app, .. } => next.tree.apps.get(app).cloned(),
             _ => None,
         };
+        let changes = next.changes.apps.values();
+        let pod_changes: Vec<PodChange> = changes.filter_map(PodChange::of).collect();
         let reply = self.accept_deployment(next, options);
-        if let (CommandReply::DeploymentStarted { .. }, Some(app)) = (&reply, defined) {
-            self.emit_event(MarathonEvent::ApiPost(command.origin.clone(), app));
+        if let CommandReply::DeploymentStarted { .. } = reply {
+            if let Some(app) = defined.filter(|it| !it.is_pod()) {
+                self.emit_event(MarathonEvent::ApiPost(command.origin.clone(), app));
+            }
+            for change in pod_changes {
+                self.emit_event(MarathonEvent::PodChanged(command.origin.clone(), change));
+            }
         }
         reply
     }

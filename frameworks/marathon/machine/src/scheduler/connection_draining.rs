@@ -18,7 +18,7 @@ pub(super) struct ConnectionDraining {
     balanced: Option<BTreeSet<PathId>>,
     /// The tasks that all their balancers have released.
     drained: BTreeSet<String>,
-    /// The instances whose kills are held, by task ID.
+    /// The instances whose kills are held, by [task ID](Instance::task_id).
     held: BTreeMap<String, InstanceId>,
 }
 
@@ -33,12 +33,12 @@ impl ConnectionDraining {
 }
 
 impl MarathonScheduler {
-    /// Kills an instance's task, as soon as no balancer sends it requests.
+    /// Kills an instance's tasks, as soon as no balancer sends it requests.
     pub(super) fn kill_task(&mut self, instance: &Instance) {
         let (task_id, timeout) = (instance.task_id(), self.settings.drain_timeout);
         let must_wait = instance.condition == Condition::Running
             && !timeout.is_zero()
-            && !self.kills.contains(&task_id)
+            && !instance.live_task_ids().any(|it| self.kills.contains(&it))
             && self.draining.must_wait(&instance.id.app, &task_id);
         if !must_wait {
             self.draining.held.remove(&task_id);
@@ -57,13 +57,16 @@ impl MarathonScheduler {
 
     fn send_kill(&mut self, instance: &Instance) {
         let agent = instance.location.as_ref().map(|it| it.agent_id.as_str());
-        self.kills.kill(&instance.task_id(), agent, None);
+        for task_id in instance.live_task_ids() {
+            self.kills.kill(&task_id, agent, None);
+        }
     }
 
-    /// Forgets the kill of a task that has ended or cannot be reached.
-    pub(super) fn cancel_kill(&mut self, task_id: &str) {
-        self.draining.held.remove(task_id);
-        self.kills.remove(task_id);
+    /// Forgets the kills of an instance that has ended or cannot be reached. `before` is its last
+    /// state with live tasks.
+    pub(super) fn cancel_kill(&mut self, before: &Instance) {
+        self.draining.held.remove(&before.task_id());
+        before.live_task_ids().for_each(|it| self.kills.remove(&it));
     }
 
     /// Sends a held kill.

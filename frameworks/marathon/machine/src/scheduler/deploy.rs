@@ -325,7 +325,10 @@ impl MarathonScheduler {
         let Some(app_state) = self.app_states.get_mut(&app.id) else {
             return;
         };
-        if app.health_checks.is_empty() || !app_state.announced_check_versions.insert(app.version) {
+        if app.health_checks.is_empty()
+            || app.is_pod()
+            || !app_state.announced_check_versions.insert(app.version)
+        {
             return;
         }
         for check in &app.health_checks {
@@ -344,6 +347,7 @@ impl MarathonScheduler {
             .map(|version| {
                 let history = self.state.history.apps.get(id);
                 let app = history.and_then(|it| it.get(&version));
+                let app = app.filter(|it| !it.is_pod());
                 app.map_or(0, |it| it.health_checks.len())
             })
             .collect();

@@ -32,9 +32,13 @@ pub(super) struct HealthChanges {
 }
 
 /// Applies the check results in a status update to the instance, and returns what changed.
-pub(super) fn apply_check_results(instance: &mut Instance, status: &TaskStatus) -> HealthChanges {
+/// `before` is its health before the update.
+pub(super) fn apply_check_results(
+    instance: &mut Instance,
+    before: Option<bool>,
+    status: &TaskStatus,
+) -> HealthChanges {
     let mut changes = HealthChanges::default();
-    let before = instance.is_healthy();
     for probe in &status.probe_statuses {
         if probe.name == launch::READINESS_PROBE_NAME {
             instance.readiness = Some(readiness_result(probe));
@@ -128,11 +132,13 @@ fn task_check_result(status: &CheckStatusInfo) -> Option<TaskCheckResult> {
 
 impl MarathonScheduler {
     pub(super) fn emit_health_events(&mut self, instance: &Arc<Instance>, changes: HealthChanges) {
-        for index in changes.failed_checks {
+        // Marathon has events about single checks only for apps.
+        let is_app = !instance.app.is_pod();
+        for index in changes.failed_checks.into_iter().filter(|_| is_app) {
             let check = instance.app.health_checks[index].clone();
             self.emit_event(MarathonEvent::HealthCheckFailed(instance.clone(), check));
         }
-        for is_alive in changes.transitions {
+        for is_alive in changes.transitions.into_iter().filter(|_| is_app) {
             self.emit_event(MarathonEvent::HealthStatusChanged(
                 instance.clone(),
                 is_alive,
@@ -148,21 +154,31 @@ impl MarathonScheduler {
 }
 
 impl Instance {
+    /// Returns the health check results with their indexes, without those of finished containers.
+    fn health_results(&self) -> impl Iterator<Item = (usize, &HealthCheckState)> {
+        let mut containers = self.checked_containers();
+        let results = self.health.iter().enumerate();
+        results.filter(move |_| {
+            (containers.next()).is_none_or(|it| it.condition != Condition::Finished)
+        })
+    }
+
     /// Returns the combined health: `Some(true)` if all checks pass, `Some(false)` if any fails,
     /// and `None` if there are no checks or results are still missing.
     pub fn is_healthy(&self) -> Option<bool> {
-        let mut results = self.health.iter().map(|it| it.alive);
-        match results.clone().any(|it| it == Some(false)) {
+        let results = || self.health_results().map(|(_, it)| it.alive);
+        match results().any(|it| it == Some(false)) {
             true => Some(false),
-            false if self.health.is_empty() => None,
-            false => results.all(|it| it == Some(true)).then_some(true),
+            false if results().next().is_none() => None,
+            false => results().all(|it| it == Some(true)).then_some(true),
         }
     }
 
     /// Returns whether the instance is running, not being restarted, and passing any health and
     /// readiness checks. A replacement without checks must also have finished its warm-up.
     pub fn is_up(&self) -> bool {
-        let is_healthy = self.app.health_checks.is_empty() || self.is_healthy() == Some(true);
+        let is_healthy = self.health.len() >= self.app.health_checks.len()
+            && self.health_results().all(|(_, it)| it.alive == Some(true));
         let is_ready = self.app.readiness_checks.is_empty()
             || self.readiness.as_ref().is_some_and(|it| it.is_ready);
         let is_running = self.condition == Condition::Running && !self.is_restarting;
@@ -172,7 +188,9 @@ impl Instance {
     /// Returns whether the instance should be killed once it has a replacement: it is migrating, or
     /// unhealthy under `REPLACE_FIRST`.
     pub(super) fn needs_replacement(&self) -> bool {
-        let checks = self.app.health_checks.iter().zip(&self.health);
+        let results = self.health_results();
+        let checks =
+            results.filter_map(|(index, it)| Some((self.app.health_checks.get(index)?, it)));
         let mut failed = checks.filter(|(check, health)| {
             let is_dead = health.alive == Some(false);
             is_dead && check.max_failures > 0 && health.consecutive_failures >= check.max_failures
@@ -184,10 +202,5 @@ impl Instance {
     /// Returns whether the instance should run but has no task.
     pub fn is_waiting(&self) -> bool {
         self.goal == Goal::Running && !self.condition.has_task()
-    }
-
-    /// Returns the ID of the instance's current task.
-    pub fn task_id(&self) -> String {
-        self.id.task_id(self.incarnation)
     }
 }

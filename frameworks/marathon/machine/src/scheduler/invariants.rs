@@ -56,14 +56,24 @@ impl MarathonScheduler {
                     "{} is decommissioned and has no task, but was not expunged",
                     instance.id
                 );
-                let should_stop = instance.goal != Goal::Running || instance.is_restarting;
+                let is_held = self.draining.is_held(&instance.task_id());
                 let is_killable =
                     instance.condition.has_task() && !instance.condition.is_unreachable();
-                assert_eq!(
-                    self.kills.contains(&instance.task_id())
-                        || self.draining.is_held(&instance.task_id()),
-                    should_stop && is_killable,
-                    "{instance:?} is inconsistent with the kill queue"
+                let must_be_killed = instance.should_stop() && is_killable;
+                let live: Vec<String> = instance.live_task_ids().collect();
+                let containers = (0..instance.containers.len()).map(Some);
+                for task in containers.chain([None]).map(|it| instance.task_id_of(it)) {
+                    assert_eq!(
+                        self.kills.contains(&task),
+                        must_be_killed && !is_held && live.contains(&task),
+                        "{instance:?} is inconsistent with the kill queue"
+                    );
+                }
+                assert!(must_be_killed || !is_held, "{instance:?} has a held kill");
+                assert!(
+                    instance.containers.is_empty()
+                        || instance.condition == instance.aggregate_condition(),
+                    "{instance:?} is inconsistent with its tasks"
                 );
                 assert!(
                     !instance.condition.has_task()

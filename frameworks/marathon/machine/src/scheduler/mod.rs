@@ -45,9 +45,11 @@ mod launch_queue;
 mod migration;
 mod offers;
 mod orphaned_reservations;
+mod outdated_agents;
 mod placement;
 mod placement_preference;
 mod plan;
+mod pod_tasks;
 mod reconcile_instances;
 mod records;
 mod recovery;
@@ -112,6 +114,7 @@ pub struct MarathonScheduler {
     /// Reservations of deleted instances that still have to be released.
     orphaned_reservations: orphaned_reservations::OrphanedReservations,
     departing_agents: departing_agents::DepartingAgents,
+    outdated_agents: outdated_agents::OutdatedAgents,
     session: task_reconciliation::MasterSubscription,
     kills: KillQueue,
     draining: connection_draining::ConnectionDraining,

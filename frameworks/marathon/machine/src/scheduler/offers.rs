@@ -1,11 +1,11 @@
 //! Offer handling: launches waiting instances on matching offers and declines the rest.
 
-use super::{MarathonScheduler, reservations};
+use super::{MarathonScheduler, pod_tasks, reservations};
 use crate::{
     App, Instance, PathId, Version,
     definition::VersionInfo,
     instance::{Condition, HealthCheckState, Reservation, TaskLocation},
-    launch::{self, LaunchContext},
+    launch::{self, GroupIdentity, LaunchContext},
 };
 use prost::Message;
 use std::{sync::Arc, time::Duration};
@@ -20,12 +20,14 @@ use tepui_model::wire::{self, Filters, OfferId, offer::Operation};
 /// An offer that is being filled with operations and tasks.
 pub(super) struct OfferInUse {
     pub remainder: OfferRemainder,
-    /// Operations to apply before the launches, in this order.
+    /// Operations to apply before `tasks` are launched, in this order. They include LAUNCH_GROUP.
     pub operations: Vec<Operation>,
     /// Whether the operations release a reservation.
     pub releases_reservation: bool,
     pub tasks: Vec<wire::TaskInfo>,
-    /// Encoded size of `tasks`.
+    /// Number of task groups in `operations`.
+    pub group_count: usize,
+    /// Encoded size of `tasks` and of the task groups.
     pub task_bytes: usize,
 }
 
@@ -36,7 +38,8 @@ const MAX_TASK_BYTES_PER_OFFER: usize = 4 << 20;
 impl OfferInUse {
     /// Returns whether the offer has reached its limit on task count or size.
     pub fn is_full(&self, max_tasks: usize) -> bool {
-        self.tasks.len() >= max_tasks || self.task_bytes >= MAX_TASK_BYTES_PER_OFFER
+        self.tasks.len() + self.group_count >= max_tasks
+            || self.task_bytes >= MAX_TASK_BYTES_PER_OFFER
     }
 }
 
@@ -55,6 +58,7 @@ impl MarathonScheduler {
                     operations: Vec::new(),
                     releases_reservation: false,
                     tasks: Vec::new(),
+                    group_count: 0,
                     task_bytes: 0,
                 }),
                 Err(_) => unusable.push(offer.id.clone()),
@@ -187,8 +191,8 @@ impl MarathonScheduler {
         Some((app_state.app.clone()?, app_state.requirements.clone()?))
     }
 
-    /// Builds the task for an instance that has matched an offer, and adds it to the offer. Returns
-    /// `false` if a secret is missing.
+    /// Builds the task or task group for an instance that has matched an offer, and adds it to the
+    /// offer. Returns `false` if a secret is missing.
     pub(super) fn launch_instance(
         &mut self,
         offer: &mut OfferInUse,
@@ -203,38 +207,18 @@ impl MarathonScheduler {
             false => target_app.clone(),
         };
         let (incarnation, remainder) = (instance.incarnation + 1, &offer.remainder);
-        let task = launch::build_task_info(LaunchContext {
-            app: &app,
-            task_id: instance.id.task_id(incarnation),
-            agent_id: remainder.agent_id.clone(),
-            hostname: &remainder.agent.hostname,
-            ports: &offer_match.ports,
-            resources: offer_match.resources,
-            enforces_role: self.enforces_group_role(&app.id),
-            secrets: &self.secrets,
-            settings: &self.settings,
-        });
-        self.dirty_apps.insert(app.id.clone());
-        let task = match task {
-            Ok(task) => task,
-            Err(missing) => {
-                if let Some(app_state) = self.app_states.get_mut(&app.id) {
-                    app_state.launch_blocker = Some(missing.to_string());
-                }
-                return false;
-            }
-        };
+        let now = self.now.wall;
         let location = TaskLocation {
             agent_id: remainder.agent_id.value.clone(),
             agent: remainder.agent.clone(),
             ports: launch::host_ports(&offer_match.ports),
         };
-        offer.operations.extend(offer_match.operations);
-        offer.task_bytes += task.encoded_len();
-        offer.tasks.push(task);
-        let now = self.now.wall;
+        let containers =
+            (app.pod.as_ref()).map(|it| pod_tasks::launched_tasks(it, &offer_match.ports, now));
         let reservation = reservation.map(Arc::new);
-        let launched = self.put_instance(Instance {
+        let launched = Instance {
+            id: instance.id.clone(),
+            goal: instance.goal,
             condition: Condition::Provisioned,
             since: now,
             incarnation,
@@ -249,12 +233,57 @@ impl MarathonScheduler {
             is_restarting: false,
             is_warming_up: false,
             is_migrating: false,
+            containers: containers.unwrap_or_default(),
             app,
-            ..instance.clone()
-        });
+        };
+        self.dirty_apps.insert(launched.id.app.clone());
+        if let Err(missing) = self.add_launch(offer, &launched, offer_match) {
+            if let Some(app_state) = self.app_states.get_mut(&launched.id.app) {
+                app_state.launch_blocker = Some(missing.to_string());
+            }
+            return false;
+        }
+        let launched = self.put_instance(launched);
         self.emit_instance_changed(&launched);
         self.set_launch_timer(&launched.id, incarnation, now);
         true
+    }
+
+    fn add_launch(
+        &self,
+        offer: &mut OfferInUse,
+        instance: &Instance,
+        offer_match: OfferMatch,
+    ) -> Result<(), launch::MissingSecret> {
+        let context = LaunchContext {
+            app: &instance.app,
+            task_id: instance.task_id(),
+            agent_id: offer.remainder.agent_id.clone(),
+            hostname: &offer.remainder.agent.hostname,
+            ports: &offer_match.ports,
+            resources: offer_match.resources,
+            enforces_role: self.enforces_group_role(&instance.id.app),
+            secrets: &self.secrets,
+            settings: &self.settings,
+        };
+        let Some(pod) = &instance.app.pod else {
+            let task = launch::build_task_info(context)?;
+            offer.operations.extend(offer_match.operations);
+            offer.task_bytes += task.encoded_len();
+            offer.tasks.push(task);
+            return Ok(());
+        };
+        let identity = GroupIdentity {
+            instance: &instance.id,
+            incarnation: instance.incarnation,
+            framework_id: self.session.framework_id.as_deref(),
+        };
+        let group = launch::build_task_group(context, pod, identity)?;
+        offer.operations.extend(offer_match.operations);
+        offer.task_bytes += group.encoded_len();
+        offer.group_count += 1;
+        offer.operations.push(group);
+        Ok(())
     }
 
     /// Returns the `enforceRole` setting of the app's top-level group.

@@ -15,7 +15,8 @@ pub(super) enum AgentPreference {
     Preferred,
     /// Used only if no preferred agent has room.
     Avoided,
-    /// Not used, because the instance would replace one that is leaving such an agent.
+    /// Not used, because the instance would replace one that is leaving such an agent, or
+    /// because the agent cannot run pods.
     Excluded,
 }
 
@@ -24,6 +25,11 @@ impl MarathonScheduler {
     /// `UNIQUE` or `MAX_PER` would be violated if the old instances counted. Those constraints often
     /// protect a fixed port or a lock.
     pub(super) fn agent_preference(&self, app: &App, offer: &OfferRemainder) -> AgentPreference {
+        if app.is_pod()
+            && (self.outdated_agents).contains(&offer.agent_id.value, self.now.monotonic)
+        {
+            return AgentPreference::Excluded;
+        }
         let Some(app_state) = self.app_states.get(&app.id).filter(|_| !app.daemon) else {
             return AgentPreference::Preferred;
         };

@@ -273,6 +273,7 @@ impl MarathonScheduler {
                 goal: Goal::Running,
                 condition: Condition::Scheduled,
                 since: self.now.wall,
+                containers: Vec::new(),
                 ..(*before).clone()
             });
             self.emit_instance_changed(&after);

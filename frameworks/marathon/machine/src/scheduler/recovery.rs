@@ -11,7 +11,7 @@ use super::{
 use crate::{
     App, Deployment, DeploymentId, Instance, PathId, Settings, State, Version,
     command::SecretValue,
-    instance::{Goal, InstanceId, TaskFailure},
+    instance::{InstanceId, TaskFailure},
     state::{Group, RootGroupChanges, ValueChange},
     update::ServicePorts,
 };
@@ -121,6 +121,7 @@ pub(super) fn recover(
         orphaned_reservations: super::orphaned_reservations::OrphanedReservations::default(),
         draining: super::connection_draining::ConnectionDraining::default(),
         departing_agents: super::departing_agents::DepartingAgents::default(),
+        outdated_agents: super::outdated_agents::OutdatedAgents::default(),
         session: super::task_reconciliation::MasterSubscription::default(),
         launch_queue: super::launch_queue::LaunchQueue::default(),
         roles: super::roles::RoleRefCounts::default(),
@@ -332,7 +333,7 @@ impl MarathonScheduler {
         if !instance.condition.has_task() {
             return;
         }
-        if instance.is_restarting || instance.goal != Goal::Running {
+        if instance.should_stop() {
             self.kill_task(instance);
         }
         if instance.started_at.is_none() {

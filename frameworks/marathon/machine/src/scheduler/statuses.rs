@@ -4,7 +4,7 @@ use super::MarathonScheduler;
 use crate::{
     Instance,
     event::MarathonEvent,
-    instance::{Condition, Goal, InstanceId, TaskFailure},
+    instance::{APP_TASK_NAME, Condition, Goal, InstanceId, TaskFailure},
     launch,
 };
 use std::sync::Arc;
@@ -22,23 +22,54 @@ use tepui_model::{
 const TRUNCATE_AT_QUOTA_PERCENT: u64 = 70;
 const TRUNCATED_MESSAGE_BYTES: usize = 500;
 
+/// A status update for a live task of an instance.
+#[derive(Clone, Copy)]
+pub(super) struct TaskUpdate<'a> {
+    pub status: &'a TaskStatus,
+    /// The condition of the task.
+    pub condition: Condition,
+    /// The index of the task's container in a pod.
+    pub container: Option<usize>,
+}
+
+impl TaskUpdate<'_> {
+    /// Returns the name of the reported task state, such as `TASK_RUNNING`. `TASK_LOST` is replaced
+    /// by the more specific state of the condition.
+    pub fn state_name(self) -> &'static str {
+        match self.status.state() {
+            TaskState::TaskLost => self.condition.task_state(),
+            state => state.as_str_name(),
+        }
+    }
+}
+
 impl MarathonScheduler {
     /// Handles a status update, which reports a state change or responds to reconciliation.
     pub(super) fn handle_status_update(&mut self, status: &TaskStatus) {
-        let parsed_id = InstanceId::from_task_id(&status.task_id.value);
+        let task_id = &status.task_id.value;
         let condition = Condition::from(TaskOutcome::from_status(status));
-        let Some((id, incarnation)) = parsed_id else {
+        let Some((id, incarnation)) = InstanceId::from_task_id(task_id) else {
             return self.handle_unknown_task_status(status, condition, None);
         };
-        match self.instance(&id).cloned() {
-            Some(instance)
-                if instance.incarnation == incarnation && instance.condition.has_task() =>
-            {
-                self.apply_status_update(&instance, condition, status);
-            }
-            known => {
-                self.handle_unknown_task_status(status, condition, known.is_none().then_some(id))
-            }
+        let Some(instance) = self.instance(&id).cloned() else {
+            return self.handle_unknown_task_status(status, condition, Some(id));
+        };
+        let name = task_id.rsplit('.').nth(1).unwrap_or_default();
+        let container = instance.containers.iter().position(|it| it.name == name);
+        let is_current = instance.incarnation == incarnation
+            && instance.condition.has_task()
+            && (container.is_some() || !instance.app.is_pod() && name == APP_TASK_NAME);
+        if !is_current {
+            return self.handle_unknown_task_status(status, condition, None);
+        }
+        // A late update of a finished container must not cause a kill, which ends the whole group.
+        if container.is_none_or(|it| instance.containers[it].condition.has_task()) {
+            let update = TaskUpdate {
+                status,
+                condition,
+                container,
+            };
+            self.apply_status_update(&instance, update);
         }
     }
 
@@ -68,16 +99,19 @@ impl MarathonScheduler {
         }
     }
 
-    fn apply_status_update(
-        &mut self,
-        before: &Arc<Instance>,
-        condition: Condition,
-        status: &TaskStatus,
-    ) {
-        if condition.is_unreachable() {
-            return self.handle_unreachable(before, status);
+    fn apply_status_update(&mut self, before: &Arc<Instance>, update: TaskUpdate<'_>) {
+        let status = update.status;
+        if update.condition.is_unreachable() {
+            return self.handle_unreachable(before, update);
         }
         let mut after = (**before).clone();
+        let (has_task_changed, condition) = match update.container {
+            Some(index) => (
+                after.containers[index].update(update.condition, status, self.now.wall),
+                after.aggregate_condition(),
+            ),
+            None => (update.condition != before.condition, update.condition),
+        };
         let has_changed = condition != before.condition;
         if has_changed {
             after.condition = condition;
@@ -101,7 +135,8 @@ impl MarathonScheduler {
         if !addresses.is_empty() {
             after.addresses = addresses;
         }
-        let health_changes = super::health::apply_check_results(&mut after, status);
+        let health_changes =
+            super::health::apply_check_results(&mut after, before.is_healthy(), status);
         if is_terminal {
             after.health.clear();
         }
@@ -109,24 +144,23 @@ impl MarathonScheduler {
             return;
         }
         let after = self.put_instance(after);
-        if has_changed || health_changes.emits_status_event {
-            let message = status.message.clone().unwrap_or_default();
-            self.emit_event(MarathonEvent::StatusUpdate(
-                after.clone(),
-                state_name(status, condition),
-                message,
-            ));
+        if has_task_changed || health_changes.emits_status_event {
+            self.emit_status_update(&after, update);
         }
         if has_changed {
             self.emit_instance_changed(&after);
         }
         self.emit_health_events(&after, health_changes);
+        if update.condition.is_terminal() {
+            self.handle_task_terminated(before, &after, update);
+        }
+        // The instance is reachable again, or has just lost a container.
+        let needs_kill = before.condition.is_unreachable()
+            || after.has_lost_container() && !before.has_lost_container();
         match condition {
-            _ if is_terminal => self.handle_task_terminated(before, &after, status),
-            // The instance is reachable again and was meant to be stopped.
-            _ if before.condition.is_unreachable() && after.goal != Goal::Running => {
-                self.kill_task(&after)
-            }
+            _ if is_terminal => self.handle_instance_terminated(before, &after, status),
+            _ if condition.is_unreachable() => {}
+            _ if needs_kill && after.should_stop() => self.kill_task(&after),
             Condition::Running if has_changed => {
                 self.touch_launch_backoff(&after.id.app);
                 self.check_for_migration(&after);
@@ -135,15 +169,55 @@ impl MarathonScheduler {
         }
     }
 
-    /// Handles the termination of an instance's task: records the failure, applies backoff, and
-    /// removes the instance if it is not to be relaunched.
+    /// Emits `status_update_event`.
+    pub(super) fn emit_status_update(&mut self, instance: &Arc<Instance>, update: TaskUpdate<'_>) {
+        let (instance, state) = (instance.clone(), update.state_name());
+        let message = update.status.message().to_owned();
+        self.emit_event(match update.container {
+            Some(index) => MarathonEvent::ContainerStatusUpdate(instance, state, message, index),
+            None => MarathonEvent::StatusUpdate(instance, state, message),
+        });
+    }
+
+    /// Handles the termination of one task, and records its failure. In a pod, the first failure is
+    /// the cause of the others.
     fn handle_task_terminated(
+        &mut self,
+        before: &Instance,
+        after: &Arc<Instance>,
+        update: TaskUpdate<'_>,
+    ) {
+        let TaskUpdate {
+            status, condition, ..
+        } = update;
+        self.kills.remove(&status.task_id.value);
+        let is_first_failure = !before.containers.iter().any(|it| it.condition.is_failure());
+        if !before.should_stop()
+            && status.healthy == Some(false)
+            && condition != Condition::Finished
+        {
+            let causes = before.health.iter().filter(|it| it.alive == Some(false));
+            let cause = causes.filter_map(|it| it.last_failure_cause.clone()).next();
+            let cause = cause.unwrap_or_else(|| "unknown".to_owned());
+            let message = format!("Task was killed since health check failed. Reason: {cause}");
+            self.record_task_failure(after, update, "TASK_KILLED", &message);
+            if update.container.is_none() {
+                self.emit_event(MarathonEvent::UnhealthyInstanceKilled(after.clone(), cause));
+            }
+        } else if condition.is_failure() && is_first_failure {
+            self.record_task_failure(after, update, update.state_name(), status.message());
+        }
+    }
+
+    /// Handles the termination of an instance's last task: applies backoff, and removes the instance
+    /// if it is not to be relaunched.
+    fn handle_instance_terminated(
         &mut self,
         before: &Instance,
         after: &Arc<Instance>,
         status: &TaskStatus,
     ) {
-        self.cancel_kill(&before.task_id());
+        self.cancel_kill(before);
         self.check_for_last_migration(before);
         if let Some(placement) = &before.location {
             let cleanup_calls =
@@ -157,24 +231,14 @@ impl MarathonScheduler {
         }
         let should_be_running = before.goal == Goal::Running && !before.is_restarting;
         let (id, condition) = (&after.id, after.condition);
-        if should_be_running && status.healthy == Some(false) && condition != Condition::Finished {
-            let causes = before.health.iter().filter(|it| it.alive == Some(false));
-            let cause = causes.filter_map(|it| it.last_failure_cause.clone()).next();
-            let cause = cause.unwrap_or_else(|| "unknown".to_owned());
-            let message = format!("Task was killed since health check failed. Reason: {cause}");
-            self.record_task_failure(after, "TASK_KILLED", &message);
-            self.emit_event(MarathonEvent::UnhealthyInstanceKilled(after.clone(), cause));
-        } else if condition.is_failure() {
-            let state = state_name(status, condition);
-            self.record_task_failure(after, state, status.message());
-        }
+        let is_refused = self.note_group_refusal(after, status);
         // Agent draining and invalid offers are not the app's fault.
         let is_external_cause = matches!(
             status.reason(),
             Reason::AgentDraining | Reason::InvalidOffers
         ) && status.reason.is_some();
         let needs_backoff = condition.is_failure() || condition == Condition::Finished;
-        if should_be_running && needs_backoff && !is_external_cause {
+        if should_be_running && needs_backoff && !is_external_cause && !is_refused {
             self.increase_launch_backoff(after);
             self.count_deployment_failure(after);
         }
@@ -186,7 +250,9 @@ impl MarathonScheduler {
                 ..(**after).clone()
             });
             self.set_goal(id, Goal::Decommissioned);
-        } else if is_reservation_unconfirmed(before, after) {
+        } else if is_reservation_unconfirmed(before, after)
+            || is_refused && after.reservation.is_some()
+        {
             self.set_goal(id, Goal::Decommissioned);
         } else if after.goal == Goal::Running && after.app.daemon {
             // The replacement is created when an agent without an instance sends an offer.
@@ -195,7 +261,13 @@ impl MarathonScheduler {
     }
 
     /// Records the app's `lastTaskFailure`.
-    pub(super) fn record_task_failure(&mut self, instance: &Instance, state: &str, message: &str) {
+    pub(super) fn record_task_failure(
+        &mut self,
+        instance: &Instance,
+        update: TaskUpdate<'_>,
+        state: &str,
+        message: &str,
+    ) {
         let placement = instance.location.as_ref();
         // One failure is stored per app, and a task's message can be arbitrarily long.
         let max_len = match self
@@ -207,7 +279,7 @@ impl MarathonScheduler {
         };
         let message = truncate_str(message, max_len).into_owned();
         let failure = TaskFailure {
-            task_id: instance.task_id(),
+            task_id: update.status.task_id.value.clone(),
             state: state.to_owned(),
             message,
             host: placement.map_or_else(String::new, |it| it.agent.hostname.to_string()),
@@ -223,7 +295,9 @@ impl MarathonScheduler {
 /// unknown and never ran, either the launch was never received or the task left no data behind.
 fn is_reservation_unconfirmed(before: &Instance, after: &Instance) -> bool {
     use Condition::*;
-    let never_ran = after.incarnation == 1 && before.started_at.is_none();
+    let has_started =
+        before.started_at.is_some() || before.containers.iter().any(|it| it.started_at.is_some());
+    let never_ran = after.incarnation == 1 && !has_started;
     let is_unknown = matches!(after.condition, Gone | Dropped | Unknown | Error);
     after.reservation.is_some() && never_ran && is_unknown
 }
@@ -261,15 +335,6 @@ impl From<TaskOutcome> for Condition {
             TaskOutcome::Dropped => Condition::Dropped,
             TaskOutcome::Unknown => Condition::Unknown,
         }
-    }
-}
-
-/// Returns the name of the reported task state, such as `TASK_RUNNING`. `TASK_LOST` is replaced by
-/// the more specific state of `condition`.
-pub(super) fn state_name(status: &TaskStatus, condition: Condition) -> &'static str {
-    match status.state() {
-        TaskState::TaskLost => condition.task_state(),
-        state => state.as_str_name(),
     }
 }
 

@@ -29,6 +29,8 @@ pub(super) struct PendingChanges {
 
 /// Minimum size of the record of an instance with a task.
 const MIN_INSTANCE_RECORD_BYTES: usize = 512;
+/// Typical size that each container of a pod adds to it.
+const CONTAINER_RECORD_BYTES: usize = 192;
 
 impl PendingChanges {
     /// Returns the estimated size of the instance records that are not written yet.
@@ -47,6 +49,7 @@ impl PendingChanges {
         // Each port and health result is stored as a short token followed by a comma.
         let item_count = location.ports.len() + instance.health.len();
         self.bytes += MIN_INSTANCE_RECORD_BYTES + attributes + 6 * item_count;
+        self.bytes += CONTAINER_RECORD_BYTES * instance.containers.len();
     }
 }
 
@@ -92,7 +95,7 @@ impl MarathonScheduler {
             app_state.expunge_instance(&before);
         }
         if before.condition.has_task() {
-            self.cancel_kill(&before.task_id());
+            self.cancel_kill(&before);
         }
         if let Some(reservation) = &before.reservation {
             self.schedule_release(&before, reservation);

@@ -102,7 +102,7 @@ impl MarathonScheduler {
         }
         let instances = self.state.instances.values().flat_map(|it| it.values());
         let with_task = instances.filter(|it| it.condition.has_task());
-        let tasks: Vec<reconcile::Task> = with_task.map(|it| to_reconcile_task(it)).collect();
+        let tasks: Vec<reconcile::Task> = with_task.flat_map(|it| to_reconcile_tasks(it)).collect();
         self.out.calls.extend(reconcile_calls(&tasks));
         self.out.calls.push(call::reconcile(Vec::new()));
     }
@@ -113,7 +113,8 @@ impl MarathonScheduler {
         let instances = self.state.instances.values().flat_map(|it| it.values());
         let unconfirmed = instances
             .filter(|it| matches!(it.condition, Condition::Provisioned | Condition::Staging));
-        let tasks: Vec<reconcile::Task> = unconfirmed.map(|it| to_reconcile_task(it)).collect();
+        let tasks: Vec<reconcile::Task> =
+            unconfirmed.flat_map(|it| to_reconcile_tasks(it)).collect();
         if tasks.is_empty() || !self.session.is_connected {
             return;
         }
@@ -139,16 +140,14 @@ impl MarathonScheduler {
     }
 }
 
-/// Returns the RECONCILE entry for an instance's task.
-fn to_reconcile_task(instance: &Instance) -> reconcile::Task {
-    reconcile::Task {
-        task_id: wire::TaskId {
-            value: instance.task_id(),
-        },
+/// Returns the RECONCILE entries for an instance's live tasks.
+fn to_reconcile_tasks(instance: &Instance) -> impl Iterator<Item = reconcile::Task> {
+    instance.live_task_ids().map(|value| reconcile::Task {
+        task_id: wire::TaskId { value },
         agent_id: instance.location.as_ref().map(|it| wire::AgentId {
             value: it.agent_id.clone(),
         }),
-    }
+    })
 }
 
 fn reconcile_calls(tasks: &[reconcile::Task]) -> impl Iterator<Item = wire::scheduler::Call> {

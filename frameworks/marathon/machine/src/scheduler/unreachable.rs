@@ -1,20 +1,26 @@
 //! Unreachable instances, launch timeouts and timer dispatch.
 
-use super::{MarathonScheduler, statuses::state_name, timers::SchedulerTimer};
+use super::{MarathonScheduler, statuses::TaskUpdate, timers::SchedulerTimer};
 use crate::{
     Instance,
     definition::UnreachableStrategy,
-    event::MarathonEvent,
     instance::{Condition, Goal, InstanceId},
 };
 use std::{sync::Arc, time::Duration};
 use tepui_framework_machine::Timestamp;
-use tepui_model::wire::TaskStatus;
 
 impl MarathonScheduler {
     /// Handles a status update that reports the instance's agent as unreachable.
-    pub(super) fn handle_unreachable(&mut self, before: &Arc<Instance>, status: &TaskStatus) {
-        let now = self.now.wall;
+    pub(super) fn handle_unreachable(&mut self, before: &Arc<Instance>, update: TaskUpdate<'_>) {
+        let (now, status) = (self.now.wall, update.status);
+        let mut before = before.clone();
+        if let Some(index) = update.container {
+            let mut marked = (*before).clone();
+            if marked.containers[index].update(Condition::Unreachable, status, now) {
+                before = self.put_instance(marked);
+                self.emit_status_update(&before, update);
+            }
+        }
         let reported = status.unreachable_time.as_ref();
         let since = reported.map_or(now, |it| Timestamp(it.nanoseconds / 1_000_000));
         // The master's clock may be ahead; a future timestamp must not extend the timeouts.
@@ -43,14 +49,14 @@ impl MarathonScheduler {
             condition,
             since,
             is_restarting: false,
-            ..(**before).clone()
+            ..(*before).clone()
         });
-        self.cancel_kill(&after.task_id());
-        let state = state_name(status, condition);
-        let message = status.message.clone().unwrap_or_default();
-        self.emit_event(MarathonEvent::StatusUpdate(after.clone(), state, message));
+        self.cancel_kill(&after);
+        if update.container.is_none() {
+            self.emit_status_update(&after, update);
+        }
         self.emit_instance_changed(&after);
-        self.record_task_failure(&after, state, status.message());
+        self.record_task_failure(&after, update, update.state_name(), status.message());
         self.set_unreachable_timer(&after);
     }
 

@@ -6,8 +6,9 @@ use std::{
 };
 use tepui_model::{
     Resources, Role,
-    operation::OfferOperation,
+    operation::{OfferOperation, OperationKind},
     probes::ProbeStatus,
+    validation,
     wire::{
         self, TaskInfo, TaskState, TaskStatus,
         scheduler::{Call, call},
@@ -25,6 +26,8 @@ pub struct FakeAgent {
     pub is_draining: bool,
     /// The agent's maintenance window.
     pub unavailability: Option<wire::Unavailability>,
+    /// Whether the agent's release is too old for task groups.
+    pub is_outdated: bool,
 }
 
 /// A task on an agent.
@@ -33,8 +36,10 @@ pub struct FakeTask {
     pub resources: Resources,
     pub state: TaskState,
     pub probes: Vec<ProbeStatus>,
-    /// Whether the framework has sent KILL for it.
+    /// Whether the framework has sent KILL for it, or another task of its group has failed.
     pub is_killed: bool,
+    /// The executor of its group, which ends with its last task.
+    pub executor: Option<Arc<wire::ExecutorInfo>>,
 }
 
 /// A simulated master with its agents.
@@ -64,6 +69,7 @@ impl FakeCluster {
             is_reachable: true,
             is_draining: false,
             unavailability: None,
+            is_outdated: false,
         };
         self.agents.insert(name.to_owned(), agent);
     }
@@ -207,9 +213,8 @@ impl FakeCluster {
     fn handle_accept(&mut self, accept: &call::Accept) {
         let offer = &accept.offer_ids[0].value;
         let Some((agent, role, mut pool)) = self.offers.remove(offer) else {
-            let tasks = accept.operations.iter().filter_map(|it| it.launch.as_ref());
-            let tasks: Vec<String> = tasks
-                .flat_map(|it| &it.task_infos)
+            let tasks: Vec<String> = (accept.operations.iter())
+                .flat_map(launched_tasks)
                 .map(|it| it.task_id.value.clone())
                 .collect();
             for id in tasks {
@@ -223,8 +228,26 @@ impl FakeCluster {
             return;
         };
         for operation in &accept.operations {
-            if let Some(launch) = &operation.launch {
-                for info in &launch.task_infos {
+            let executor = operation
+                .launch_group
+                .as_ref()
+                .map(|it| Arc::new(it.executor.clone()));
+            if let Some(executor) = &executor {
+                validate_group(operation, &agent);
+                if self.agents[&agent].is_outdated {
+                    for info in launched_tasks(operation) {
+                        self.refuse_group_task(&info.task_id.value, &agent);
+                    }
+                    continue;
+                }
+                let used = executor_resources(executor);
+                assert!(
+                    pool.try_sub(&used),
+                    "an executor needs {used}, but the offer has {pool}"
+                );
+            }
+            if operation.launch.is_some() || executor.is_some() {
+                for info in launched_tasks(operation) {
                     let used = Resources::from_wire(&info.resources).expect("resources");
                     let used = used.unallocate();
                     assert!(
@@ -239,6 +262,7 @@ impl FakeCluster {
                         state: TaskState::TaskStaging,
                         probes: Vec::new(),
                         is_killed: false,
+                        executor: executor.clone(),
                     };
                     let previous = self.tasks.insert(info.task_id.value.clone(), task);
                     assert!(
@@ -263,6 +287,13 @@ impl FakeCluster {
             self.declined.insert((role, agent.clone()), pool.clone());
         }
         self.return_resources(&agent, &pool);
+    }
+
+    fn refuse_group_task(&mut self, id: &str, agent: &str) {
+        let reason = Some(Reason::TaskGroupInvalid);
+        self.queue_status_update(id, Some(agent.to_owned()), TaskState::TaskError, reason);
+        let status = self.pending_updates.last_mut().expect("update is queued");
+        status.message = Some(format!("Agent '{agent}' does not support task groups"));
     }
 
     /// Sets the state of a task and queues a status update.
@@ -290,6 +321,20 @@ impl FakeCluster {
         if let Some(task) = self.tasks.remove(id) {
             let agent = task.info.agent_id.value.clone();
             self.return_resources(&agent, &task.resources);
+            if let Some(executor) = &task.executor {
+                let mut is_last = true;
+                for it in self
+                    .tasks
+                    .values_mut()
+                    .filter(|it| it.executor == task.executor)
+                {
+                    it.is_killed |= task.state != TaskState::TaskFinished;
+                    is_last = false;
+                }
+                if is_last {
+                    self.return_resources(&agent, &executor_resources(executor));
+                }
+            }
             // The agent now has more free resources than were declined, so its filters no longer
             // match.
             self.declined.retain(|(_, it), _| *it != agent);
@@ -351,6 +396,36 @@ impl FakeCluster {
         let tasks = tasks.filter(|(_, it)| it.info.agent_id.value == agent);
         tasks.map(|(id, _)| id.clone()).collect()
     }
+}
+
+/// Returns the tasks of a LAUNCH or LAUNCH_GROUP operation.
+pub fn launched_tasks(operation: &wire::offer::Operation) -> impl Iterator<Item = &TaskInfo> {
+    let single = operation.launch.iter().flat_map(|it| &it.task_infos);
+    single.chain(
+        operation
+            .launch_group
+            .iter()
+            .flat_map(|it| &it.task_group.tasks),
+    )
+}
+
+fn executor_resources(executor: &wire::ExecutorInfo) -> Resources {
+    let resources = Resources::from_wire(&executor.resources);
+    resources.expect("resources").unallocate()
+}
+
+/// Applies the master's rules for LAUNCH_GROUP.
+fn validate_group(operation: &wire::offer::Operation, agent: &str) {
+    let operation = OfferOperation::from_wire(operation.clone(), None);
+    let OperationKind::LaunchGroup { executor, tasks } = &operation.kind else {
+        panic!("invalid LAUNCH_GROUP: {operation:?}");
+    };
+    let context = validation::TaskContext {
+        framework_id: &framework_id().value.as_str().into(),
+        agent_id: &agent.into(),
+        agent_capabilities: tepui_model::agent::AgentCapabilities::all(),
+    };
+    validation::group(executor, tasks, &context).expect("the group is valid");
 }
 
 pub fn framework_id() -> wire::FrameworkId {

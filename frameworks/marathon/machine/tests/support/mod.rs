@@ -236,6 +236,12 @@ impl SchedulerHarness {
         self.send_command(change, options)
     }
 
+    pub fn put_pod(&mut self, id: &str, mut body: Value, options: &str) -> RequestId {
+        body["id"] = id.into();
+        let (pod, body) = (PathId::new(id), body.into());
+        self.send_command(RequestedChange::UpdatePod { pod, body }, options)
+    }
+
     /// Advances the clock, with a tick at each of the scheduler's deadlines.
     pub fn advance(&mut self, duration: Duration) {
         let end = self.now.monotonic + duration;

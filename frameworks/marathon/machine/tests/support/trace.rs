@@ -6,7 +6,7 @@ use regex::{Captures, Regex};
 use std::{collections::BTreeMap, fmt::Write as _};
 use tepui_framework_machine::{RecordWrite, SchedulerOutput, Timestamp};
 use tepui_marathon_machine::{
-    CommandReply, Deployment, TimestampedEvent, command::CommandRejection,
+    CommandReply, Deployment, TimestampedEvent, api::events::event_type, command::CommandRejection,
     deployment::DeploymentStep, event::MarathonEvent,
 };
 use tepui_model::{
@@ -136,11 +136,19 @@ fn format_operation(operation: &Operation) -> String {
         let resources = Resources::from_wire(it).expect("resources");
         resources.unallocate().to_string()
     };
-    if let Some(launch) = &operation.launch {
-        let tasks = launch.task_infos.iter();
-        let tasks =
-            tasks.map(|it| format!("{}({})", it.task_id.value, format_resources(&it.resources)));
-        return format!("launch[{}]", tasks.collect::<Vec<_>>().join(" "));
+    let tasks = super::cluster::launched_tasks(operation);
+    let tasks =
+        tasks.map(|it| format!("{}({})", it.task_id.value, format_resources(&it.resources)));
+    let tasks = tasks.collect::<Vec<_>>().join(" ");
+    if let Some(group) = &operation.launch_group {
+        let (id, resources) = (&group.executor.executor_id.value, &group.executor.resources);
+        return format!(
+            "launch_group[{id}({}): {tasks}]",
+            format_resources(resources)
+        );
+    }
+    if operation.launch.is_some() {
+        return format!("launch[{tasks}]");
     }
     let parts = [
         (
@@ -223,6 +231,13 @@ fn format_event(event: &MarathonEvent) -> String {
         MarathonEvent::StatusUpdate(it, state, _) => {
             format!("status_update_event {} {state}", it.task_id())
         }
+        MarathonEvent::ContainerStatusUpdate(it, state, _, index) => {
+            format!(
+                "status_update_event {} {state}",
+                it.task_id_of(Some(*index))
+            )
+        }
+        MarathonEvent::PodChanged(..) => event_type(event).to_owned(),
         MarathonEvent::InstanceChanged(it, condition) => {
             format!(
                 "instance_changed_event {} {condition:?} {}",

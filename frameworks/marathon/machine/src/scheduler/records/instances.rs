@@ -4,8 +4,8 @@ use super::{FAILURES, INSTANCES, RELEASED, to_json};
 use crate::{
     App, Instance, PathId, Version,
     instance::{
-        Condition, Goal, HealthCheckState, InstanceId, LocalVolume, ReadinessResult, Reservation,
-        TaskFailure, TaskLocation,
+        Condition, ContainerTask, Goal, HealthCheckState, InstanceId, LocalVolume, ReadinessResult,
+        Reservation, TaskFailure, TaskLocation,
     },
 };
 use bytes::Bytes;
@@ -41,6 +41,57 @@ pub struct InstanceRecord {
     reservation: Option<ReservationRecord>,
     #[serde(default, skip_serializing_if = "is_false")]
     is_ending: bool,
+    /// The tasks of a pod instance.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    containers: Vec<ContainerRecord>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ContainerRecord {
+    name: String,
+    condition: Condition,
+    since: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    started_at: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    exit_code: Option<i32>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    ports: BTreeMap<String, u16>,
+}
+
+impl ContainerRecord {
+    fn new(task: &ContainerTask, staged_at: Option<Timestamp>) -> ContainerRecord {
+        let (condition, since) = match is_starting(task.condition) {
+            true => (Condition::Provisioned, staged_at.unwrap_or(task.since)),
+            false => (task.condition, task.since),
+        };
+        ContainerRecord {
+            name: task.name.clone(),
+            condition,
+            since: since.0,
+            started_at: task.started_at.map(|it| it.0),
+            message: task.message.clone(),
+            exit_code: task.exit_code,
+            ports: task.ports.clone(),
+        }
+    }
+}
+
+impl From<ContainerRecord> for ContainerTask {
+    fn from(record: ContainerRecord) -> ContainerTask {
+        ContainerTask {
+            name: record.name,
+            condition: record.condition,
+            since: Timestamp(record.since),
+            started_at: record.started_at.map(Timestamp),
+            message: record.message,
+            exit_code: record.exit_code,
+            ports: record.ports,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -68,6 +119,11 @@ fn is_running(goal: &Goal) -> bool {
     *goal == Goal::Running
 }
 
+fn is_starting(condition: Condition) -> bool {
+    use Condition::*;
+    matches!(condition, Provisioned | Staging | Starting)
+}
+
 fn is_false(value: &bool) -> bool {
     !*value
 }
@@ -77,7 +133,7 @@ impl From<&Instance> for InstanceRecord {
         // A starting task passes through several conditions and acquires its addresses. Its next
         // status update reports both, so neither is stored.
         let (condition, since, addresses) = match it.condition {
-            Condition::Provisioned | Condition::Staging | Condition::Starting => {
+            condition if is_starting(condition) => {
                 let since = it.staged_at.unwrap_or(it.since);
                 (Condition::Provisioned, since, Vec::new())
             }
@@ -113,6 +169,9 @@ impl From<&Instance> for InstanceRecord {
             is_ready: it.readiness.as_ref().is_some_and(|it| it.is_ready),
             reservation,
             is_ending: it.is_restarting,
+            containers: (it.containers.iter())
+                .map(|task| ContainerRecord::new(task, it.staged_at))
+                .collect(),
         }
     }
 }
@@ -175,7 +234,7 @@ impl InstanceRecord {
             is_restarting: self.is_ending,
             is_warming_up: false,
             is_migrating: false,
-            containers: Vec::new(),
+            containers: self.containers.into_iter().map(Into::into).collect(),
         }
     }
 }

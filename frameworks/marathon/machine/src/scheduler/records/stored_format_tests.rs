@@ -224,6 +224,7 @@ fn samples_cover_every_variant_of_checks() {
         Tcp { mesos: false, .. },
         Tcp { mesos: true, .. },
         HealthProtocol::Command(_),
+        HealthProtocol::Argv(_),
     );
     let readiness_checks = apps.iter().flat_map(|app| &app.readiness_checks);
     let schemes = readiness_checks.map(|check| check.scheme);
