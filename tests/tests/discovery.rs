@@ -1,5 +1,8 @@
 //! End-to-end tests of the endpoint table, `tepui dns` and `tepui lb`, with `dig` and a real HAProxy.
 
+#[path = "discovery/pods.rs"]
+mod pods;
+
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};

@@ -65,7 +65,7 @@ pub struct Options {
     /// Do not listen on the HTTP, HTTPS and app ID ports
     #[arg(long = "dont_bind_http_https", alias = "dont-bind-http-https")]
     pub dont_bind_http_https: bool,
-    /// Accept labels with raw HAProxy configuration; whoever can deploy then controls HAProxy
+    /// Accept labels with raw HAProxy configuration; any user who can deploy then controls HAProxy
     #[arg(long = "allow_templates")]
     pub allow_templates: bool,
     /// File with further 'global' and 'defaults' settings and sections for HAProxy

@@ -167,7 +167,7 @@ impl Catalog {
         units
     }
 
-    /// Makes a plan. Whoever is in `owners` keeps a port or host name for as long as it asks for it.
+    /// Makes a plan. A service in `owners` keeps a port or host name for as long as it requests it.
     pub fn plan(&self, options: &Options, facts: &Facts, owners: &Owners) -> Plan {
         let addresses = self.routes().filter_map(|it| it.address);
         let wildcards = addresses.filter(|it| it.ip().is_unspecified());

@@ -3,14 +3,66 @@
 //! replicated with the tasks, so they are known even while no scheduler runs, and their format is
 //! stable across releases.
 
-use crate::{Framework, Labels, Protocol, Service, ServicePort};
+use crate::{Framework, Labels, Protocol, Service, ServicePort, pod_definition};
 use serde::Deserialize;
 use serde_json::Value;
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 use tepui_state::ClusterState;
 
 /// Separates a scheduler's name from the name of a record.
 const ROWS: &str = "/rows/";
+
+/// Stands in an app's task IDs where a pod's have the container name.
+const APP_TASK_NAME: &str = "_app";
+
+/// The ID of a task, or of the one row that the tasks of a pod instance share.
+#[derive(Clone, Copy)]
+pub(crate) struct TaskId<'a> {
+    /// The instance's ID, such as `shop_web.instance-<uuid>`.
+    pub instance: &'a str,
+    /// The container's name or [`APP_TASK_NAME`]. `None` for a pod instance's row.
+    pub name: Option<&'a str>,
+    pub incarnation: &'a str,
+}
+
+impl<'a> TaskId<'a> {
+    pub fn parse(id: &'a str) -> Option<TaskId<'a>> {
+        let is_instance = |id: &str| {
+            let last = id.rsplit_once('.');
+            last.is_some_and(|(_, it)| it.starts_with("instance-"))
+        };
+        let (rest, incarnation) = id.rsplit_once('.')?;
+        let (before, last) = rest.rsplit_once('.')?;
+        // A container's name may start with `instance-` too.
+        let (instance, name) = match is_instance(before) && !is_instance_with_uuid(last) {
+            true => (before, Some(last)),
+            false => (Some(rest).filter(|it| is_instance(it))?, None),
+        };
+        Some(TaskId {
+            instance,
+            name,
+            incarnation,
+        })
+    }
+
+    pub fn is_of_pod(self) -> bool {
+        self.name != Some(APP_TASK_NAME)
+    }
+
+    /// Returns the ID of the row that lists this task.
+    pub fn row_id(self) -> String {
+        match self.is_of_pod() {
+            true => format!("{}.{}", self.instance, self.incarnation),
+            false => format!("{}.{APP_TASK_NAME}.{}", self.instance, self.incarnation),
+        }
+    }
+}
+
+/// Returns whether a part of an ID is `instance-<uuid>`.
+fn is_instance_with_uuid(part: &str) -> bool {
+    let uuid = part.strip_prefix("instance-");
+    uuid.is_some_and(|it| tepui_model::id::Uuid::parse(it).is_some())
+}
 
 /// A record that affects the table.
 pub(crate) enum Record<'a> {
@@ -54,6 +106,14 @@ pub(crate) struct InstanceRecord {
     /// Absent while the goal is to run.
     goal: Option<String>,
     is_ending: bool,
+    condition: String,
+    /// Empty for an app.
+    containers: Vec<ContainerRecord>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ContainerRecord {
+    name: String,
 }
 
 impl InstanceRecord {
@@ -61,13 +121,27 @@ impl InstanceRecord {
         serde_json::from_slice(value).ok()
     }
 
-    /// Returns whether the scheduler is going to kill the instance's task.
+    /// Returns whether the scheduler is going to kill the instance's tasks.
     pub fn is_stopping(&self) -> bool {
-        self.is_ending || self.goal.as_deref().is_some_and(|it| it != "Running")
+        self.is_ending
+            || self.goal.as_deref().is_some_and(|it| it != "Running")
+            || self.condition == "Killing"
     }
 
-    pub fn task_id(&self, instance: &str) -> String {
-        format!("{instance}._app.{}", self.incarnation)
+    /// Returns the ID of the instance's row.
+    pub fn row_id(&self, instance: &str) -> String {
+        let id = TaskId {
+            instance,
+            name: self.containers.is_empty().then_some(APP_TASK_NAME),
+            incarnation: &self.incarnation.to_string(),
+        };
+        id.row_id()
+    }
+
+    /// Returns the position of a task's container in the pod.
+    pub fn position(&self, task_id: &str) -> Option<usize> {
+        let name = TaskId::parse(task_id)?.name?;
+        self.containers.iter().position(|it| it.name == name)
     }
 }
 
@@ -101,26 +175,26 @@ impl<'a> Records<'a> {
             .collect()
     }
 
-    /// Returns the ID of a task's app, and its instance unless the scheduler has given up on the
-    /// task. Returns `None` if the task is not an app's.
-    pub fn instance_of(self, task_id: &str) -> Option<(String, Option<InstanceRecord>)> {
-        let (instance, _) = task_id.rsplit_once("._app.")?;
+    /// Returns the ID of a row's app or pod, and its instance unless the scheduler has given up on
+    /// it. Returns `None` if the row is neither's.
+    pub fn instance_of(self, row_id: &str) -> Option<(String, Option<InstanceRecord>)> {
+        let instance = TaskId::parse(row_id)?.instance;
         let (app, _) = instance.rsplit_once(".instance-")?;
         let record = self
             .get(&format!("instances/{instance}"))
             .and_then(InstanceRecord::parse);
-        let record = record.filter(|it| it.task_id(instance) == task_id);
+        let record = record.filter(|it| it.row_id(instance) == row_id);
         Some((format!("/{}", app.replace('_', "/")), record))
     }
 
-    fn definition(self, app: &str) -> Option<(&'a str, Definition)> {
+    fn definition(self, app: &str) -> Option<(Cow<'a, str>, Definition)> {
         let current: Value = serde_json::from_slice(self.get(&format!("apps{app}"))?).ok()?;
         let version = current["version"].as_str()?;
         Definition::parse(self.get(&format!("definitions{app}@{version}"))?)
     }
 
     /// Returns the newest stored definition, which outlives a deleted app.
-    fn last_definition(self, app: &str) -> Option<(&'a str, Definition)> {
+    fn last_definition(self, app: &str) -> Option<(Cow<'a, str>, Definition)> {
         let prefix = format!("{}{ROWS}definitions{app}@", self.scheduler);
         let last = self.state.variables(self.owner, &prefix, None).last()?;
         Definition::parse(&self.state.variable(self.owner, &last.name)?.value)
@@ -164,10 +238,22 @@ struct Definition {
     container: Option<Container>,
 }
 
+/// The record of a pod. It does not parse as an app's.
+#[derive(Deserialize)]
+struct PodRecord {
+    pod: Value,
+}
+
 impl Definition {
-    fn parse(value: &[u8]) -> Option<(&str, Definition)> {
+    /// Returns the JSON text of an app or pod, and its fields.
+    fn parse(value: &[u8]) -> Option<(Cow<'_, str>, Definition)> {
         let text = std::str::from_utf8(value).ok()?;
-        Some((text, serde_json::from_str(text).ok()?))
+        if let Ok(app) = serde_json::from_str(text) {
+            return Some((text.into(), app));
+        }
+        let PodRecord { pod } = serde_json::from_str(text).ok()?;
+        let app = serde_json::from_value(pod_definition::as_app(&pod)).ok()?;
+        Some((pod.to_string().into(), app))
     }
 }
 

@@ -1,9 +1,9 @@
 //! Derives a task's row from its record: its readiness, and an address and port that belong
-//! together for its network mode.
+//! together for its network mode. The tasks of a pod instance share one row.
 
 use crate::{Agent, Endpoint, EndpointState, Labels, NetworkMode, Protocol, Task};
 use prost::Message;
-use std::{net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tepui_model::{
     log,
     wire::{self, TaskState, container_info::docker_info::Network},
@@ -16,15 +16,28 @@ const MAX_PORTS: usize = 256;
 /// The names of networks that are private to a host.
 const BRIDGE_NAMES: [&str; 2] = ["bridge", "mesos-bridge"];
 
-/// Returns the row of a task that has run, as ready or starting, without its service. `has_passed`
-/// means that its scheduler has seen its readiness check pass; a cluster at version 1 does not
-/// store that.
-pub(crate) fn derive(
-    record: &TaskRecord,
-    agent: &Agent,
-    framework_user: &Arc<str>,
-    has_passed: bool,
-) -> Option<Task> {
+/// A task that has run.
+struct StartedTask {
+    info: wire::TaskInfo,
+    /// Whether it has a health or readiness check.
+    is_checked: bool,
+    is_ready: bool,
+}
+
+impl StartedTask {
+    fn ports(&self) -> &[wire::Port] {
+        let ports = self
+            .info
+            .discovery
+            .as_ref()
+            .and_then(|it| it.ports.as_ref());
+        ports.map_or(&[], |it| &it.ports)
+    }
+}
+
+/// Decodes a task if it has run. `has_passed` means that its scheduler has seen its readiness check
+/// pass; a cluster at version 1 does not store that.
+fn started_task(record: &TaskRecord, has_passed: bool) -> Option<StartedTask> {
     let running = record
         .statuses()
         .filter(|it| it.state == TaskState::TaskRunning as i32);
@@ -45,31 +58,94 @@ pub(crate) fn derive(
     };
     let is_ready = status.healthy.unwrap_or(!has_health)
         && (has_passed || readiness.into_iter().all(|it| succeeded(&it.name)));
+    Some(StartedTask {
+        info,
+        is_checked: has_health || has_readiness,
+        is_ready,
+    })
+}
 
+/// Combines the tasks of a pod instance into one that has the pod's name and all their ports.
+fn merge(tasks: Vec<StartedTask>) -> Option<StartedTask> {
+    let ports = tasks.iter().flat_map(StartedTask::ports).cloned().collect();
+    // The check of one container does not show that another one listens.
+    let is_checked = tasks.iter().any(|it| it.is_checked)
+        && tasks
+            .iter()
+            .all(|it| it.is_checked || it.ports().is_empty());
+    let is_ready = tasks.iter().all(|it| it.is_ready);
+    let mut info = tasks.into_iter().next()?.info;
+    if let Some(discovery) = &mut info.discovery {
+        discovery.ports = Some(wire::Ports { ports });
+        info.name = discovery.name().to_owned();
+    }
+    Some(StartedTask {
+        info,
+        is_checked,
+        is_ready,
+    })
+}
+
+/// What a row is derived from.
+pub(crate) struct RowSource<'a> {
+    pub id: &'a Arc<str>,
+    /// One task, or the unfinished tasks of a pod instance in the order of its containers.
+    pub tasks: &'a [&'a TaskRecord],
+    pub is_pod: bool,
+    /// The executor of a task group, which holds the group's networks.
+    pub executor: Option<&'a log::Executor>,
+    /// See [`started_task`].
+    pub has_passed: bool,
+}
+
+/// Returns a row as ready or starting, without its service, once all its tasks have run.
+pub(crate) fn derive(
+    source: &RowSource<'_>,
+    agent: &Agent,
+    framework_user: &Arc<str>,
+) -> Option<Task> {
+    let record = *source.tasks.first()?;
+    let mut tasks = (source.tasks.iter()).map(|it| started_task(it, source.has_passed));
+    let StartedTask {
+        mut info,
+        is_checked,
+        is_ready,
+    } = match source.is_pod {
+        true => merge(tasks.collect::<Option<_>>()?)?,
+        false => tasks.next()??,
+    };
+    if let (None, Some(executor)) = (&info.executor, source.executor) {
+        info.executor = wire::ExecutorInfo::decode(&executor.executor_info_payload[..]).ok();
+    }
     let ports = record.allocated_resources().ports();
     let ports = ports
         .iter()
         .flat_map(|it| (it.begin..).take(it.len() as usize));
-    let host_ports: Vec<u16> = ports
+    let mut host_ports: Vec<u16> = ports
         .map_while(|it| it.try_into().ok())
         .take(MAX_PORTS)
         .collect();
     let network = TaskNetwork::new(&info, agent.address, own_addresses(record));
     let endpoints = network.endpoints(&info, &host_ports);
+    if source.is_pod {
+        // The executor holds a pod's host ports.
+        let on_host = endpoints.iter().filter(|it| it.address == agent.address);
+        host_ports = Vec::from_iter(BTreeSet::from_iter(on_host.map(|it| it.port)));
+    }
     let mode = network.mode(&endpoints);
     let executor_command = info.executor.as_ref().and_then(|it| it.command.as_ref());
     let mut commands = info.command.iter().chain(executor_command);
     let user = commands.find_map(|it| it.user.as_deref());
     Some(Task {
         service: Arc::default(),
-        id: record.task_id.as_str().into(),
+        id: source.id.clone(),
         discovery_name: info.discovery.as_ref().map(|it| it.name().to_owned()),
         state: match is_ready {
             true => EndpointState::Ready,
             false => EndpointState::Starting,
         },
         since: 0,
-        is_checked: has_health || has_readiness,
+        is_checked,
         agent_id: agent.id.clone(),
         host: agent.host.clone(),
         host_address: agent.address,
@@ -128,7 +204,9 @@ struct TaskNetwork {
 impl TaskNetwork {
     fn new(info: &wire::TaskInfo, host: IpAddr, own: Vec<IpAddr>) -> TaskNetwork {
         let of_executor = info.executor.as_ref().and_then(|it| it.container.as_ref());
-        let container = info.container.as_ref().or(of_executor);
+        let has_network =
+            |it: &&wire::ContainerInfo| it.docker.is_some() || !it.network_infos.is_empty();
+        let container = info.container.as_ref().filter(has_network).or(of_executor);
         let docker = container.and_then(|it| it.docker.as_ref());
         let networks = container.into_iter().flat_map(|it| &it.network_infos);
         let networks = networks.filter(|it| it.name.is_some());

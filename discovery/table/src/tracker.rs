@@ -5,9 +5,10 @@ use crate::{
     Agent, DrainState, EndpointState, Framework, Masters, Protocol, Service, ServicePort, Table,
     Task, Version,
     drain::Balancers,
-    marathon_records::{self, InstanceRecord, Record, Records},
+    marathon_records::{self, InstanceRecord, Record, Records, TaskId},
+    row_tasks::RowTasks,
     table::put,
-    task_row,
+    task_row::{self, RowSource},
 };
 use prost::Message;
 use std::{
@@ -15,15 +16,10 @@ use std::{
     net::SocketAddr,
     sync::Arc,
 };
-use tepui_model::{
-    agent::Host,
-    id::AgentId,
-    log,
-    wire::{self, TaskState},
-};
+use tepui_model::{agent::Host, id::AgentId, log, wire};
 use tepui_state::{AgentRecord, ClusterState, is_being_removed};
 
-/// A framework ID and a task ID.
+/// A framework ID and the ID of a task or of a pod instance's row.
 type TaskKey = (Arc<str>, Arc<str>);
 
 /// What a task contributes to its service.
@@ -137,26 +133,27 @@ impl EndpointTracker {
 
     /// Returns one TCP endpoint of each task on an agent that was ready when it was last heard of.
     pub fn endpoints_to_probe(&self, agent: &AgentId) -> impl Iterator<Item = SocketAddr> {
-        self.state
-            .tasks_of_agent(agent)
-            .filter_map(|(framework, task, _)| {
-                let key: TaskKey = (framework.as_str().into(), task.as_str().into());
-                let (service, _) = self
-                    .standings
-                    .get(&key)
-                    .filter(|it| it.1 != Standing::Other)?;
-                let mut endpoints = self
-                    .table
-                    .tasks
-                    .get(&(service.clone(), key.1))?
-                    .endpoints
-                    .iter();
-                Some(
-                    endpoints
-                        .find(|it| it.protocol == Protocol::Tcp)?
-                        .socket_address(),
-                )
-            })
+        let tasks = self.state.tasks_of_agent(agent);
+        let keys =
+            tasks.map(|(framework, task, _)| (framework.as_str().into(), task.as_str().into()));
+        let rows: BTreeSet<TaskKey> = keys.map(|it| self.row_key(it)).collect();
+        rows.into_iter().filter_map(|key| {
+            let (service, _) = self
+                .standings
+                .get(&key)
+                .filter(|it| it.1 != Standing::Other)?;
+            let mut endpoints = self
+                .table
+                .tasks
+                .get(&(service.clone(), key.1))?
+                .endpoints
+                .iter();
+            Some(
+                endpoints
+                    .find(|it| it.protocol == Protocol::Tcp)?
+                    .socket_address(),
+            )
+        })
     }
 
     /// Brings the table up to date. Its version advances if it has changed.
@@ -328,27 +325,49 @@ impl EndpointTracker {
                     .filter_map(InstanceRecord::parse);
                 dirty
                     .tasks
-                    .extend(records.map(|it| (framework.clone(), it.task_id(instance).into())));
+                    .extend(records.map(|it| (framework.clone(), it.row_id(instance).into())));
             }
         }
     }
 
-    /// Returns a task's row and standing, and the ID of its app if it has one.
-    fn derive_task(&self, (framework, id): &TaskKey) -> Option<(Task, Standing, Option<String>)> {
-        let record = self.state.task_by_str(framework, id)?;
-        let state = TaskState::try_from(record.state).ok()?;
-        let is_unreachable = record.unreachable || state == TaskState::TaskUnreachable;
-        if !is_unreachable && !matches!(state, TaskState::TaskRunning | TaskState::TaskKilling) {
-            return None;
+    /// Returns the key of the row that lists a task.
+    fn row_key(&self, (framework, id): TaskKey) -> TaskKey {
+        let row = self.table.frameworks.get(&framework);
+        let of_pod = row
+            .and_then(|it| it.owner.as_ref())
+            .and_then(|_| TaskId::parse(&id));
+        match of_pod.filter(|it| it.is_of_pod()) {
+            Some(task) => (framework, task.row_id().into()),
+            None => (framework, id),
         }
+    }
+
+    /// Returns a row and its standing, and the ID of its app if it has one.
+    fn derive_task(&self, (framework, id): &TaskKey) -> Option<(Task, Standing, Option<String>)> {
         let framework = self.table.frameworks.get(framework)?;
-        let agent_record = self.state.agent(&record.agent_id)?;
-        let agent = agent_row(agent_record)?;
         let records = Records::of(&self.state, framework);
         let (app, instance) = records.and_then(|it| it.instance_of(id)).unzip();
         let instance = instance.flatten();
-        let has_passed = instance.as_ref().is_some_and(|it| it.is_ready);
-        let mut task = task_row::derive(record, &agent, &framework.user, has_passed)?;
+        let pod = TaskId::parse(id).filter(|it| app.is_some() && it.is_of_pod());
+        let tasks = match pod {
+            Some(row) => RowTasks::of_pod(&self.state, &framework.id, row, instance.as_ref())?,
+            None => RowTasks::of_task(&self.state, &framework.id, id)?,
+        };
+        let (record, is_unreachable) = (tasks.first(), tasks.is_unreachable());
+        let agent_record = self.state.agent(&record.agent_id)?;
+        let agent = agent_row(agent_record)?;
+        let executor = record.executor_id().into();
+        let executor = self
+            .state
+            .executor(&record.framework_id, &record.agent_id, &executor);
+        let source = RowSource {
+            id,
+            tasks: tasks.records(),
+            is_pod: pod.is_some(),
+            executor: executor.map(|it| &**it),
+            has_passed: instance.as_ref().is_some_and(|it| it.is_ready),
+        };
+        let mut task = task_row::derive(&source, &agent, &framework.user)?;
         task.service = service_key(&framework.id, app.as_ref().unwrap_or(&task.name));
         if app.is_some() {
             task.labels.clear();
@@ -356,9 +375,8 @@ impl EndpointTracker {
         }
         let was_ready = task.state == EndpointState::Ready;
         let is_abandoned = app.is_some() && instance.is_none();
-        let is_stopping = record.kill_intended
+        let is_stopping = tasks.is_ending()
             || is_killing_tasks(agent_record)
-            || state == TaskState::TaskKilling
             || instance.is_some_and(|it| it.is_stopping());
         let standing;
         (task.state, standing) = if is_abandoned && is_unreachable {
@@ -388,6 +406,13 @@ impl EndpointTracker {
     }
 
     fn apply(&mut self, mut dirty: Dirty, before: &Table) {
+        // A task keeps its own key, because it was listed under it before its scheduler was known.
+        let rows: Vec<TaskKey> = dirty
+            .tasks
+            .iter()
+            .map(|it| self.row_key(it.clone()))
+            .collect();
+        dirty.tasks.extend(rows);
         for key in std::mem::take(&mut dirty.tasks) {
             let derived = self.derive_task(&key);
             let previous = self.forget_standing(&key);

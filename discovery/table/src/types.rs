@@ -20,7 +20,7 @@ pub struct Version {
     pub index: u64,
 }
 
-/// A Marathon app, or the tasks of another framework that share a name.
+/// A Marathon app or pod, or the tasks of another framework that share a name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Service {
@@ -28,7 +28,7 @@ pub struct Service {
     pub key: Arc<str>,
     /// The app's ID, such as `/shop/web`, or else the name of the tasks.
     pub name: String,
-    /// Whether the service is an app of `tepui-marathon`.
+    /// Whether the service is an app or pod of `tepui-marathon`.
     pub is_app: bool,
     /// The framework's ID.
     pub framework_id: Arc<str>,
@@ -124,12 +124,12 @@ pub enum NetworkMode {
     Container,
 }
 
-/// A task that has started to run and has not ended.
+/// A task that has started to run and has not ended, or all the tasks of such a pod instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     /// The key of its service.
     pub service: Arc<str>,
-    /// The task's ID.
+    /// The task's ID. For a pod instance it is `<instance ID>.<incarnation>`.
     pub id: Arc<str>,
     /// The task's name. For an app it is the reversed ID, such as `web.shop`.
     pub name: String,

@@ -154,10 +154,14 @@ impl Cluster {
     }
 
     fn report(&mut self, number: u32, state: TaskState, status: log::TaskStatus) {
+        self.report_task(task_id(number), state, status);
+    }
+
+    fn report_task(&mut self, task_id: String, state: TaskState, status: log::TaskStatus) {
         self.revision += 1;
         self.apply(Kind::UpdateTask(Box::new(log::UpdateTask {
             framework_id: "F".into(),
-            task_id: task_id(number),
+            task_id,
             status: Some(log::TaskStatus {
                 state: state.into(),
                 uuid: u128::from(self.revision).to_le_bytes().to_vec().into(),
@@ -377,4 +381,126 @@ fn client_gets_only_what_has_changed_and_no_definition_unless_allowed() {
         json!(copy.snapshot(&())),
         json!(cluster.tracker.table().snapshot(&()))
     );
+}
+
+const POD: &str = "pod.instance-0193b5a0-7c00-7000-8000-000000000001";
+
+impl Cluster {
+    fn report_container(&mut self, name: &str, state: TaskState, healthy: Option<bool>) {
+        let ip = json!({"network_infos": [{"ip_addresses": [{"ip_address": "192.168.0.5"}]}]});
+        let container: wire::ContainerStatus = tepui_proto::json::from_value(&ip).unwrap();
+        let status = log::TaskStatus {
+            healthy,
+            container_status_payload: container.encode_to_vec().into(),
+            ..Default::default()
+        };
+        self.report_task(format!("{POD}.{name}.1"), state, status);
+    }
+
+    fn set_pod_instance(&mut self, goal: &str) {
+        let containers = ["web", "init", "admin"].map(|name| json!({"name": name}));
+        let record = json!({"incarnation": 1, "goal": goal, "containers": containers});
+        self.set(&format!("marathon/rows/instances/{POD}"), record);
+    }
+
+    /// Returns a cluster with a staging instance of the pod `/pod`, on a container network.
+    fn with_pod() -> Cluster {
+        let mut cluster = Cluster::new();
+        let pod = json!({
+            "version": VERSION, "labels": {"HAPROXY_GROUP": "external"}, "scaling": {"instances": 1},
+            "containers": [
+                {"endpoints": [{"name": "http"}]},
+                {
+                    "endpoints": [{"name": "admin", "labels": {"HAPROXY_0_VHOST": "a", "HAPROXY_PORT": "1"}}],
+                    "healthCheck": {"http": {"endpoint": "admin", "path": "/ok"}, "intervalSeconds": 5},
+                },
+            ],
+        });
+        let record = json!({"pod": pod, "instances": "pod"});
+        cluster.set(&format!("marathon/rows/definitions/pod@{VERSION}"), record);
+        cluster.set("marathon/rows/apps/pod", json!({"version": VERSION}));
+        cluster.set_pod_instance("Running");
+        let network = json!({"name": "overlay", "port_mappings": [{"host_port": 31000, "container_port": 80}]});
+        let executor = json!({"executor_id": {"value": "e"}, "container": {"type": "MESOS", "network_infos": [network]}});
+        let executor: wire::ExecutorInfo = tepui_proto::json::from_value(&executor).unwrap();
+        let mut executor = Some(log::Executor {
+            framework_id: "F".into(),
+            agent_id: "1".into(),
+            executor_id: "e".into(),
+            executor_info_payload: executor.encode_to_vec().into(),
+            ..Default::default()
+        });
+        for (name, ports, probes) in [
+            ("web", json!([{"number": 31000, "name": "http"}]), json!([])),
+            ("init", json!([]), json!([])),
+            (
+                "admin",
+                json!([{"number": 81, "name": "admin"}]),
+                json!([{"name": "h", "health": true}]),
+            ),
+        ] {
+            let task_id = format!("{POD}.{name}.1");
+            let info: wire::TaskInfo = tepui_proto::json::from_value(&json!({
+                "name": name, "task_id": {"value": task_id}, "agent_id": {"value": "1"},
+                "probes": probes, "container": {"type": "MESOS"},
+                "discovery": {"visibility": "FRAMEWORK", "name": "pod", "ports": {"ports": ports}},
+            }))
+            .unwrap();
+            let task = Some(log::Task {
+                framework_id: "F".into(),
+                task_id,
+                agent_id: "1".into(),
+                executor_id: "e".into(),
+                state: TaskState::TaskStaging.into(),
+                task_info_payload: info.encode_to_vec().into(),
+                ..Default::default()
+            });
+            let executor = executor.take();
+            cluster.apply(Kind::LaunchTask(Box::new(log::LaunchTask {
+                task,
+                executor,
+                ..Default::default()
+            })));
+        }
+        cluster
+    }
+}
+
+#[test]
+fn pod_instance_is_one_row_that_is_ready_when_all_its_containers_are() {
+    let mut cluster = Cluster::with_pod();
+    cluster.report_container("web", TaskState::TaskRunning, None);
+    cluster.report_container("admin", TaskState::TaskRunning, None);
+    assert_eq!(cluster.states(), []);
+    cluster.report_container("init", TaskState::TaskFinished, None);
+    assert_eq!(cluster.states(), [Starting]);
+    cluster.report_container("admin", TaskState::TaskRunning, Some(true));
+    assert_eq!(cluster.states(), [Ready]);
+
+    let table = cluster.tracker.table();
+    let row = table.tasks.values().next().unwrap();
+    assert_eq!((&*row.id, &*row.name), (&*format!("{POD}.1"), "pod"));
+    let endpoints = row.endpoints.iter();
+    let endpoints = endpoints.map(|it| format!("{} {}", it.index, it.socket_address()));
+    assert_eq!(
+        Vec::from_iter(endpoints),
+        ["0 10.0.0.1:31000", "1 192.168.0.5:81"]
+    );
+    assert_eq!((&row.host_ports[..], row.is_checked), (&[31000][..], false));
+    let service = &table.services[&row.service];
+    let labels =
+        json!({"HAPROXY_GROUP": "external", "HAPROXY_1_VHOST": "a", "HAPROXY_1_PORT": "1"});
+    assert_eq!((&*service.name, json!(service.labels)), ("/pod", labels));
+    let check =
+        json!({"protocol": "MESOS_HTTP", "portIndex": 1, "path": "/ok", "intervalSeconds": 5});
+    assert_eq!(service.health_checks, [check]);
+
+    cluster.set_pod_instance("Decommissioned");
+    assert_eq!(cluster.states(), [Draining]);
+    cluster.set_pod_instance("Running");
+    assert_eq!(cluster.states(), [Ready]);
+    cluster.report_container("admin", TaskState::TaskFailed, None);
+    assert_eq!(cluster.states(), [Draining]);
+    cluster.report_container("web", TaskState::TaskKilled, None);
+    assert_eq!(cluster.states(), []);
 }
