@@ -5,12 +5,14 @@ use tepui_sim::generate::PlanProfile;
 
 /// The help text.
 pub(crate) const USAGE: &str =
-    "tepui-sim run [SEED | FIRST..LAST] [--minutes M] [--threads N] [--large | --services | --jobs]
+    "tepui-sim run [SEED | FIRST..LAST] [--minutes M] [--threads N] [PROFILE]
               [--no-shrink] [--first] [--verbose]
     Runs the plan of each seed (random seeds by default). For each failing seed, prints the
     minimized plan and the command that replays it. --first stops at the first
-    failure. --services and --jobs add the built-in Marathon or Chronos scheduler.
-tepui-sim replay SEED [--large | --services | --jobs] [--keep 1,2,... | none]
+    failure. PROFILE is --large for a larger cluster, --services or --pods for the built-in
+    Marathon scheduler, --jobs for the built-in Chronos scheduler, or --executors for a framework
+    with custom executors and task groups.
+tepui-sim replay SEED [PROFILE] [--keep 1,2,... | none]
                       [--length SECONDS | NANOSECONDSns] [--calm] [--thorough] [--quiet]
     Runs one plan, or selected parts of it, and prints the full trace.
 tepui-sim mutations [NAME TREE]
@@ -94,6 +96,8 @@ impl SimArguments {
                 "--large" => arguments.size = PlanProfile::Large,
                 "--services" => arguments.size = PlanProfile::Services,
                 "--jobs" => arguments.size = PlanProfile::Jobs,
+                "--pods" => arguments.size = PlanProfile::Pods,
+                "--executors" => arguments.size = PlanProfile::Executors,
                 "--no-shrink" => arguments.no_shrink = true,
                 "--first" => arguments.stop_at_first_failure = true,
                 "--verbose" => arguments.verbose = true,
@@ -149,6 +153,8 @@ impl SimArguments {
             PlanProfile::Large => " --large",
             PlanProfile::Services => " --services",
             PlanProfile::Jobs => " --jobs",
+            PlanProfile::Pods => " --pods",
+            PlanProfile::Executors => " --executors",
         }
     }
 }

@@ -4,27 +4,30 @@
 //! The [`CheckpointBarrier`] is production code too. This module provides its disk and its I/O
 //! shell.
 
+mod checkpoints;
 mod executors;
 mod links;
+mod options;
 
 use crate::{
     clock::{MILLI, SECOND, SimClock},
     containers::{ContainerTransition, ScheduledTransition, SimContainers},
     core::{SimContext, SimEvent as WorldEvent},
+    executor::ExecutorEvent,
     network::{ConnEnd, ConnId, SimFrame, SimHost},
     trace::note,
-    workload::RACKS,
 };
 use bytes::Bytes;
-use executors::ExecutorShim;
+use links::summarize_message;
+use options::agent_options;
 use prost::Message as _;
 use std::collections::{BTreeMap, VecDeque};
 use tepui_agent_machine::{
-    AgentOptions, Machine,
+    Machine,
     checkpoint_barrier::{self, CheckpointBarrier, DiskRequest},
-    input::{AgentInput, AgentTimeouts, LinkId},
-    model::{link, resources::Resources, time::Instant, wire},
-    output::{Outgoing, ProcessCommand, VolumeCommand},
+    input::{AgentInput, ContainerEvent, LinkId},
+    model::{link, time::Instant, wire},
+    output::{Outgoing, ProcessCommand},
 };
 
 /// CPUs of each agent; see [`RESOURCES`].
@@ -67,6 +70,8 @@ pub enum AgentEvent {
     KeepAlive(ConnId),
     /// A container transition is due. Holds the host's boot count and the container id.
     Container(u64, String, ContainerTransition),
+    /// An event inside a custom executor. Holds the host's boot count and the container id.
+    Executor(u64, String, ExecutorEvent),
 }
 
 impl AgentEvent {
@@ -81,6 +86,9 @@ impl AgentEvent {
             AgentEvent::ConnectTimeout(conn) => 6 ^ conn.0 << 4,
             AgentEvent::Container(boot, id, turn) => {
                 7 ^ boot << 4 ^ crate::trace::bytes_hash(id.as_bytes()) ^ (*turn as u64) << 8
+            }
+            AgentEvent::Executor(boot, id, _) => {
+                8 ^ boot << 4 ^ crate::trace::bytes_hash(id.as_bytes())
             }
             AgentEvent::AnnouncementTimeout(conn) => 9 ^ conn.0 << 4,
             AgentEvent::KeepAlive(conn) => 10 ^ conn.0 << 4,
@@ -156,7 +164,7 @@ pub struct SimAgent {
     records: Vec<Bytes>,
     /// Number of records after the last compaction.
     compacted_len: usize,
-    executors: ExecutorShim,
+    last_subscription_id: u64,
     process: Option<AgentProcess>,
 }
 
@@ -178,7 +186,7 @@ impl SimAgent {
             containers: SimContainers::default(),
             records: Vec::new(),
             compacted_len: 0,
-            executors: ExecutorShim::default(),
+            last_subscription_id: 0,
             process: None,
         }
     }
@@ -240,64 +248,6 @@ impl SimAgent {
         core.schedule_after(delay, WorldEvent::Agent(self.number, self.epoch, event));
     }
 
-    /// Sends invalid messages on every link to a leader.
-    pub fn send_invalid_messages(&mut self, core: &mut SimContext) {
-        use link::agent_message::Kind;
-        let Some(process) = &self.process else { return };
-        let uuid: Bytes = core.random.next().to_le_bytes().repeat(2).into();
-        let framework_id = "no framework".to_owned();
-        let status = wire::TaskStatus {
-            task_id: wire::TaskId {
-                value: "no task".to_owned(),
-            },
-            state: core.random.below(20) as i32,
-            uuid: Some(uuid.clone()),
-            ..wire::TaskStatus::default()
-        };
-        let kinds = [
-            Kind::CommandsDone(link::CommandsDone { up_to: u64::MAX }),
-            Kind::CommandsDone(link::CommandsDone { up_to: 0 }),
-            Kind::TaskUpdate(link::TaskUpdate {
-                framework_id: framework_id.clone(),
-                status_payload: status.encode_to_vec().into(),
-                latest_state: 99,
-            }),
-            Kind::TaskUpdate(link::TaskUpdate {
-                framework_id: framework_id.clone(),
-                status_payload: uuid.clone(),
-                latest_state: 1,
-            }),
-            Kind::OperationUpdate(link::OperationUpdate {
-                framework_id: framework_id.clone(),
-                operation_uuid: "no operation".to_owned(),
-                status_payload: uuid.clone(),
-                latest_state: 1,
-            }),
-            Kind::ExecutorExited(link::ExecutorExited {
-                framework_id: framework_id.clone(),
-                executor_id: String::new(),
-                status: -1,
-                container_id: String::new(),
-            }),
-            Kind::ExecutorMessage(link::ExecutorMessage {
-                framework_id,
-                executor_id: String::new(),
-                data: uuid,
-            }),
-            Kind::Pong(link::Pong { connected: false }),
-            Kind::Attach(link::Attach::default()),
-            Kind::Register(Box::default()),
-        ];
-        let conns: Vec<ConnId> = process.links.values().copied().collect();
-        for conn in conns {
-            for kind in kinds.clone() {
-                let message = link::AgentMessage { kind: Some(kind) };
-                let frame = SimFrame::FromAgent(message.encode_to_vec().into());
-                core.send(conn, ConnEnd::Server, frame);
-            }
-        }
-    }
-
     /// Kills the process. A write in flight may or may not reach the disk.
     pub fn crash(&mut self, core: &mut SimContext) {
         let Some(process) = self.process.take() else {
@@ -314,6 +264,7 @@ impl SimAgent {
         // Restarting the agent implies that its host is no longer suspended.
         self.clock.set_suspended(core.now, false);
         core.close_connections(self.host());
+        self.disconnect_executors(core);
     }
 
     /// Reboots the host: the containers die and the disk is preserved.
@@ -346,21 +297,9 @@ impl SimAgent {
         self.records.clear();
         self.free_records = 0;
         self.reserve = DiskReserve::Released;
-        self.executors = ExecutorShim::default();
         core.checkers.commands.on_agent_wiped(self.number);
         core.checkers.tasks.on_agent_wiped(self.number);
         core.checkers.volumes.on_agent_wiped(self.number);
-    }
-
-    fn append(&mut self, core: &mut SimContext, records: &[link::Record]) {
-        for record in records {
-            core.checkers.on_agent_record(self.number, record);
-            let verdict = core.checkers.commands.check_record(self.number, record);
-            core.report_if_err("commands", verdict);
-            let bytes = Bytes::from(record.encode_to_vec());
-            core.trace.hash_bytes(&bytes);
-            self.records.push(bytes);
-        }
     }
 
     fn start(&mut self, core: &mut SimContext) {
@@ -382,50 +321,7 @@ impl SimAgent {
                 );
             }
         };
-        let (retry_min, retry_max) = core.shape.timing.update_retry_backoff;
-        let duration = core::time::Duration::from_nanos;
-        let resources = Resources::parse(RESOURCES, "*").unwrap_or_default();
-        let options = AgentOptions {
-            info: wire::AgentInfo {
-                hostname: format!("host{}", self.number),
-                port: Some(5051),
-                resources: resources.to_wire(),
-                attributes: vec![wire::Attribute {
-                    name: "rack".to_owned(),
-                    r#type: wire::value::Type::Text as i32,
-                    text: Some(wire::value::Text {
-                        value: (self.number % RACKS).to_string(),
-                    }),
-                    ..wire::Attribute::default()
-                }],
-                ..wire::AgentInfo::default()
-            },
-            address: format!("10.1.{}.{}:5051", self.number / 250, self.number % 250 + 1),
-            version: "0.1.0".to_owned(),
-            capabilities: [
-                "MULTI_ROLE",
-                "HIERARCHICAL_ROLE",
-                "RESERVATION_REFINEMENT",
-                "RESOURCE_PROVIDER",
-                "RESIZE_VOLUME",
-                "AGENT_OPERATION_FEEDBACK",
-                // Custom executors are emulated outside the state machine; see `ExecutorShim`.
-                "TEPUI_CUSTOM_EXECUTOR",
-            ]
-            .map(str::to_owned)
-            .to_vec(),
-            boot_id: format!("boot{}", self.boot_count),
-            pid: 1,
-            timeouts: AgentTimeouts {
-                retry_min: duration(retry_min),
-                retry_max: duration(retry_max),
-                registration_backoff: duration(SECOND / 2),
-                registration_backoff_max: duration(10 * SECOND),
-                ..AgentTimeouts::default()
-            },
-            detected_resources: Vec::new(),
-            reconfiguration_additive: false,
-        };
+        let options = agent_options(&core.shape, self.number, self.boot_count);
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
         let seed = core.random.next();
         let (machine, initial_output) = match Machine::recover(records, options, now, wall, seed) {
@@ -479,26 +375,12 @@ impl SimAgent {
         match event {
             AgentEvent::Start => self.start(core),
             // Containers keep running while the agent is down.
-            AgentEvent::Container(boot, id, transition) => {
-                if boot == self.boot_count {
-                    let (event, scheduled) =
-                        self.containers
-                            .apply_transition(core, self.number, &id, transition);
-                    for it in scheduled {
-                        self.schedule_container_event(core, it);
-                    }
-                    if let Some(event) = event {
-                        let container_id = id;
-                        self.enqueue_input(
-                            core,
-                            AgentInput::Container {
-                                container_id,
-                                event,
-                            },
-                        );
-                    }
-                }
+            AgentEvent::Container(boot, ..) | AgentEvent::Executor(boot, ..)
+                if boot != self.boot_count => {}
+            AgentEvent::Container(_, id, transition) => {
+                self.apply_container_transition(core, id, transition)
             }
+            AgentEvent::Executor(_, id, event) => self.handle_executor_event(core, id, event),
             _ if self.process.is_none() => {}
             AgentEvent::Recover => self.recover(core),
             AgentEvent::Wake(generation) => {
@@ -520,6 +402,31 @@ impl SimAgent {
             AgentEvent::AnnouncementTimeout(conn) => self.handle_announcement_timeout(core, conn),
             AgentEvent::KeepAlive(conn) => self.handle_keep_alive(core, conn),
         }
+    }
+
+    fn apply_container_transition(
+        &mut self,
+        core: &mut SimContext,
+        container_id: String,
+        transition: ContainerTransition,
+    ) {
+        let (event, scheduled) =
+            self.containers
+                .apply_transition(core, self.number, &container_id, transition);
+        for it in scheduled {
+            self.schedule_container_event(core, it);
+        }
+        let Some(event) = event else { return };
+        if matches!(event, ContainerEvent::Started { .. }) {
+            self.handle_executor_event(core, container_id.clone(), ExecutorEvent::Start);
+        }
+        self.enqueue_input(
+            core,
+            AgentInput::Container {
+                container_id,
+                event,
+            },
+        );
     }
 
     fn schedule_container_event(&self, core: &mut SimContext, scheduled: ScheduledTransition) {
@@ -568,7 +475,6 @@ impl SimAgent {
         }
         if let Some(disk_result) = disk_result {
             self.step(core, disk_result);
-            self.report_exited_executors(core);
         }
         loop {
             while let Some(input) = self.next_input() {
@@ -598,7 +504,15 @@ impl SimAgent {
             return;
         };
         process.busy = false;
-        let at = process.barrier.next_deadline();
+        let barrier = &process.barrier;
+        let at = match process.disk_request {
+            // The barrier's own deadlines wait for the disk, whose completion steps it anyway.
+            Some(_) => barrier
+                .machine()
+                .next_deadline()
+                .filter(|_| !barrier.is_full()),
+            None => barrier.next_deadline(),
+        };
         if at == process.wakes_at {
             return;
         }
@@ -645,6 +559,7 @@ impl SimAgent {
 
     /// Steps the barrier and executes its output.
     fn step(&mut self, core: &mut SimContext, input: checkpoint_barrier::BarrierInput) {
+        self.note_overdue_executors(core);
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
         let Some(process) = &mut self.process else {
             return;
@@ -667,91 +582,11 @@ impl SimAgent {
         }
     }
 
-    fn execute_volume_command(&self, core: &mut SimContext, command: &VolumeCommand) {
-        let verdict = match command {
-            VolumeCommand::Create(it) => core
-                .checkers
-                .volumes
-                .check_created(self.number, &persistence_id(it)),
-            VolumeCommand::Destroy(volume) => {
-                let checkers = &mut core.checkers;
-                checkers.volumes.check_destroyed(
-                    self.number,
-                    &persistence_id(volume),
-                    &checkers.tasks,
-                )
-            }
-        };
-        core.report_if_err("volumes", verdict);
-    }
-
-    /// Applies a request to the simulated disk and returns the result.
-    fn execute_disk_request(
-        &mut self,
-        core: &mut SimContext,
-        request: DiskRequest,
-    ) -> checkpoint_barrier::BarrierInput {
-        match request {
-            DiskRequest::Write { records, .. } => {
-                if self.disk_full {
-                    let Some(remaining) = self.free_records.checked_sub(records.len()) else {
-                        return checkpoint_barrier::BarrierInput::DiskFailed;
-                    };
-                    self.free_records = remaining;
-                }
-                if self.reserve == DiskReserve::Allocated && rejects_task_for_full_disk(&records) {
-                    let text = format!(
-                        "agent {} rejects tasks although it has disk space",
-                        self.number
-                    );
-                    core.report_violation("disks", text);
-                }
-                if self.reserve == DiskReserve::JustAllocated {
-                    self.reserve = DiskReserve::Allocated;
-                }
-                self.append(core, &records);
-            }
-            DiskRequest::ReleaseReserve => {
-                self.reserve = DiskReserve::Released;
-                self.free_records = core.shape.limits.reserve_records;
-            }
-            // An existing reserve is overwritten in place, which succeeds even on a full disk.
-            DiskRequest::AllocateReserve
-                if self.disk_full && self.reserve == DiskReserve::Released =>
-            {
-                return checkpoint_barrier::BarrierInput::DiskFailed;
-            }
-            DiskRequest::AllocateReserve => {
-                self.reserve = DiskReserve::JustAllocated;
-                self.free_records = 0;
-            }
-            DiskRequest::Compact(_) if self.disk_full => {
-                return checkpoint_barrier::BarrierInput::DiskFailed;
-            }
-            DiskRequest::Compact(records) => self.rewrite(&records),
-        }
-        checkpoint_barrier::BarrierInput::DiskDone {
-            needs_compaction: self.records.len()
-                > core
-                    .shape
-                    .limits
-                    .compaction_records
-                    .max(2 * self.compacted_len),
-        }
-    }
-
-    fn rewrite(&mut self, records: &[link::Record]) {
-        self.records = records.iter().map(|it| it.encode_to_vec().into()).collect();
-        self.compacted_len = records.len();
-    }
-
     fn dispatch_outgoing(&mut self, core: &mut SimContext, outgoing: Outgoing) {
         let Some(process) = &mut self.process else {
             return;
         };
-        for (link, mut message) in outgoing.master_messages {
-            self.executors
-                .rewrite_outgoing(core, self.number, &mut message);
+        for (link, message) in outgoing.master_messages {
             if core.trace.keeps_lines() {
                 let text = summarize_message(&message);
                 note!(core, SimHost::Agent(self.number), "sends {text}");
@@ -775,6 +610,9 @@ impl SimAgent {
                     },
                 );
             }
+        }
+        for (subscription, command) in outgoing.executors {
+            self.send_to_executor(core, subscription, command);
         }
         for command in outgoing.process {
             match command {
@@ -800,51 +638,7 @@ impl SimAgent {
             }
         }
     }
-
-    // ------------------------------------------------------------ links
 }
 
 /// Wildcard epoch for container events, since containers outlive agent processes.
 pub const ANY_EPOCH: u64 = u64::MAX;
-
-fn persistence_id(resource: &wire::Resource) -> String {
-    let disk = resource.disk.as_ref();
-    let persistence = disk.and_then(|it| it.persistence.as_ref());
-    persistence.map_or_else(String::new, |it| it.id.clone())
-}
-
-/// Returns whether these records reject a task because the disk is full.
-fn rejects_task_for_full_disk(records: &[link::Record]) -> bool {
-    use link::record::Kind;
-    let is_rejection = |it: &link::Record| {
-        let Some(Kind::AppendUpdate(it)) = &it.kind else {
-            return false;
-        };
-        let status = wire::TaskStatus::decode(it.status_payload.clone()).unwrap_or_default();
-        status.reason() == wire::task_status::Reason::GcError
-    };
-    // The rejection is written together with the task's first record.
-    let is_new = |it: &link::Record| matches!(it.kind, Some(Kind::Task(_)));
-    records.iter().any(is_new) && records.iter().any(is_rejection)
-}
-
-/// Formats an agent message as one trace line.
-fn summarize_message(message: &link::AgentMessage) -> String {
-    match &message.kind {
-        Some(link::agent_message::Kind::TaskUpdate(it)) => {
-            let status = wire::TaskStatus::decode(it.status_payload.clone()).unwrap_or_default();
-            format!(
-                "{} is {}",
-                status.task_id.value,
-                status.state().as_str_name()
-            )
-        }
-        Some(link::agent_message::Kind::Register(it)) => {
-            format!("Register {} with {} tasks", it.agent_id, it.tasks.len())
-        }
-        kind => {
-            let text = format!("{kind:?}");
-            text.chars().take(160).collect()
-        }
-    }
-}

@@ -4,14 +4,15 @@
 use crate::{
     clock::{MILLI, SECOND},
     core::SimContext,
+    executor::ExecutorProcess,
     trace::bytes_hash,
-    workload::TaskPlan,
+    workload::{TaskPlan, scalar_millis},
 };
 use std::collections::BTreeMap;
 use tepui_agent_machine::{
     input::{ContainerEvent, ContainerExit, ExceededLimit, LaunchFailureCause, RecoveredState},
     model::wire,
-    output::{ContainerCommand, LaunchRequest},
+    output::{ContainerCommand, GroupRole, LaunchRequest},
 };
 use tepui_model::probes::{Probe, ProbeStatus};
 
@@ -33,16 +34,27 @@ pub enum SimContainerState {
     },
 }
 
+/// What runs in a container.
+#[derive(Clone, Debug)]
+enum ContainerContent {
+    /// A task, with the id of its group's container if it is on the default executor.
+    Task(Option<String>),
+    /// Nothing: the default executor of this framework has no process.
+    DefaultExecutor(String),
+    CustomExecutor(Box<ExecutorProcess>),
+}
+
 /// A simulated container.
 #[derive(Clone, Debug)]
 pub struct SimContainer {
-    /// The task id.
+    /// The id of the task or executor.
     pub task: String,
     /// The lifecycle state.
     pub state: SimContainerState,
     killed: bool,
-    // The id of the task's custom executor, if any.
-    executor: Option<String>,
+    content: ContainerContent,
+    // The CPU limit that the resize in progress sets, in thousandths.
+    pending_cpu_limit: i64,
     // The task's probes, which run round robin, and the number of runs so far.
     probes: Vec<Probe>,
     probe_count: usize,
@@ -53,7 +65,7 @@ pub struct SimContainer {
 pub enum ContainerTransition {
     /// The container starts.
     Started,
-    /// The task exits by itself.
+    /// The task or custom executor exits by itself.
     Finished,
     /// A kill takes effect.
     Killed,
@@ -61,6 +73,8 @@ pub enum ContainerTransition {
     Health,
     /// The next probe completes.
     Probe,
+    /// A resize completes.
+    Resized,
 }
 
 /// A transition to be scheduled.
@@ -88,6 +102,40 @@ impl SimContainers {
         self.by_id.iter()
     }
 
+    /// Iterates over the running custom executors and their container ids.
+    pub(crate) fn executors_mut(
+        &mut self,
+    ) -> impl Iterator<Item = (&String, &mut ExecutorProcess)> {
+        self.by_id
+            .iter_mut()
+            .filter_map(|(id, it)| Some((id, it.running_executor()?)))
+    }
+
+    /// Returns the custom executor that runs in a container.
+    pub(crate) fn executor_mut(&mut self, id: &str) -> Option<&mut ExecutorProcess> {
+        self.by_id.get_mut(id)?.running_executor()
+    }
+
+    /// Returns the containers of a default executor's tasks that have not terminated.
+    fn live_members(&self, group: &str) -> Vec<String> {
+        let members = self
+            .by_id
+            .iter()
+            .filter(|(_, it)| it.group() == Some(group) && it.is_live());
+        members.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Describes a container that the agent has yet to kill or remove, if there is one.
+    pub(crate) fn describe_leak(&self) -> Option<String> {
+        self.by_id.iter().find_map(|(id, it)| match it.content {
+            _ if !it.is_live() => Some(format!("not removed container {id} of {}", it.task)),
+            ContainerContent::DefaultExecutor(_) if self.live_members(id).is_empty() => {
+                Some(format!("default executor {} without tasks", it.task))
+            }
+            _ => None,
+        })
+    }
+
     /// Executes a container command. Returns an immediate event and a transition to schedule, if
     /// any.
     pub fn execute(
@@ -103,7 +151,7 @@ impl SimContainers {
             ContainerCommand::Launch(launch) => (None, self.launch(core, agent, &launch)),
             ContainerCommand::Kill { container_id, .. } => {
                 match self.by_id.get_mut(&container_id) {
-                    Some(it) if !matches!(it.state, SimContainerState::Terminated { .. }) => {
+                    Some(it) if it.is_live() => {
                         it.killed = true;
                         core.checkers.launches.on_kill_requested(&container_id);
                         // A task that ignores SIGTERM needs a SIGKILL from the agent.
@@ -127,8 +175,26 @@ impl SimContainers {
                     }
                 }
             }
-            ContainerCommand::Resize { .. } => (None, None),
+            ContainerCommand::Resize {
+                container_id,
+                resources,
+            } => {
+                if let Some(container) = self.by_id.get_mut(&container_id) {
+                    container.pending_cpu_limit = scalar_millis(&resources, "cpus");
+                }
+                let scheduled = ScheduledTransition {
+                    delay: core.random.between(MILLI, 100 * MILLI),
+                    id: container_id,
+                    transition: ContainerTransition::Resized,
+                    by_agent: true,
+                };
+                (None, Some(scheduled))
+            }
             ContainerCommand::Remove { container_id } => {
+                if let Some(member) = self.live_members(&container_id).first() {
+                    let text = format!("container {member} outlives its group on agent {agent}");
+                    core.report_violation("executors", text);
+                }
                 self.terminate(core, agent, &container_id);
                 self.by_id.remove(&container_id);
                 (None, None)
@@ -150,11 +216,21 @@ impl SimContainers {
             return None;
         }
         let task = launch.task.task_id.value.clone();
-        let verdict =
-            core.checkers
-                .launches
-                .check_launched(agent, &launch.framework_id, &task, &id);
-        core.report_if_err("lives", verdict);
+        let content = match &launch.group {
+            Some(GroupRole::Member(it)) => ContainerContent::Task(Some(it.container_id.clone())),
+            Some(GroupRole::Executor { .. }) => {
+                ContainerContent::DefaultExecutor(launch.framework_id.clone())
+            }
+            None if launch.is_executor => {
+                let process = ExecutorProcess::new(core.now, agent, launch);
+                ContainerContent::CustomExecutor(Box::new(process))
+            }
+            None => ContainerContent::Task(None),
+        };
+        if !launch.is_executor {
+            let verdict = launches.check_launched(agent, &launch.framework_id, &task, &id);
+            core.report_if_err("lives", verdict);
+        }
         let volumes = launch.resources.iter().filter_map(|it| {
             let persistence = it.disk.as_ref()?.persistence.as_ref()?;
             Some(persistence.id.clone())
@@ -166,24 +242,14 @@ impl SimContainers {
                 .check_used(agent, &volume, &task, &checkers.tasks);
             core.report_if_err("volumes", verdict);
         }
-        let executor = launch
-            .task
-            .executor
-            .as_ref()
-            .map(|it| it.executor_id.value.clone());
-        if let Some(executor) = &executor {
-            let framework = &launch.framework_id;
-            core.checkers
-                .launches
-                .on_executor_started(agent, framework, executor);
-        }
         self.by_id.insert(
             id.clone(),
             SimContainer {
                 task,
                 state: SimContainerState::Launching,
                 killed: false,
-                executor: executor.clone(),
+                content,
+                pending_cpu_limit: 0,
                 probes: launch.task.probes.clone(),
                 probe_count: 0,
             },
@@ -209,6 +275,23 @@ impl SimContainers {
         id: &str,
         transition: ContainerTransition,
     ) -> (Option<ContainerEvent>, Vec<ScheduledTransition>) {
+        let group = self.by_id.get(id).and_then(|it| it.group());
+        let lacks_group = group.is_some_and(|it| {
+            let group = self.by_id.get(it);
+            group.is_none_or(|it| it.state != SimContainerState::Running)
+        });
+        if transition == ContainerTransition::Killed
+            && let Some(member) = self.live_members(id).pop()
+        {
+            // A group's container exits after its members.
+            let kill = |delay, id| ScheduledTransition {
+                delay,
+                id,
+                transition,
+                by_agent: true,
+            };
+            return (None, vec![kill(0, member), kill(MILLI, id.to_owned())]);
+        }
         let Some(container) = self.by_id.get_mut(id) else {
             return (None, Vec::new());
         };
@@ -221,19 +304,19 @@ impl SimContainers {
         match (transition, container.state) {
             (ContainerTransition::Started, SimContainerState::Launching) => {
                 let plan = core.checkers.tasks.plan(&container.task);
-                if plan.as_ref().is_some_and(|it| it.fails_to_launch) {
-                    container.state = SimContainerState::Terminated {
-                        ran: false,
-                        success: false,
-                        killed: false,
-                    };
-                    container.release_resources(core, agent);
-                    return (Some(current_event(container)), Vec::new());
+                let fails = match container.content {
+                    ContainerContent::Task(_) => {
+                        lacks_group || plan.as_ref().is_some_and(|it| it.fails_to_launch)
+                    }
+                    _ => !core.workload_stopped && core.random.chance(20),
+                };
+                if fails {
+                    return (
+                        Some(container.end(core, agent, id, false, false)),
+                        Vec::new(),
+                    );
                 }
-                container.state = SimContainerState::Running;
-                let task = container.task.clone();
-                let verdict = core.checkers.check_task_started(core.now, agent, &task, id);
-                core.report_if_err("lives", verdict);
+                container.start(core, agent, id);
                 let mut upcoming = Vec::new();
                 if !container.probes.is_empty() {
                     upcoming.push(scheduled(INITIAL_PROBE_DELAY, ContainerTransition::Probe));
@@ -255,32 +338,23 @@ impl SimContainers {
             (ContainerTransition::Finished, SimContainerState::Running) => {
                 let plan = core.checkers.tasks.plan(&container.task);
                 let success = plan.is_none_or(|it| it.succeeds);
-                container.state = SimContainerState::Terminated {
-                    ran: true,
-                    success,
-                    killed: false,
-                };
-                let (task, event) = (container.task.clone(), current_event(container));
-                container.release_resources(core, agent);
-                core.checkers.on_task_ended(agent, &task, success, false);
-                (Some(event), Vec::new())
+                (
+                    Some(container.end(core, agent, id, success, false)),
+                    Vec::new(),
+                )
             }
             (
                 ContainerTransition::Killed,
                 SimContainerState::Launching | SimContainerState::Running,
-            ) => {
-                let ran = container.state == SimContainerState::Running;
-                container.state = SimContainerState::Terminated {
-                    ran,
-                    success: false,
-                    killed: true,
-                };
-                let (task, event) = (container.task.clone(), current_event(container));
-                container.release_resources(core, agent);
-                if ran {
-                    core.checkers.on_task_ended(agent, &task, false, true);
+            ) => (
+                Some(container.end(core, agent, id, false, true)),
+                Vec::new(),
+            ),
+            (ContainerTransition::Resized, _) => {
+                if let ContainerContent::CustomExecutor(it) = &mut container.content {
+                    it.cpu_limit = container.pending_cpu_limit;
                 }
-                (Some(event), Vec::new())
+                (Some(ContainerEvent::Resized), Vec::new())
             }
             (ContainerTransition::Health, SimContainerState::Running) => {
                 let event = match core.random.below(3) {
@@ -360,20 +434,8 @@ impl SimContainers {
     }
 
     fn terminate(&mut self, core: &mut SimContext, agent: usize, id: &str) {
-        if let Some(container) = self.by_id.get_mut(id)
-            && !matches!(container.state, SimContainerState::Terminated { .. })
-        {
-            container.release_resources(core, agent);
-            let ran = container.state == SimContainerState::Running;
-            container.state = SimContainerState::Terminated {
-                ran,
-                success: false,
-                killed: true,
-            };
-            let task = container.task.clone();
-            if ran {
-                core.checkers.on_task_ended(agent, &task, false, true);
-            }
+        if let Some(container) = self.by_id.get_mut(id).filter(|it| it.is_live()) {
+            container.end(core, agent, id, false, true);
         }
     }
 }
@@ -409,13 +471,73 @@ impl SimContainer {
         (event, next_delay)
     }
 
-    /// Releases the task's volumes, even if it never started, and ends its executor, which has no
-    /// other tasks.
-    fn release_resources(&mut self, core: &mut SimContext, agent: usize) {
-        core.checkers.volumes.on_task_ended(&self.task);
-        if let Some(executor) = self.executor.take() {
-            core.checkers.launches.on_executor_exited(agent, &executor);
+    fn is_live(&self) -> bool {
+        !matches!(self.state, SimContainerState::Terminated { .. })
+    }
+
+    /// Returns the container id of the task's default executor.
+    fn group(&self) -> Option<&str> {
+        match &self.content {
+            ContainerContent::Task(group) => group.as_deref(),
+            _ => None,
         }
+    }
+
+    fn running_executor(&mut self) -> Option<&mut ExecutorProcess> {
+        match (&mut self.content, self.state) {
+            (ContainerContent::CustomExecutor(it), SimContainerState::Running) => Some(it),
+            _ => None,
+        }
+    }
+
+    /// Starts the container and tells the checkers.
+    fn start(&mut self, core: &mut SimContext, agent: usize, id: &str) {
+        self.state = SimContainerState::Running;
+        let framework_id = match &self.content {
+            ContainerContent::Task(_) => {
+                let verdict = core
+                    .checkers
+                    .check_task_started(core.now, agent, &self.task, id);
+                return core.report_if_err("lives", verdict);
+            }
+            ContainerContent::DefaultExecutor(framework_id) => framework_id,
+            ContainerContent::CustomExecutor(it) => &it.framework_id,
+        };
+        core.checkers
+            .launches
+            .on_executor_started(agent, framework_id, id);
+    }
+
+    /// Terminates the container, tells the checkers, and returns the event for the agent.
+    fn end(
+        &mut self,
+        core: &mut SimContext,
+        agent: usize,
+        id: &str,
+        success: bool,
+        killed: bool,
+    ) -> ContainerEvent {
+        let ran = self.state == SimContainerState::Running;
+        self.state = SimContainerState::Terminated {
+            ran,
+            success,
+            killed,
+        };
+        let checkers = &mut core.checkers;
+        // Volumes are released even if the container never started.
+        checkers.volumes.on_task_ended(&self.task);
+        checkers.launches.on_executor_exited(agent, id);
+        if !success {
+            checkers.tasks.on_task_failed(&self.task);
+        }
+        match &mut self.content {
+            ContainerContent::Task(_) if ran => {
+                checkers.on_task_ended(agent, &self.task, success, killed)
+            }
+            ContainerContent::CustomExecutor(it) => it.terminate(core),
+            ContainerContent::Task(_) | ContainerContent::DefaultExecutor(_) => {}
+        }
+        current_event(self)
     }
 }
 

@@ -2,7 +2,7 @@
 //! checked.
 
 use crate::{
-    checkers::updates::is_terminal,
+    checkers::{groups::find_partial_group, updates::is_terminal},
     clock::SECOND,
     framework::SimFramework,
     master::MAX_ELECTION_TIMEOUT,
@@ -88,6 +88,7 @@ impl World {
         };
         self.unconverged_masters(leader)
             .or_else(|| self.unconverged_clients(state))
+            .or_else(|| find_partial_group(&self.core.checkers.tasks, &self.core.checkers.launches))
             .or_else(|| self.unconverged_tasks(state))
             .or_else(|| self.unconverged_agents(state))
             .or_else(|| self.unconverged_operations(state))
@@ -263,15 +264,18 @@ impl World {
                 return Some(format!("agent {} is still draining", agent.number));
             }
             let records = state.executors_of_agent(&id.as_str().into());
-            let records = records.map(|(_, it, _)| it.as_str().to_owned());
-            let records: BTreeSet<String> = records.collect();
+            let records = records.map(|(_, _, it)| &it.container_id);
+            let records: BTreeSet<&String> = records.collect();
             let running = self.core.checkers.launches.executors_on(agent.number);
-            let running: BTreeSet<String> = running.into_keys().collect();
+            let running: BTreeSet<&String> = running.collect();
             if records != running {
                 return Some(format!(
                     "agent {} runs executors {running:?}, but the log has {records:?}",
                     agent.number
                 ));
+            }
+            if let Some(message) = agent.containers.describe_leak() {
+                return Some(format!("agent {} has {message}", agent.number));
             }
             let on_agent = Resources::from_wire(&agent.total()).unwrap_or_default();
             let in_log = record.resources();

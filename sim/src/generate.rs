@@ -21,6 +21,10 @@ pub enum PlanProfile {
     Services,
     /// A small cluster with the Chronos scheduler, whose host's wall clock is changed.
     Jobs,
+    /// A small cluster with the Marathon scheduler, whose users define pods.
+    Pods,
+    /// A small cluster with a framework that uses custom executors and task groups.
+    Executors,
 }
 
 impl SimPlan {
@@ -94,7 +98,11 @@ fn add_graceful_drains(steps: &mut [(u64, PlanStep)], seed: u64) {
 
 fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> ClusterSpec {
     let (masters, agents, frameworks) = match profile {
-        PlanProfile::Small | PlanProfile::Services | PlanProfile::Jobs => (
+        PlanProfile::Small
+        | PlanProfile::Services
+        | PlanProfile::Jobs
+        | PlanProfile::Pods
+        | PlanProfile::Executors => (
             *random.pick(&[3, 3, 3, 5, 1]),
             random.between(2, 5) as usize,
             random.between(2, 4) as usize,
@@ -104,7 +112,18 @@ fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> Cluster
     let frameworks = match profile {
         PlanProfile::Services => with_other_frameworks(FrameworkSpec::services(false), random),
         PlanProfile::Jobs => with_other_frameworks(FrameworkSpec::jobs(), random),
-        _ => (0..frameworks)
+        PlanProfile::Pods => {
+            with_other_frameworks(FrameworkSpec::with_kind(WorkloadKind::Pods), random)
+        }
+        PlanProfile::Executors => {
+            let spec = FrameworkSpec {
+                kind: WorkloadKind::Executors,
+                max_tasks: 20,
+                ..FrameworkSpec::draw(random, 0)
+            };
+            with_other_frameworks(spec, random)
+        }
+        PlanProfile::Small | PlanProfile::Large => (0..frameworks)
             .map(|number| FrameworkSpec::draw(random, number))
             .collect(),
     };
@@ -155,8 +174,8 @@ fn initial_version(seed: u64) -> u64 {
     }
 }
 
-/// Returns a built-in scheduler plus other frameworks that eventually release their resources.
-fn with_other_frameworks(built_in: FrameworkSpec, random: &mut SimRng) -> Vec<FrameworkSpec> {
+/// Returns the framework under test plus other frameworks that eventually release their resources.
+fn with_other_frameworks(tested: FrameworkSpec, random: &mut SimRng) -> Vec<FrameworkSpec> {
     let others = [
         WorkloadKind::Batch,
         WorkloadKind::Hoarder,
@@ -165,7 +184,7 @@ fn with_other_frameworks(built_in: FrameworkSpec, random: &mut SimRng) -> Vec<Fr
         WorkloadKind::Rough,
     ];
     let other = FrameworkSpec::with_kind(*random.pick(&others));
-    vec![built_in, FrameworkSpec::batch(), other]
+    vec![tested, FrameworkSpec::batch(), other]
 }
 
 /// Draws changes to the wall clock by which jobs are scheduled.

@@ -33,7 +33,7 @@ const INVALID_LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
     },
     // A launch may not have an operation ID: tasks have their own status updates.
     |it| it.id = Some(operation_id()),
-    // Agents do not support task groups.
+    // The executor of a task group lacks a disk.
     |it| {
         let tasks = it.launch.take().unwrap_or_default().task_infos;
         it.r#type = Some(Type::LaunchGroup as i32);

@@ -11,8 +11,9 @@
 //! Modules:
 //! - [`world`] dispatches events, and [`core`] holds the state that all hosts share. [`network`],
 //!   [`disk`] and [`clock`] model failures; `faults` injects them.
-//! - [`master`], [`agent`] (with [`containers`]), [`framework`] (with [`offer_strategies`],
-//!   `invalid_requests` and [`workload`]), [`state_workload`] and [`operator`] are the hosts.
+//! - [`master`], [`agent`] (with [`containers`] and [`executor`]), [`framework`] (with
+//!   [`offer_strategies`], `invalid_requests` and [`workload`]), [`state_workload`] and [`operator`]
+//!   are the hosts.
 //! - [`checkers`] verify invariants; [`shrink`] minimizes a failing plan.
 //!
 //! # Invariants
@@ -30,6 +31,7 @@ pub mod containers;
 mod convergence;
 pub mod core;
 pub mod disk;
+pub mod executor;
 mod faults;
 pub mod framework;
 pub mod generate;

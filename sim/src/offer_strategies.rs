@@ -1,5 +1,7 @@
 //! Strategies by which simulated frameworks respond to offers.
 
+mod executors;
+
 use crate::{
     agent::DISK,
     clock::SECOND,
@@ -7,7 +9,7 @@ use crate::{
     framework::{FrameworkStore, TaskEntry},
     invalid_requests,
     random::SimRng,
-    workload::{EXECUTOR_CPUS, EXECUTOR_MEM, FrameworkSpec, TaskPlan, WorkloadKind},
+    workload::{FrameworkSpec, TaskPlan, WorkloadKind},
 };
 use tepui_model::{
     Principal, Role, Scalar,
@@ -99,31 +101,35 @@ pub(crate) fn respond_to_offer(
         | WorkloadKind::Picky
         | WorkloadKind::Rough
         | WorkloadKind::Services { .. }
+        | WorkloadKind::Pods
         | WorkloadKind::Jobs => 0,
     };
     let agent = agent_index_of(offer);
     let mut free = UnreservedResources::from_offers(std::slice::from_ref(offer));
     for _ in 0..launch_count {
+        if style.kind == WorkloadKind::Executors {
+            if let Some((operation, ids)) =
+                executors::draw_launch(core, number, store, random, offer, &mut free)
+            {
+                operations.push(operation);
+                tasks.extend(ids);
+            }
+            continue;
+        }
         store.tasks_created += 1;
         let id = format!("t{number}-{}", store.tasks_created);
         let mut plan = TaskPlan::draw(random, id, number, agent);
         if let WorkloadKind::Service(_) = style.kind {
             plan.runs_for = random.chance(100).then(|| plan.runs_for.unwrap_or(0) * 3);
         }
-        let (mut cpus, mut mem) = (plan.cpus, plan.mem);
-        if style.kind == WorkloadKind::Executors {
-            plan.executor = Some(format!("e{}", plan.id));
-            cpus += EXECUTOR_CPUS;
-            mem += EXECUTOR_MEM;
-        }
-        if free.cpus < cpus || free.mem < mem {
+        if free.cpus < plan.cpus || free.mem < plan.mem {
             continue;
         }
         if random.chance(300) {
             plan.port = free.ports.pop();
         }
-        free.cpus -= cpus;
-        free.mem -= mem;
+        free.cpus -= plan.cpus;
+        free.mem -= plan.mem;
         operations.push(launch_operation(&plan, offer, None));
         tasks.push(register_task(core, store, offer, plan));
     }
@@ -292,6 +298,22 @@ pub(crate) fn launch_operation(
     offer: &wire::Offer,
     volume: Option<wire::Resource>,
 ) -> wire::offer::Operation {
+    launch_tasks(vec![task_info(plan, offer, volume)])
+}
+
+fn launch_tasks(task_infos: Vec<wire::TaskInfo>) -> wire::offer::Operation {
+    wire::offer::Operation {
+        r#type: Some(operation::Type::Launch as i32),
+        launch: Some(operation::Launch { task_infos }),
+        ..wire::offer::Operation::default()
+    }
+}
+
+fn task_info(
+    plan: &TaskPlan,
+    offer: &wire::Offer,
+    volume: Option<wire::Resource>,
+) -> wire::TaskInfo {
     let mut resources = vec![
         Resource::scalar("cpus", Scalar::from_millis(plan.cpus)).to_wire(),
         Resource::scalar("mem", Scalar::from_units(plan.mem)).to_wire(),
@@ -315,7 +337,7 @@ pub(crate) fn launch_operation(
         ..wire::CommandInfo::default()
     };
     let checked = plan.first_health_result.is_some();
-    let info = wire::TaskInfo {
+    wire::TaskInfo {
         name: plan.id.clone(),
         task_id: wire::TaskId {
             value: plan.id.clone(),
@@ -338,34 +360,8 @@ pub(crate) fn launch_operation(
                 nanoseconds: SECOND as i64,
             }),
         }),
+        command: Some(command),
         ..wire::TaskInfo::default()
-    };
-    let info = match &plan.executor {
-        None => wire::TaskInfo {
-            command: Some(command),
-            ..info
-        },
-        Some(id) => wire::TaskInfo {
-            executor: Some(wire::ExecutorInfo {
-                r#type: Some(wire::executor_info::Type::Custom as i32),
-                executor_id: wire::ExecutorId { value: id.clone() },
-                framework_id: Some(offer.framework_id.clone()),
-                command: Some(command),
-                resources: vec![
-                    Resource::scalar("cpus", Scalar::from_millis(EXECUTOR_CPUS)).to_wire(),
-                    Resource::scalar("mem", Scalar::from_units(EXECUTOR_MEM)).to_wire(),
-                ],
-                ..wire::ExecutorInfo::default()
-            }),
-            ..info
-        },
-    };
-    wire::offer::Operation {
-        r#type: Some(operation::Type::Launch as i32),
-        launch: Some(operation::Launch {
-            task_infos: vec![info],
-        }),
-        ..wire::offer::Operation::default()
     }
 }
 

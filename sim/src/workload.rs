@@ -4,6 +4,7 @@ use crate::{
     clock::{MILLI, SECOND},
     random::SimRng,
 };
+use tepui_model::wire;
 
 /// The workload of a framework. The `Debug` form of a variant is used as its default role name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub enum WorkloadKind {
     Silent,
     /// Declines every offer with a long filter.
     Picky,
-    /// Runs tasks under custom executors.
+    /// Runs tasks and task groups on custom executors, and task groups on the default executor.
     Executors,
     /// Runs short tasks and sends nonsensical calls.
     Hostile,
@@ -35,6 +36,8 @@ pub enum WorkloadKind {
         /// Whether one app has persistent volumes, which must exist only where its instances are.
         has_volumes: bool,
     },
+    /// The production Marathon scheduler, whose users define pods.
+    Pods,
     /// The production Chronos scheduler, with jobs due every few seconds.
     Jobs,
 }
@@ -42,7 +45,15 @@ pub enum WorkloadKind {
 impl WorkloadKind {
     /// Returns whether the framework runs a built-in scheduler's production state machine.
     pub fn is_built_in(self) -> bool {
-        matches!(self, WorkloadKind::Services { .. } | WorkloadKind::Jobs)
+        matches!(
+            self,
+            WorkloadKind::Services { .. } | WorkloadKind::Pods | WorkloadKind::Jobs
+        )
+    }
+
+    /// Returns whether the framework launches task groups on the default executor.
+    pub fn launches_groups(self) -> bool {
+        matches!(self, WorkloadKind::Executors | WorkloadKind::Pods)
     }
 }
 
@@ -157,6 +168,26 @@ pub const RACKS: usize = 2;
 pub const EXECUTOR_CPUS: i64 = 200;
 /// An executor's memory, in megabytes.
 pub const EXECUTOR_MEM: i64 = 64;
+/// An executor's disk space, in megabytes.
+pub const EXECUTOR_DISK: i64 = 10;
+
+/// Returns the total of a scalar resource, in thousandths.
+pub(crate) fn scalar_millis(resources: &[wire::Resource], name: &str) -> i64 {
+    let named = resources.iter().filter(|it| it.name == name);
+    let values = named.filter_map(|it| it.scalar);
+    values.map(|it| it.value * 1000.0).sum::<f64>().round() as i64
+}
+
+/// The executor that a framework specified for a task.
+#[derive(Clone, Debug)]
+pub struct ExecutorPlan {
+    /// The executor ID.
+    pub id: String,
+    /// Whether it is the default executor rather than a custom one.
+    pub is_default: bool,
+    /// The tasks of the task's group, in order, or only the task itself.
+    pub launched_together: Vec<String>,
+}
 
 /// A task as its framework specified it: the checkers' source of truth.
 #[derive(Clone, Debug)]
@@ -175,8 +206,8 @@ pub struct TaskPlan {
     pub port: Option<u64>,
     /// The ID of its persistent volume, if any.
     pub volume: Option<String>,
-    /// The ID of its custom executor, if any, which uses additional resources.
-    pub executor: Option<String>,
+    /// Its executor, which uses additional resources; `None` for a command task.
+    pub executor: Option<ExecutorPlan>,
     /// How long the task runs; `None` means forever.
     pub runs_for: Option<u64>,
     /// Whether the task exits successfully if it is not killed.

@@ -1,120 +1,105 @@
-//! Emulation of custom executors on a simulated agent.
+//! The agent's executor API: connects the custom executors on the host to the state machine.
 
-use crate::core::SimContext;
-use bytes::Bytes;
-use prost::Message as _;
-use std::collections::BTreeMap;
-use tepui_agent_machine::model::{link, link::master_message, wire};
+use super::{ANY_EPOCH, AgentEvent, SimAgent, options::SUBSCRIPTION_TIMEOUT};
+use crate::{
+    containers::ContainerTransition,
+    core::{SimContext, SimEvent as WorldEvent},
+    executor::ExecutorEvent,
+};
+use tepui_agent_machine::{
+    input::{AgentInput, SubscriptionId},
+    output::SubscriptionCommand,
+};
 
-/// Emulates custom executors outside the agent's state machine, to test how masters handle them.
-/// The state machine sees each such task as a command task, and the simulated containerizer tracks
-/// one executor per task.
-#[derive(Debug, Default)]
-pub(super) struct ExecutorShim {
-    // Keyed by framework id and executor id.
-    executors: BTreeMap<(String, String), TrackedExecutor>,
-    /// The highest command sequence number that the agent has confirmed.
-    last_confirmed: u64,
-    agent_id: String,
-}
+/// Time without a subscription after which the agent may give up on an executor, allowing for a
+/// fast clock.
+const OVERDUE_AFTER: u64 = SUBSCRIPTION_TIMEOUT * 4 / 5;
 
-#[derive(Debug)]
-struct TrackedExecutor {
-    sequence: u64,
-    container: String,
-    info: Bytes,
-    resources: Vec<wire::Resource>,
-    // Whether the exit has been reported since the agent last registered.
-    exit_reported: bool,
-}
-
-impl ExecutorShim {
-    /// Strips the executor from a launch command and tracks it, so that the state machine sees a
-    /// command task.
-    pub(super) fn rewrite_incoming(&mut self, message: &mut link::MasterMessage) {
-        use tepui_agent_machine::model::log::command::Kind;
-        match &mut message.kind {
-            Some(master_message::Kind::Registered(it)) => {
-                if self.agent_id != it.agent_id {
-                    self.agent_id = it.agent_id.clone();
-                    self.executors.clear();
-                    self.last_confirmed = 0;
-                }
-                for tracked in self.executors.values_mut() {
-                    tracked.exit_reported = false;
-                }
-            }
-            Some(master_message::Kind::Command(command)) => {
-                let sequence = command.sequence;
-                if let Some(Kind::RunTask(run)) = &mut command.kind
-                    && !run.executor_info_payload.is_empty()
-                {
-                    let info = std::mem::take(&mut run.executor_info_payload);
-                    let executor = wire::ExecutorInfo::decode(info.clone()).unwrap_or_default();
-                    let key = (run.framework_id.clone(), executor.executor_id.value);
-                    let tracked = TrackedExecutor {
-                        sequence,
-                        container: run.container_id.clone(),
-                        info,
-                        resources: std::mem::take(&mut run.executor_resources),
-                        exit_reported: false,
-                    };
-                    self.executors.entry(key).or_insert(tracked);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Adds the running executors to a registration, and tracks confirmed commands.
-    pub(super) fn rewrite_outgoing(
+impl SimAgent {
+    /// Passes an event to the custom executor in a container, if one runs there.
+    pub(super) fn handle_executor_event(
         &mut self,
-        core: &SimContext,
-        agent: usize,
-        message: &mut link::AgentMessage,
+        core: &mut SimContext,
+        container_id: String,
+        event: ExecutorEvent,
     ) {
-        match &mut message.kind {
-            Some(link::agent_message::Kind::CommandsDone(it)) => {
-                self.last_confirmed = self.last_confirmed.max(it.up_to);
-            }
-            Some(link::agent_message::Kind::Register(register)) => {
-                let running = core.checkers.launches.executors_on(agent);
-                let tracked = self
-                    .executors
-                    .iter()
-                    .filter(|(key, _)| running.contains_key(&key.1));
-                register.executors = tracked
-                    .map(|(key, it)| link::AgentExecutor {
-                        framework_id: key.0.clone(),
-                        executor_info_payload: it.info.clone(),
-                        resources: it.resources.clone(),
-                        container_id: it.container.clone(),
-                    })
-                    .collect();
-            }
-            _ => {}
+        let Some(executor) = self.containers.executor_mut(&container_id) else {
+            return;
+        };
+        let (framework_id, executor_id) =
+            (executor.framework_id.clone(), executor.executor_id.clone());
+        let machine = self.process.as_ref().map(|it| it.barrier.machine());
+        let machine = machine.filter(|it| it.has_recovered());
+        let known = machine.and_then(|it| it.find_executor(&framework_id, &executor_id));
+        let is_accepted = known.is_some_and(|it| it.container_id == container_id);
+        self.last_subscription_id += 1;
+        let next_subscription = is_accepted.then_some(SubscriptionId(self.last_subscription_id));
+        let output = executor.handle(core, event, next_subscription);
+        for timer in output.timers {
+            schedule(core, self.number, self.boot_count, &container_id, timer);
+        }
+        for call in output.calls {
+            let input = AgentInput::Executor {
+                framework_id: framework_id.clone(),
+                executor_id: executor_id.clone(),
+                call,
+            };
+            self.enqueue_input(core, input);
+        }
+        if output.exits {
+            self.apply_container_transition(core, container_id, ContainerTransition::Finished);
         }
     }
 
-    /// Returns the framework and executor ids of executors that will never run again, each once per
-    /// registration.
-    pub(super) fn take_exited(
+    /// Sends a message on a subscription, unless its connection has closed.
+    pub(super) fn send_to_executor(
         &mut self,
-        running: &BTreeMap<String, String>,
-        expected: &[String],
-    ) -> Vec<(String, String)> {
-        let last_confirmed = self.last_confirmed;
-        let unreported = self.executors.iter_mut().filter(|(key, it)| {
-            !it.exit_reported
-                && it.sequence <= last_confirmed
-                && !running.contains_key(&key.1)
-                && !expected.contains(&it.container)
-        });
-        let mut exited = Vec::new();
-        for (key, it) in unreported {
-            it.exit_reported = true;
-            exited.push(key.clone());
+        core: &mut SimContext,
+        subscription: SubscriptionId,
+        command: SubscriptionCommand,
+    ) {
+        let mut executors = self.containers.executors_mut();
+        if let Some((id, executor)) =
+            executors.find(|(_, it)| it.subscription == Some(subscription))
+        {
+            let timer = executor.post(core, command);
+            schedule(core, self.number, self.boot_count, id, timer);
         }
-        exited
     }
+
+    /// Closes all subscriptions, because the agent's process has died.
+    pub(super) fn disconnect_executors(&mut self, core: &mut SimContext) {
+        for (id, executor) in self.containers.executors_mut() {
+            if executor.subscription.is_some() {
+                let timer = executor.disconnect(core);
+                schedule(core, self.number, self.boot_count, id, timer);
+            }
+        }
+    }
+
+    /// Tells the checkers which executors the next step may give up on.
+    pub(super) fn note_overdue_executors(&mut self, core: &mut SimContext) {
+        let Some(process) = &self.process else { return };
+        let machine = process.barrier.machine();
+        for (id, executor) in self.containers.executors_mut() {
+            let known = machine.find_executor(&executor.framework_id, &executor.executor_id);
+            if known.is_some_and(|it| it.is_subscribed) {
+                executor.last_subscribed_at = core.now;
+            } else if core.now - executor.last_subscribed_at >= OVERDUE_AFTER {
+                core.checkers.launches.on_executor_overdue(id);
+            }
+        }
+    }
+}
+
+/// Schedules an executor's timer, which fires even if the agent restarts in the meantime.
+fn schedule(
+    core: &mut SimContext,
+    agent: usize,
+    boot_count: u64,
+    container_id: &str,
+    (delay, event): (u64, ExecutorEvent),
+) {
+    let event = AgentEvent::Executor(boot_count, container_id.to_owned(), event);
+    core.schedule_after(delay, WorldEvent::Agent(agent, ANY_EPOCH, event));
 }

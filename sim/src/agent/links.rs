@@ -9,10 +9,11 @@ use crate::{
     network::{ConnEnd, ConnId, OpenRequest, SimFrame},
     trace::note,
 };
+use bytes::Bytes;
 use prost::Message as _;
 use tepui_agent_machine::{
     input::{AgentInput, LinkId},
-    model::{link, link::master_message},
+    model::{link, link::master_message, wire},
 };
 
 impl SimAgent {
@@ -208,23 +209,60 @@ impl SimAgent {
         }
     }
 
-    /// Reports exited executors on every link to a leader.
-    pub(super) fn report_exited_executors(&mut self, core: &mut SimContext) {
+    /// Sends invalid messages on every link to a leader.
+    pub fn send_invalid_messages(&mut self, core: &mut SimContext) {
+        use link::agent_message::Kind;
         let Some(process) = &self.process else { return };
-        let running = core.checkers.launches.executors_on(self.number);
-        let expected = process.barrier.machine().expected_containers();
-        for (framework_id, executor_id) in self.executors.take_exited(&running, &expected) {
-            for conn in process.links.values() {
-                let exited = link::ExecutorExited {
-                    framework_id: framework_id.clone(),
-                    executor_id: executor_id.clone(),
-                    status: 0,
-                    container_id: String::new(),
-                };
-                let kind = Some(link::agent_message::Kind::ExecutorExited(exited));
-                let message = link::AgentMessage { kind };
+        let uuid: Bytes = core.random.next().to_le_bytes().repeat(2).into();
+        let framework_id = "no framework".to_owned();
+        let status = wire::TaskStatus {
+            task_id: wire::TaskId {
+                value: "no task".to_owned(),
+            },
+            state: core.random.below(20) as i32,
+            uuid: Some(uuid.clone()),
+            ..wire::TaskStatus::default()
+        };
+        let kinds = [
+            Kind::CommandsDone(link::CommandsDone { up_to: u64::MAX }),
+            Kind::CommandsDone(link::CommandsDone { up_to: 0 }),
+            Kind::TaskUpdate(link::TaskUpdate {
+                framework_id: framework_id.clone(),
+                status_payload: status.encode_to_vec().into(),
+                latest_state: 99,
+            }),
+            Kind::TaskUpdate(link::TaskUpdate {
+                framework_id: framework_id.clone(),
+                status_payload: uuid.clone(),
+                latest_state: 1,
+            }),
+            Kind::OperationUpdate(link::OperationUpdate {
+                framework_id: framework_id.clone(),
+                operation_uuid: "no operation".to_owned(),
+                status_payload: uuid.clone(),
+                latest_state: 1,
+            }),
+            Kind::ExecutorExited(link::ExecutorExited {
+                framework_id: framework_id.clone(),
+                executor_id: String::new(),
+                status: -1,
+                container_id: String::new(),
+            }),
+            Kind::ExecutorMessage(link::ExecutorMessage {
+                framework_id,
+                executor_id: String::new(),
+                data: uuid,
+            }),
+            Kind::Pong(link::Pong { connected: false }),
+            Kind::Attach(link::Attach::default()),
+            Kind::Register(Box::default()),
+        ];
+        let conns: Vec<ConnId> = process.links.values().copied().collect();
+        for conn in conns {
+            for kind in kinds.clone() {
+                let message = link::AgentMessage { kind: Some(kind) };
                 let frame = SimFrame::FromAgent(message.encode_to_vec().into());
-                core.send(*conn, ConnEnd::Server, frame);
+                core.send(conn, ConnEnd::Server, frame);
             }
         }
     }
@@ -262,12 +300,31 @@ impl SimAgent {
             let text: String = text.chars().take(160).collect();
             note!(core, self.host(), "receives from master {master}: {text}");
         }
-        let mut message = message;
-        self.executors.rewrite_incoming(&mut message);
         let process = self.process.as_ref();
         if let Some((link, _)) = process.and_then(|it| it.master_links[master].session) {
             let message = Box::new(message);
             self.enqueue_input(core, AgentInput::Master { link, message });
+        }
+    }
+}
+
+/// Formats an agent message as one trace line.
+pub(super) fn summarize_message(message: &link::AgentMessage) -> String {
+    match &message.kind {
+        Some(link::agent_message::Kind::TaskUpdate(it)) => {
+            let status = wire::TaskStatus::decode(it.status_payload.clone()).unwrap_or_default();
+            format!(
+                "{} is {}",
+                status.task_id.value,
+                status.state().as_str_name()
+            )
+        }
+        Some(link::agent_message::Kind::Register(it)) => {
+            format!("Register {} with {} tasks", it.agent_id, it.tasks.len())
+        }
+        kind => {
+            let text = format!("{kind:?}");
+            text.chars().take(160).collect()
         }
     }
 }

@@ -25,12 +25,14 @@ pub struct LaunchOnceChecker {
     launch_containers: BTreeMap<String, (usize, String)>,
     executions: BTreeMap<String, TaskExecution>,
     running: BTreeMap<usize, BTreeSet<String>>,
-    // The running executors of each agent, with their framework ids.
+    // The containers of the running executors of each agent, with their framework ids.
     executors: BTreeMap<usize, BTreeMap<String, String>>,
     // The agent id under which each container was launched.
     agent_ids: BTreeMap<String, String>,
     // Containers that their agent has ordered to be killed.
     killing: BTreeSet<String>,
+    // The containers of executors that were not subscribed for about as long as their timeout.
+    overdue_executors: BTreeSet<String>,
 }
 
 impl LaunchOnceChecker {
@@ -114,12 +116,15 @@ impl LaunchOnceChecker {
         let executors = self.executors.get(&agent).into_iter().flatten();
         let executors = executors
             .filter(|(_, framework_id)| !tasks.is_framework_removed(framework_id))
+            .filter(|(id, _)| !self.is_superseded(id, container))
             .count() as i64;
         let (mut cpus, mut mem) = (executors * EXECUTOR_CPUS, executors * EXECUTOR_MEM);
         let mut ports = BTreeSet::new();
         for other in running {
             let execution = self.executions.get(other);
-            if execution.is_some_and(|it| self.is_superseded(&it.container, container)) {
+            if execution.is_some_and(|it| {
+                self.is_superseded(&it.container, container) || self.may_be_abandoned(it)
+            }) {
                 continue;
             }
             // As in Mesos, the resources of a removed framework are freed at once, and its tasks
@@ -149,27 +154,36 @@ impl LaunchOnceChecker {
         Ok(())
     }
 
-    /// Records that an executor was started for a task.
-    pub fn on_executor_started(&mut self, agent: usize, framework_id: &str, executor: &str) {
+    /// Records that the container of an executor has started.
+    pub fn on_executor_started(&mut self, agent: usize, framework_id: &str, container: &str) {
         let running = self.executors.entry(agent).or_default();
-        running.insert(executor.to_owned(), framework_id.to_owned());
+        running.insert(container.to_owned(), framework_id.to_owned());
     }
 
-    /// Records that an executor exited.
-    pub fn on_executor_exited(&mut self, agent: usize, executor: &str) {
+    /// Records that the container of an executor has terminated.
+    pub fn on_executor_exited(&mut self, agent: usize, container: &str) {
         if let Some(running) = self.executors.get_mut(&agent) {
-            running.remove(executor);
+            running.remove(container);
         }
     }
 
-    /// Returns the running executors of an agent, with their framework ids.
-    pub fn executors_on(&self, agent: usize) -> BTreeMap<String, String> {
-        self.executors.get(&agent).cloned().unwrap_or_default()
+    /// Records that the agent may give up on the executor in this container.
+    pub fn on_executor_overdue(&mut self, container: &str) {
+        self.overdue_executors.insert(container.to_owned());
     }
 
-    /// Returns the number of running executors.
-    pub fn executor_count(&self) -> usize {
-        self.executors.values().map(BTreeMap::len).sum()
+    /// Returns whether the agent may have given up on the task's executor. It then reports the task
+    /// as terminal before the container has died.
+    pub fn may_be_abandoned(&self, execution: &TaskExecution) -> bool {
+        self.overdue_executors.contains(&execution.container)
+    }
+
+    /// Returns the containers of an agent's running executors.
+    pub fn executors_on(&self, agent: usize) -> impl Iterator<Item = &String> {
+        self.executors
+            .get(&agent)
+            .into_iter()
+            .flat_map(BTreeMap::keys)
     }
 
     /// Records that the running container of a task has exited.

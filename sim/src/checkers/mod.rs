@@ -10,6 +10,7 @@ pub mod durability;
 pub mod endpoints;
 pub mod fences;
 pub mod frameworks;
+pub mod groups;
 pub mod history;
 pub mod jobs;
 pub mod launch_once;

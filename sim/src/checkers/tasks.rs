@@ -2,7 +2,7 @@
 //! response, and the disruptions of each agent.
 
 use crate::{clock::SECOND, plan::ClusterSpec, workload::TaskPlan};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The response to a launch, as the framework saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,10 @@ struct AgentHistory {
 pub struct TaskTracker {
     requests: BTreeMap<String, TaskRequest>,
     agents: Vec<AgentHistory>,
+    // The IDs of the executors for which a SHUTDOWN was sent.
+    shut_down_executors: BTreeSet<String>,
+    // The tasks whose containers ended without success.
+    failed_tasks: BTreeSet<String>,
     // The removal time of each framework, by id.
     removed_frameworks: BTreeMap<String, u64>,
     // The shortest time without contact after which an agent may be marked unreachable, allowing
@@ -77,6 +81,8 @@ impl TaskTracker {
         TaskTracker {
             requests: BTreeMap::new(),
             agents: vec![AgentHistory::default(); shape.agents],
+            shut_down_executors: BTreeSet::new(),
+            failed_tasks: BTreeSet::new(),
             removed_frameworks: BTreeMap::new(),
             min_unreachable_timeout: timeout.saturating_sub(4 * SECOND),
         }
@@ -127,6 +133,31 @@ impl TaskTracker {
         }
     }
 
+    /// Records that a framework asked for an executor to be shut down.
+    pub fn on_shutdown_requested(&mut self, executor: &str) {
+        self.shut_down_executors.insert(executor.to_owned());
+    }
+
+    /// Records that the container of a task failed to launch, failed or was killed.
+    pub fn on_task_failed(&mut self, task: &str) {
+        self.failed_tasks.insert(task.to_owned());
+    }
+
+    /// Checks that an event delivers one task or one whole group to the executor it was meant for.
+    pub fn check_delivery(&self, executor: &str, tasks: &[String]) -> Result<(), String> {
+        let request = tasks.first().and_then(|it| self.get(it));
+        let planned = request.and_then(|it| it.plan.executor.as_ref());
+        let sorted = |tasks: &[String]| tasks.iter().cloned().collect::<BTreeSet<_>>();
+        match planned
+            .is_some_and(|it| it.id == executor && sorted(&it.launched_together) == sorted(tasks))
+        {
+            true => Ok(()),
+            false => Err(format!(
+                "executor {executor} received {tasks:?}, but the launch was {planned:?}"
+            )),
+        }
+    }
+
     /// Records that the master acknowledged a KILL.
     pub fn on_kill_acknowledged(&mut self, task: &str) {
         // A KILL has no effect on a task that the masters have forgotten and not yet relearned.
@@ -169,10 +200,22 @@ impl TaskTracker {
         }
     }
 
-    /// Returns whether a kill request or an operator action may have killed the task.
+    /// Returns whether a kill request, an operator action or the end of its group may have killed
+    /// the task.
     pub fn may_be_killed(&self, request: &TaskRequest) -> bool {
         let agent = self.agents.get(request.plan.agent);
-        request.kill_requested || agent.is_none_or(|it| it.decommissioned)
+        let was_disrupted = agent.is_some_and(|it| !it.disruptions.is_empty());
+        let ends_group = |other: &String| {
+            self.failed_tasks.contains(other) && *other != request.plan.id
+                || self.get(other).is_some_and(|it| it.kill_requested)
+        };
+        let by_executor = request.plan.executor.as_ref().is_some_and(|it| {
+            self.shut_down_executors.contains(&it.id)
+                || it.launched_together.iter().any(ends_group)
+                // A task that is lost with its container ends its group too.
+                || it.is_default && was_disrupted
+        });
+        request.kill_requested || by_executor || agent.is_none_or(|it| it.decommissioned)
     }
 
     /// Returns the plan of a task.

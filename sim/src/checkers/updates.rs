@@ -104,7 +104,13 @@ impl StatusUpdateChecker {
                     hash: bytes_hash(&it.status_payload),
                 };
                 stream.appended += 1;
-                self.checkpointed.insert(uuid, update);
+                if self.checkpointed.insert(uuid, update).is_some() {
+                    let text = format!(
+                        "agent {agent} checkpointed an update for task {} twice",
+                        it.task_id
+                    );
+                    self.deferred_violation.get_or_insert(text);
+                }
             }
             Some(Kind::PopUpdate(it)) => {
                 let stream = self.streams.entry((agent, it.task_id.clone())).or_default();
@@ -218,6 +224,8 @@ impl StatusUpdateChecker {
                 state.as_str_name()
             ))
         };
+        let is_running =
+            execution.is_some_and(|it| it.ended.is_none() && !launches.may_be_abandoned(it));
         match state {
             // Unlike TASK_RUNNING, TASK_STARTING may precede the start of the container.
             TaskState::TaskRunning if execution.is_none() => {
@@ -230,12 +238,7 @@ impl StatusUpdateChecker {
             {
                 return violation("but it did not succeed");
             }
-            TaskState::TaskFailed => {
-                let ended = execution.map(|it| it.ended);
-                if matches!(ended, Some(None)) {
-                    return violation("but it is still running");
-                }
-            }
+            TaskState::TaskFailed if is_running => return violation("but it is still running"),
             TaskState::TaskKilled | TaskState::TaskKilling if !tasks.may_be_killed(request) => {
                 return violation("but no kill was requested");
             }
@@ -244,7 +247,7 @@ impl StatusUpdateChecker {
             | TaskState::TaskDropped
             | TaskState::TaskUnreachable
             | TaskState::TaskGoneByOperator
-                if execution.is_some_and(|it| it.ended.is_none())
+                if is_running
                     && !tasks.may_be_lost(now, request.plan.agent, request.requested_at) =>
             {
                 return violation("but it is running and its agent was always reachable");

@@ -325,7 +325,7 @@ impl SimFramework {
                     ..TaskInfo::default()
                 };
                 let agent = offer_strategies::parse_agent_index(&tracked.hostname);
-                self.plan_task(core, &task, agent);
+                self.plan_task(core, &task, agent, None);
             }
         }
     }

@@ -77,7 +77,7 @@ impl SimFramework {
             .on_offers(core.now, self.number, offers.len());
         match self.style.kind {
             WorkloadKind::Silent => {}
-            WorkloadKind::Services { .. } | WorkloadKind::Jobs => {
+            WorkloadKind::Services { .. } | WorkloadKind::Pods | WorkloadKind::Jobs => {
                 self.step_scheduler(core, SchedulerInput::Offers(offers))
             }
             WorkloadKind::Rough => {

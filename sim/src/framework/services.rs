@@ -1,5 +1,6 @@
 //! The Marathon scheduler in the simulator: settings, user commands and convergence checks.
 
+mod pod_users;
 mod users;
 
 use super::leader::{ConvergenceContext, SimulatedScheduler, TrackedTask};
@@ -47,6 +48,9 @@ impl SimulatedScheduler for MarathonScheduler {
         spec: &FrameworkSpec,
         view: &SchedulerView,
     ) -> Option<MarathonCommand> {
+        if spec.kind == WorkloadKind::Pods {
+            return pod_users::draw_command(random, view);
+        }
         users::draw_command(
             random,
             spec.kind == WorkloadKind::Services { has_volumes: true },
@@ -96,11 +100,11 @@ impl SimulatedScheduler for MarathonScheduler {
 
     fn tracked_tasks(view: &SchedulerView) -> Vec<TrackedTask> {
         let with_task = instances(view).filter(|it| it.condition.has_task());
-        let tasks = with_task.filter_map(|it| {
-            let location = it.location.as_ref()?;
-            Some(TrackedTask {
-                name: it.id.to_string(),
-                task_id: it.task_id(),
+        let located = with_task.filter_map(|it| Some((it, it.location.as_ref()?)));
+        let tasks = located.flat_map(|(it, location)| {
+            live_task_ids(it).into_iter().map(|task_id| TrackedTask {
+                name: without_incarnation(&task_id).to_owned(),
+                task_id,
                 agent_id: location.agent_id.clone(),
                 hostname: location.agent.hostname.to_string(),
                 is_unreachable: it.condition.is_unreachable(),
@@ -110,7 +114,7 @@ impl SimulatedScheduler for MarathonScheduler {
     }
 
     fn task_owner(_: &SchedulerView, task_id: &str) -> Option<String> {
-        InstanceId::from_task_id(task_id).map(|(instance, _)| instance.to_string())
+        InstanceId::from_task_id(task_id).map(|_| without_incarnation(task_id).to_owned())
     }
 
     fn unconverged(
@@ -141,10 +145,33 @@ fn instances(view: &SchedulerView) -> impl Iterator<Item = &Instance> {
     all.map(|it| &**it)
 }
 
+/// Returns the task of an app's instance, or the tasks of a pod instance that have not terminated.
+fn live_task_ids(instance: &Instance) -> Vec<String> {
+    if instance.containers.is_empty() {
+        return vec![instance.task_id()];
+    }
+    let live = instance
+        .containers
+        .iter()
+        .filter(|it| it.condition.has_task());
+    live.map(|it| {
+        instance
+            .id
+            .container_task_id(&it.name, instance.incarnation)
+    })
+    .collect()
+}
+
+/// Returns the part of a task ID that names the instance and its container.
+fn without_incarnation(task_id: &str) -> &str {
+    task_id.rsplit_once('.').map_or(task_id, |(name, _)| name)
+}
+
 /// Checks that the next leader would recover the same state.
 fn unconverged_records(view: &SchedulerView, next: &SchedulerView) -> Option<String> {
     let known = |view: &SchedulerView| -> BTreeMap<String, _> {
-        let all = instances(view).map(|it| (it.task_id(), (it.goal, it.is_up())));
+        let all =
+            instances(view).map(|it| (it.task_id(), (it.goal, it.is_up(), live_task_ids(it))));
         all.collect()
     };
     let (current, recovered) = (known(view), known(next));

@@ -3,6 +3,7 @@
 
 mod agents;
 mod clients;
+mod executors;
 mod jobs;
 mod masters;
 mod operators;
@@ -86,6 +87,10 @@ pub const ALL: &[Scenario] = &[
     jobs::AGENTS_OF_JOBS,
     jobs::CLOCKS_OF_JOBS,
     jobs::STRANGERS_OF_JOBS,
+    executors::EXECUTORS,
+    executors::AGENTS_OF_EXECUTORS,
+    services::PODS,
+    services::LEADERS_OF_PODS,
 ];
 
 // ------------------------------------------------------------ final checks

@@ -1,13 +1,13 @@
 //! Scenarios for the Marathon scheduler under cluster faults.
 
-use super::{Scenario, check_at_least, cluster_spec, fault, plan};
+use super::{Scenario, check_at_least, cluster_spec, executors::count_ran, fault, plan};
 use crate::{
     clock::SECOND,
     generate::PlanProfile,
     network::SimHost,
     plan::{Fault, PlanStep, SimPlan},
     random::SimRng,
-    workload::FrameworkSpec,
+    workload::{FrameworkSpec, WorkloadKind},
     world::World,
 };
 use std::collections::BTreeSet;
@@ -35,6 +35,26 @@ pub(super) const LEADERS_OF_SERVICES: Scenario = Scenario {
         )
     },
     check: check_services_launched,
+};
+
+/// Random faults of every kind for this seed.
+pub(super) const PODS: Scenario = Scenario {
+    name: "pods",
+    invariant: "pods converge to their target state under any fault",
+    plan: |seed| SimPlan::draw(seed, PlanProfile::Pods),
+    check: |_| Ok(()),
+};
+
+/// A new leader must continue from whichever of an instance's status updates were stored.
+pub(super) const LEADERS_OF_PODS: Scenario = Scenario {
+    name: "leaders_of_pods",
+    invariant: "a service scheduler failover loses no container of a pod",
+    plan: |seed| {
+        let steps = scheduler_failovers(&mut SimRng::new(seed, "leaders of pods"));
+        let frameworks = vec![FrameworkSpec::with_kind(WorkloadKind::Pods)];
+        plan(cluster_spec(seed, frameworks), steps)
+    },
+    check: |world| check_at_least(count_ran(world, true), 10, "containers of pods ran"),
 };
 
 /// Returns steps that repeatedly crash or depose the leader of framework 0.

@@ -12,7 +12,7 @@ use crate::{
     clock::SECOND,
     core::SimContext,
     trace::note,
-    workload::{TaskPlan, WorkloadKind},
+    workload::{ExecutorPlan, TaskPlan, WorkloadKind, scalar_millis},
 };
 use tepui_framework_machine::SchedulerInput;
 use tepui_model::wire::{self, TaskInfo, offer::Operation, scheduler::Call};
@@ -112,8 +112,15 @@ impl SimFramework {
             core.checkers.volumes.on_destroy_requested(volume);
         }
         let launch = operation.launch.iter().flat_map(|it| &it.task_infos);
+        let group = operation.launch_group.as_ref();
+        let members = group.into_iter().flat_map(|it| &it.task_group.tasks);
+        let executor = group.map(|group| ExecutorPlan {
+            id: group.executor.executor_id.value.clone(),
+            is_default: true,
+            launched_together: members.clone().map(|it| it.task_id.value.clone()).collect(),
+        });
         let mut tasks = Vec::new();
-        for task in launch {
+        for task in launch.chain(members) {
             let agents = self.leader.as_ref().map(|it| &it.agents);
             let agent = agents.and_then(|it| it.get(&task.agent_id.value));
             let agent = agent.copied().unwrap_or(usize::MAX);
@@ -123,7 +130,7 @@ impl SimFramework {
             if let Some(owner) = scheduler.and_then(|it| it.task_owner(id)) {
                 core.checkers.single_task.on_launch(id, owner);
             }
-            self.plan_task(core, task, agent);
+            self.plan_task(core, task, agent, executor.clone());
             tasks.push(id.clone());
         }
         tasks
@@ -131,12 +138,14 @@ impl SimFramework {
 
     /// Draws how a task behaves unless it is killed: most service tasks run forever, while job
     /// tasks finish.
-    pub(super) fn plan_task(&mut self, core: &mut SimContext, task: &TaskInfo, agent: usize) {
-        let amount = |name: &str| {
-            let named = task.resources.iter().filter(|it| it.name == name);
-            let values = named.filter_map(|it| it.scalar);
-            values.map(|it| it.value * 1000.0).sum::<f64>().round() as i64
-        };
+    pub(super) fn plan_task(
+        &mut self,
+        core: &mut SimContext,
+        task: &TaskInfo,
+        agent: usize,
+        executor: Option<ExecutorPlan>,
+    ) {
+        let amount = |name: &str| scalar_millis(&task.resources, name);
         let ranges = task.resources.iter().flat_map(|it| &it.ranges);
         let port = ranges.flat_map(|it| &it.range).map(|it| it.begin).next();
         let random = &mut self.random;
@@ -165,7 +174,7 @@ impl SimFramework {
                 .iter()
                 .find_map(persistence_id)
                 .map(str::to_owned),
-            executor: None,
+            executor,
             runs_for,
             succeeds: random.chance(success_per_mille),
             fails_to_launch: !core.workload_stopped && random.chance(30),

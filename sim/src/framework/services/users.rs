@@ -22,18 +22,7 @@ pub(super) fn draw_command(
     let change = match random.below(12) {
         0 => RequestedChange::RestartApp(PathId::new(id)),
         1 => RequestedChange::DeleteApp(PathId::new(id)),
-        2..=4 => {
-            let instances = view.state.instances.values().flat_map(|it| it.values());
-            let ids: Vec<_> = instances.map(|it| it.id.clone()).collect();
-            if ids.is_empty() {
-                return None;
-            }
-            RequestedChange::Kill {
-                instances: vec![random.pick(&ids).clone()],
-                scale: random.chance(300),
-                wipe: random.chance(200),
-            }
-        }
+        2..=4 => draw_kill(random, view)?,
         5 => RequestedChange::CancelDeployment(*view.state.deployments.keys().next()?),
         _ => RequestedChange::UpdateApp {
             app: PathId::new(id),
@@ -42,25 +31,47 @@ pub(super) fn draw_command(
             create: true,
         },
     };
-    Some(MarathonCommand {
+    Some(draw_options(random, change))
+}
+
+/// Draws a kill of one instance.
+pub(super) fn draw_kill(random: &mut SimRng, view: &SchedulerView) -> Option<RequestedChange> {
+    let instances = view.state.instances.values().flat_map(|it| it.values());
+    let ids: Vec<_> = instances.map(|it| it.id.clone()).collect();
+    (!ids.is_empty()).then(|| RequestedChange::Kill {
+        instances: vec![random.pick(&ids).clone()],
+        scale: random.chance(300),
+        wipe: random.chance(200),
+    })
+}
+
+/// Makes a command of a change.
+pub(super) fn draw_options(random: &mut SimRng, change: RequestedChange) -> MarathonCommand {
+    MarathonCommand {
         change,
         force: random.chance(600),
         dry_run: false,
         queue: false,
         origin: RequestOrigin::default(),
-    })
+    }
+}
+
+/// Draws an upgrade strategy.
+pub(super) fn draw_upgrade_strategy(random: &mut SimRng) -> Value {
+    let capacities = [(1.0, 1.0), (0.5, 0.0), (0.0, 0.0), (1.0, 0.0), (0.3, 0.4)];
+    let (minimum, maximum) = *random.pick(&capacities);
+    json!({"minimumHealthCapacity": minimum, "maximumOverCapacity": maximum})
 }
 
 /// Draws an app definition, small enough that all apps fit on any one agent.
 fn draw_app_definition(random: &mut SimRng, id: &str) -> Value {
-    let capacities = [(1.0, 1.0), (0.5, 0.0), (0.0, 0.0), (1.0, 0.0), (0.3, 0.4)];
-    let (minimum, maximum) = *random.pick(&capacities);
+    let upgrade = draw_upgrade_strategy(random);
     let mut body = json!({
         "cmd": "sleep 1000", "cpus": 0.1, "mem": 16, "portDefinitions": [],
         "instances": random.below(5),
         "env": {"A": random.below(3).to_string()},
         "backoffSeconds": 1, "maxLaunchDelaySeconds": 3,
-        "upgradeStrategy": {"minimumHealthCapacity": minimum, "maximumOverCapacity": maximum},
+        "upgradeStrategy": upgrade,
     });
     match id {
         "/log" => body["daemon"] = json!(true),
