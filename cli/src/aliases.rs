@@ -25,9 +25,7 @@ const SERVICES_HINT: &str = "services are defined in JSON or YAML, in Marathon's
 const SCALE_HINT: &str = "use `tepui service scale SERVICE INSTANCES`";
 const RESTART_HINT: &str = "use `tepui service restart SERVICE` for a rolling restart, or `tepui service rollback \
      SERVICE` to roll back";
-const EXEC_HINT: &str = "running commands inside tasks is planned for a later release; use `tepui logs -f TASK` to \
-     follow a task's output";
-
+const EXEC_HINT: &str = "use `tepui exec [-it] TASK -- COMMAND`";
 const PORTS_HINT: &str = "task ports are exposed directly on the agent's host; use `tepui task show TASK` to see the \
      host and ports, or `tepui run -p 8080:80` to publish a port";
 const IMAGES_HINT: &str = "images are managed by the Docker engines on the agents, which pull them when a task needs \
@@ -177,7 +175,7 @@ enum Translation {
 /// Returns a message to print instead of running a command. For any other usage error, clap prints
 /// it and exits the process.
 pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, String> {
-    let words = insert_run_separator(words);
+    let words = insert_command_separator(words);
     let error = match Cli::try_parse_from(&words) {
         Ok(arguments) => return Ok(arguments),
         Err(error) => error,
@@ -312,13 +310,16 @@ fn translate_option(foreign: &str) -> Option<String> {
     (!translated.is_empty()).then(|| translated.to_owned())
 }
 
-/// Inserts the missing `--` before the command in a Docker-style `run IMAGE COMMAND ...`.
-fn insert_run_separator(mut words: Vec<OsString>) -> Vec<OsString> {
+/// Inserts the missing `--` before the command in a Docker-style `run IMAGE COMMAND ...` or
+/// `exec TASK COMMAND ...`.
+fn insert_command_separator(mut words: Vec<OsString>) -> Vec<OsString> {
     let root = Cli::command();
-    let Some(run) = root.find_subcommand("run") else {
-        return words;
-    };
-    let options = root.get_arguments().chain(run.get_arguments());
+    let commands = ["run", "exec"]
+        .into_iter()
+        .filter_map(|it| root.find_subcommand(it));
+    let options = root
+        .get_arguments()
+        .chain(commands.flat_map(|it| it.get_arguments()));
     let options: Vec<&clap::Arg> = options
         .filter(|it| it.get_action().takes_values())
         .collect();
@@ -338,7 +339,7 @@ fn insert_run_separator(mut words: Vec<OsString>) -> Vec<OsString> {
         match word {
             "--" => return words,
             option if option.starts_with('-') => index += usize::from(takes_value(option)),
-            "run" if seen == 0 => seen = 1,
+            "run" | "exec" if seen == 0 => seen = 1,
             _ if seen == 0 => return words,
             _ => break,
         }
@@ -411,7 +412,7 @@ mod tests {
             ("apply -f web.yaml", "`tepui service apply --file=web.yaml`"),
             ("plan web.nomad", "tepui service create"),
             ("scale deploy/web --replicas=3", "tepui service scale"),
-            ("alloc exec web sh", "later release"),
+            ("alloc exec web sh", "`tepui exec"),
             ("operator snapshot save a.snap", "--output=a.snap`"),
             ("port-forward web 8080:80", "`tepui task show TASK`"),
             ("images", "Docker engines"),
@@ -458,7 +459,7 @@ mod tests {
                     .collect()
             };
             assert_eq!(
-                insert_run_separator(words(input)),
+                insert_command_separator(words(input)),
                 words(expected),
                 "{input}"
             );

@@ -6,6 +6,7 @@
 //! - [`lists`] queries the masters' list endpoints and defines the table columns.
 //! - `output` prints tables or JSON.
 //! - `sandbox` streams task output.
+//! - `session` runs commands in tasks.
 //! - `ids` resolves abbreviated IDs.
 //! - `confirm` shows confirmation prompts.
 //! - `scheduler_client` locates and calls the service and job schedulers.
@@ -36,6 +37,7 @@ mod output;
 mod pending_reason;
 mod sandbox;
 mod scheduler_client;
+mod session;
 mod sizes;
 mod spec_file;
 mod time_format;
@@ -47,12 +49,12 @@ use clap::{Parser, Subcommand};
 use commands::daemon::{self, DaemonOptions};
 use context::GlobalOptions;
 use exit_code::FailureKind;
-use std::{ffi::OsString, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 /// The exit statuses, as shown at the end of `--help`.
 const EXIT_STATUS_HELP: &str = "Exit status: 0 success, 1 failure, 2 usage error, 3 not found, 4 no master reachable, 123 \
-     task output partly lost, 124 timed out, 125 task could not be run. `run` exits with the \
-     status of its task.";
+     task output partly lost, 124 timed out, 125 task could not be run. `run` and `exec` exit \
+     with the status of their command.";
 
 /// Manage a Tepui cluster, or start a local one.
 #[derive(Debug, Parser)]
@@ -76,6 +78,10 @@ enum Command {
     Ps(commands::task::TaskListOptions),
     /// Print the logs of a task or service
     Logs(commands::logs::LogsOptions),
+    /// Run a command in a running task
+    Exec(commands::exec::ExecOptions),
+    /// Copy files to or from a running task
+    Cp(commands::cp::CpOptions),
     /// Kill tasks of any framework
     Kill(commands::kill::KillOptions),
     /// Explain why a framework or role does or does not receive offers
@@ -92,8 +98,8 @@ enum Command {
     Wait(commands::wait::WaitOptions),
     /// Open the web UI, or print its URL
     Ui(commands::ui::UiOptions),
-    /// Manage long-running services
-    #[command(visible_alias = "services")]
+    /// Manage long-running services and pods
+    #[command(visible_aliases = ["services", "pod", "pods"])]
     Service(commands::service::ServiceOptions),
     /// Manage the secrets of services
     #[command(visible_alias = "secrets")]
@@ -129,12 +135,6 @@ enum Command {
     Lb(Box<DaemonOptions<tepui_lb::Options>>),
     /// Manage contexts (saved cluster connections)
     Context(commands::context::ContextOptions),
-    /// Run a command inside a task (not supported yet)
-    #[command(hide = true)]
-    Exec {
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        words: Vec<OsString>,
-    },
     /// Generate a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -210,11 +210,6 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Complete { words } => commands::completions::print_candidates(&words).await,
         Command::Manual { dir } => commands::completions::write_man_pages(&dir),
         Command::Hello => commands::service::hello::serve().await,
-        Command::Exec { .. } => {
-            let message = "exec: running commands inside tasks is planned for a later release; use `tepui \
-                 logs -f` to follow a task's output";
-            Err(FailureKind::Usage.error(message))
-        }
         command => {
             let secret = match &command {
                 Command::State(options) => options.secret(),
@@ -232,6 +227,8 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Run(options) => commands::run::run(context, options).await,
         Command::Ps(options) => commands::task::ps(context, options).await,
         Command::Logs(options) => commands::logs::run(context, options).await,
+        Command::Exec(options) => commands::exec::run(context, options).await,
+        Command::Cp(options) => commands::cp::run(context, options).await,
         Command::Kill(options) => commands::kill::run(context, options).await,
         Command::Explain(options) => commands::explain::run(context, options).await,
         Command::Agents(options) => commands::agent::run_agents(context, options).await,
@@ -263,8 +260,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         | Command::Completions { .. }
         | Command::Complete { .. }
         | Command::Manual { .. }
-        | Command::Hello
-        | Command::Exec { .. } => {
+        | Command::Hello => {
             unreachable!("commands that need no cluster are handled in `run`")
         }
     }

@@ -285,6 +285,30 @@ impl Api {
         error_for_status(response).await
     }
 
+    /// Performs a WebSocket handshake with a master and returns the connection, for a WebSocket
+    /// library to take over. `key` is the value of `Sec-WebSocket-Key`.
+    ///
+    /// # Errors
+    /// [`Error::Refused`], with the response body, if the status is not 101.
+    pub async fn websocket(&self, path: &str, key: &str) -> Result<reqwest::Upgraded> {
+        let request = |master: &str| {
+            let request = self.http.get(self.url(master, path, &[])?);
+            Ok(request
+                .header("connection", "upgrade")
+                .header("upgrade", "websocket")
+                .header("sec-websocket-version", "13")
+                .header("sec-websocket-key", key))
+        };
+        let response = self.send_to_masters(request).await?;
+        match response.status() {
+            StatusCode::SWITCHING_PROTOCOLS => Ok(response.upgrade().await?),
+            status => Err(Error::Refused {
+                status,
+                said: error_body(response).await,
+            }),
+        }
+    }
+
     /// Posts a JSON body to a master and returns the body of the successful response.
     pub async fn post(&self, path: &str, body: &Value) -> Result<String> {
         let request = |master: &str| {

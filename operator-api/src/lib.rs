@@ -32,7 +32,7 @@ mod json;
 pub use api::{Api, error_for_status, is_stale};
 pub use error::{Error, Result};
 pub use json::{is_terminal, list, text};
-pub use reqwest::{Response, StatusCode};
+pub use reqwest::{Response, StatusCode, Upgraded};
 pub use tepui_tls::Client as Tls;
 
 #[doc(hidden)]

@@ -1,7 +1,8 @@
 //! Serves HTTP requests that a master forwards for clients that cannot reach this agent directly.
 //!
 //! The agent's own router handles each request. The response goes back over a separate connection,
-//! so a slow client delays neither commands nor status updates.
+//! so a slow client delays neither commands nor status updates. The body of a POST arrives on that
+//! connection too.
 
 use super::master_links::MasterLinks;
 use axum::{Router, body::Body};
@@ -10,22 +11,27 @@ use futures_util::{Stream, StreamExt, stream};
 use http::{Request, Response, StatusCode};
 use std::{
     collections::BTreeMap,
+    io,
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 use tepui_service::{
     auth::Principal,
     http::respond,
+    links::TOKEN_METADATA,
     proto::tepui::agent::v1::{
-        AnswerHead, AnswerPart, Fetch, Header, agent_link_client::AgentLinkClient,
+        AnswerHead, AnswerPart, Fetch, Header, RequestPart, agent_link_client::AgentLinkClient,
         answer_part::Kind,
     },
     security::access::ForwardedPrincipal,
 };
-use tokio::sync::Semaphore;
-use tonic::transport::Channel;
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, transport::Channel};
 use tower::ServiceExt;
 
-/// Maximum number of responses in flight. Further requests get 503.
+/// Maximum number of responses to GET requests in flight. Further requests get 503. POST requests
+/// may last for hours, so they do not count; the master limits them.
 const MAX_CONCURRENT_RESPONSES: usize = 64;
 /// Maximum size of one part of a response body.
 const MAX_PART_BYTES: usize = 64 << 10;
@@ -62,11 +68,19 @@ impl ReverseProxy {
     /// Handles one request forwarded by `master`, in a new tokio task.
     pub(super) fn handle_fetch(&self, links: &Arc<MasterLinks>, master: &str, fetch: Fetch) {
         let (links, master) = (links.clone(), master.to_owned());
+        if !fetch.post_path.is_empty() {
+            tokio::spawn(async move {
+                if let Err(status) = serve_post(&links, &master, fetch).await {
+                    tracing::debug!(master, error = status.message(), "a proxied request failed");
+                }
+            });
+            return;
+        }
         let permit = self.permits.clone().try_acquire_owned();
         tokio::spawn(async move {
             let token = fetch.token.clone();
             let response = match (permit.as_ref(), links.reverse_proxy.router.get()) {
-                (Ok(_), Some(router)) => call_router(router.clone(), fetch).await,
+                (Ok(_), Some(router)) => call_router(router.clone(), fetch, Body::empty()).await,
                 _ => {
                     let text = "too many concurrent proxied requests on this agent; retry later\n";
                     respond::text(StatusCode::SERVICE_UNAVAILABLE, text)
@@ -113,14 +127,72 @@ impl ReverseProxy {
     }
 }
 
-async fn call_router(router: Router, fetch: Fetch) -> Response<Body> {
-    let mut request = Request::get(&fetch.path);
+/// Serves a POST request. When the master ends the call, the handler and its response are dropped.
+async fn serve_post(links: &MasterLinks, master: &str, fetch: Fetch) -> Result<(), Status> {
+    let proxy = &links.reverse_proxy;
+    let mut connection = proxy
+        .take_connection(links, master)
+        .await
+        .map_err(Status::unavailable)?;
+    // One slot in each direction: a writer waits for its reader.
+    let ((to_master, response), (to_handler, body)) = (mpsc::channel(1), mpsc::channel(1));
+    let mut request = links.authorized_request(ReceiverStream::new(response));
+    let token = fetch
+        .token
+        .parse()
+        .map_err(|_| Status::invalid_argument("invalid token"))?;
+    request.metadata_mut().insert(TOKEN_METADATA, token);
+    let mut parts = connection.exchange(request).await?.into_inner();
+    let receive = async {
+        while let Some(part) = parts.message().await? {
+            // The handler need not read the whole body.
+            let _ = to_handler.send(part).await;
+        }
+        Ok::<_, Status>(())
+    };
+    let respond = async move {
+        let token = fetch.token.clone();
+        let response = match proxy.router.get() {
+            Some(router) => call_router(router.clone(), fetch, request_body(body)).await,
+            None => respond::text(StatusCode::SERVICE_UNAVAILABLE, "the agent is starting\n"),
+        };
+        let mut response = pin!(response_parts(token, response));
+        while let Some(part) = response.next().await {
+            to_master.send(part).await.ok()?;
+        }
+        None::<()>
+    };
+    tokio::select! {
+        result = receive => result?,
+        // Never matches: the master ends the call when it has read the response.
+        Some(()) = respond => {}
+    }
+    proxy.return_connection(master, connection);
+    Ok(())
+}
+
+/// Joins the parts of a request body. It fails unless the last one marks the end.
+fn request_body(parts: mpsc::Receiver<RequestPart>) -> Body {
+    Body::from_stream(stream::try_unfold(Some(parts), |parts| async move {
+        let Some(mut parts) = parts else {
+            return Ok(None);
+        };
+        let part = parts.recv().await.ok_or(io::ErrorKind::UnexpectedEof)?;
+        io::Result::Ok(Some((part.data, (!part.end).then_some(parts))))
+    }))
+}
+
+async fn call_router(router: Router, fetch: Fetch, body: Body) -> Response<Body> {
+    let mut request = match fetch.post_path.as_str() {
+        "" => Request::get(&fetch.path),
+        path => Request::post(path),
+    };
     for Header { name, value } in &fetch.headers {
         request = request.header(name, value);
     }
     let principal = Some(fetch.principal.as_str()).filter(|it| !it.is_empty());
     let forwarded = ForwardedPrincipal(principal.map(Principal::from));
-    match request.extension(forwarded).body(Body::empty()) {
+    match request.extension(forwarded).body(body) {
         // The router's error type is `Infallible`.
         Ok(request) => (router.oneshot(request).await).unwrap_or_else(|never| match never {}),
         Err(error) => respond::bad_request(format!("{:?}: {error}\n", fetch.path)),

@@ -5,7 +5,7 @@ use crate::{
     commands::service,
     exit_code::FailureKind,
     ids,
-    lists::columns::TASKS,
+    lists::columns::{TASKS, is_terminated},
     output,
     sandbox::{
         self, LinePrefixer, LogDestination, LogStream, StartPosition, TailSize, TaskLogReader,
@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 #[command(
     after_help = "If standard output and standard error have the same destination, such as a terminal, or a file or pipe with `2>&1`, the two streams are interleaved in the order in which the task wrote them.
 
-Exit status: 0 if all output was printed; 3 if the task was not found; 123 if some output was lost to log rotation (the amount is reported on standard error)."
+Exit status: 0 if all output was printed; 3 if the task or its sandbox was not found; 123 if some output was lost to log rotation (the amount is reported on standard error)."
 )]
 pub(crate) struct LogsOptions {
     /// Task ID or unique partial ID, or the ID of a service
@@ -212,6 +212,13 @@ async fn copy_task(
             copies
         }
     };
+    if source.is_sandbox_missing() && is_terminated(task) {
+        return Err(FailureKind::NotFound.error(format!(
+            "the agent has no output of task {}: its sandbox was garbage collected (see the \
+             agent's --gc_delay and --gc_disk_headroom), or the task never started",
+            text(task, "id")
+        )));
+    }
     Ok(copies)
 }
 

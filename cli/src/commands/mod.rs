@@ -4,9 +4,11 @@
 pub(crate) mod agent;
 pub(crate) mod completions;
 pub(crate) mod context;
+pub(crate) mod cp;
 pub(crate) mod daemon;
 pub(crate) mod demo;
 pub(crate) mod events;
+pub(crate) mod exec;
 pub(crate) mod explain;
 pub(crate) mod framework;
 pub(crate) mod job;

@@ -157,6 +157,7 @@ struct TaskLogReaderInner {
     location: AgentLocation,
     /// Whether requests are proxied through a master because the agent is not directly reachable.
     via_master: AtomicBool,
+    is_sandbox_missing: AtomicBool,
     framework: String,
     executor: String,
     /// Container ID of the run, pinned by the first response so that a later task with the same ID
@@ -203,6 +204,7 @@ impl TaskLogReader {
                 api: api.clone(),
                 location,
                 via_master: AtomicBool::new(false),
+                is_sandbox_missing: AtomicBool::new(false),
                 framework: framework.to_owned(),
                 executor: executor.to_owned(),
                 container: OnceLock::new(),
@@ -246,14 +248,25 @@ impl TaskLogReader {
         // The value needs no updates: the agent reports the end of the output.
         let (_, terminated) = watch::channel(is_terminated(task));
         let framework = text(task, "framework");
-        TaskLogReader::new(
+        let reader = TaskLogReader::new(
             api,
             location,
             framework,
             executor,
             &new_reader_id(),
             terminated,
-        )
+        );
+        // A task in a group, whose container ID is `GROUP.OWN`, has a run of its own.
+        let container = text(task, "container");
+        if container.contains('.') {
+            let _ = reader.inner.container.set(container.to_owned());
+        }
+        reader
+    }
+
+    /// Returns whether the agent has reported that the task has no sandbox there.
+    pub(crate) fn is_sandbox_missing(&self) -> bool {
+        self.inner.is_sandbox_missing.load(Relaxed)
     }
 
     /// Attaches this reader, so that the agent retains unread output until the returned guard is
@@ -461,6 +474,7 @@ impl TaskLogReader {
                 Ok(response) if response.status() == StatusCode::NOT_FOUND => {
                     // Unless the task has terminated, its sandbox is about to be created.
                     if terminated || !follow {
+                        self.inner.is_sandbox_missing.store(true, Relaxed);
                         return Ok(None);
                     }
                     None

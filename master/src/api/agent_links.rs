@@ -15,7 +15,7 @@ use crate::{
     api::{
         agent_frames::MessageReassembler,
         context::AppContext,
-        grpc::{MAX_MESSAGE_BYTES, authenticate},
+        grpc::{EventStream, MAX_MESSAGE_BYTES, authenticate},
     },
     flow_control::input_queue::{ConnectionClass, InputSender},
     shell::{
@@ -280,6 +280,16 @@ impl tower::Service<http::Request<tonic::body::Body>> for AgentLinkService {
                     Ok(grpc.client_streaming(answer, request).await.map(Body::new))
                 });
             }
+            "/tepui.agent.v1.AgentLink/Exchange" => {
+                let app = self.app.clone();
+                let exchange =
+                    tower::service_fn(move |it| std::future::ready(handle_exchange(&app, it)));
+                return Box::pin(async move {
+                    let codec = SmallBuffers::default();
+                    let mut grpc = Grpc::new(codec).max_decoding_message_size(MAX_MESSAGE_BYTES);
+                    Ok(grpc.streaming(exchange, request).await.map(Body::new))
+                });
+            }
             _ => Err(Status::unimplemented("unknown method")),
         };
         let response = attached.unwrap_or_else(Status::into_http);
@@ -343,6 +353,21 @@ impl AgentLinkService {
             Err(_) => Err(Status::cancelled("the client stopped reading the response")),
         }
     }
+}
+
+fn handle_exchange(
+    app: &AppContext,
+    request: Request<Streaming<AnswerPart>>,
+) -> Result<Response<EventStream<link::RequestPart>>, Status> {
+    authenticate(app, Realm::Agents, &request)?;
+    let (metadata, _, response) = request.into_parts();
+    let token = metadata
+        .get(links::TOKEN_METADATA)
+        .and_then(|it| it.to_str().ok());
+    let body = app
+        .agent_relay
+        .open_exchange(token.unwrap_or_default(), response)?;
+    Ok(Response::new(body))
 }
 
 /// State shared by the read and write halves of a link.

@@ -5,8 +5,8 @@
 //! may differ from the master's, so both must permit the request. A sandbox is authorized by the
 //! user that its task runs as.
 
-use crate::api::context::AppContext;
-use axum::response::Response;
+use crate::api::{agent_call_acls::task_user, context::AppContext};
+use axum::{body::Body, response::Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use std::sync::Arc;
 use tepui_master_machine::model::{AgentId, FrameworkId};
@@ -22,7 +22,7 @@ use tepui_service::{
         respond,
         routing::{RoutedRequest, query_param},
     },
-    proto::tepui::agent::v1::{Fetch, Header},
+    proto::tepui::agent::v1::{AnswerHead, Fetch, Header},
     security::{
         access::{ClientIdentity, authorize, authorize_all, deny},
         accounts,
@@ -33,7 +33,8 @@ use tepui_service::{
 const FORWARDED_REQUEST_HEADERS: [HeaderName; 3] =
     [header::ACCEPT, header::ACCEPT_ENCODING, header::RANGE];
 /// The response headers that are returned to the client, in addition to all `tepui-*` headers.
-const FORWARDED_RESPONSE_HEADERS: [HeaderName; 6] = [
+const FORWARDED_RESPONSE_HEADERS: [HeaderName; 7] = [
+    HeaderName::from_static("message-content-type"),
     header::CONTENT_TYPE,
     header::CONTENT_LENGTH,
     header::CONTENT_ENCODING,
@@ -43,8 +44,13 @@ const FORWARDED_RESPONSE_HEADERS: [HeaderName; 6] = [
 ];
 
 /// Content types that browsers never execute.
-const SAFE_CONTENT_TYPES: [&str; 3] =
-    ["application/json", "application/octet-stream", "text/plain"];
+const SAFE_CONTENT_TYPES: [&str; 5] = [
+    "application/json",
+    "application/recordio",
+    "application/x-protobuf",
+    "application/octet-stream",
+    "text/plain",
+];
 
 /// Names the agent that produced the response, so that clients can tell an agent's 404 from the
 /// master's.
@@ -127,7 +133,12 @@ pub(crate) async fn handle_proxy(
         .request(&app.dispatcher, &agent, fetch)
         .await?;
     let head = agent_response.head.clone();
-    let mut response = Response::new(agent_response.into_body());
+    Ok(client_response(id, head, agent_response.into_body()))
+}
+
+/// Converts the response of agent `id` into one that is safe to serve from the master's origin.
+pub(super) fn client_response(id: &str, head: AnswerHead, body: Body) -> Response {
+    let mut response = Response::new(body);
     *response.status_mut() = u16::try_from(head.status)
         .ok()
         .and_then(|it| StatusCode::from_u16(it).ok())
@@ -148,7 +159,7 @@ pub(crate) async fn handle_proxy(
     if let Ok(id) = HeaderValue::try_from(id) {
         response.headers_mut().insert(AGENT_HEADER, id);
     }
-    Ok(response)
+    response
 }
 
 /// Makes the browser download content that it might otherwise execute. A task may control the
@@ -202,7 +213,8 @@ async fn authorize_read(
             None => (Action::AccessMesosLogs, None),
             Some((framework, task)) => {
                 let view = app.snapshot().await?;
-                let user = sandbox_user(&view, &framework, &task);
+                let member = || member_user(&view, &framework, &member_container(kind, query)?);
+                let user = member().or_else(|| sandbox_user(&view, &framework, &task));
                 let record = view.state().framework(&FrameworkId::from(&*framework));
                 if let (None, Some(record)) = (&user, record) {
                     // The sandbox's user is unknown. A client that is denied the framework user's
@@ -240,6 +252,29 @@ fn sandbox_owner(kind: AgentEndpointKind, query: Option<&str>) -> Option<(String
         }
         _ => None,
     })
+}
+
+/// Returns the container that a request reads, if it names that of a task in a group.
+fn member_container(kind: AgentEndpointKind, query: Option<&str>) -> Option<String> {
+    let container = match kind {
+        AgentEndpointKind::Output => query_param(query, "container")?,
+        _ => {
+            let path = query_param(query, "path").filter(|it| !it.contains(".."))?;
+            let segments: Vec<&str> = path.split('/').filter(|it| !it.is_empty()).collect();
+            let start = segments
+                .windows(3)
+                .position(|it| matches!(it, ["frameworks", _, "executors"]))?;
+            (*segments.get(start + 5)?).to_owned()
+        }
+    };
+    container.contains('.').then_some(container)
+}
+
+fn member_user(view: &View, framework: &str, container: &str) -> Option<String> {
+    let (id, state) = (FrameworkId::from(framework), view.state());
+    let live = state.tasks_of_framework(&id).map(|(_, record)| record);
+    let mut tasks = live.chain(state.completed_tasks(&id));
+    task_user(state, tasks.find(|it| it.container_id() == container)?)
 }
 
 /// Returns the user that a task or executor runs or ran as, or `None` if it is unknown.

@@ -66,11 +66,14 @@ const REDIRECTED_PATHS: [&str; 4] = [
     "tepui/v1/masters",
     "tepui/v1/panic",
 ];
+/// Endpoints outside `tepui/v1/` that are forwarded for every client.
+const AGENT_CALL_PATHS: [&str; 2] = ["agent", "slave"];
 /// Endpoints that every master serves locally, for every client.
-const LOCAL_PATHS: [&str; 6] = [
+const LOCAL_PATHS: [&str; 7] = [
     "",
     "health",
     "redirect",
+    "tepui/v1/exec",
     "tepui/v1/session",
     "tepui/v1/whoami",
     "ui",
@@ -109,13 +112,18 @@ impl LeaderForwarder {
     }
 }
 
+/// Returns whether another master forwarded this request.
+pub(super) fn is_forwarded(parts: &Parts) -> bool {
+    parts.extensions.get::<ForwardedMarker>().is_some()
+}
+
 /// Returns whether a follower should forward this request to the leader.
 fn should_forward(path: &str, parts: &Parts) -> bool {
     let is_forwarded_path =
         path.starts_with("tepui/v1/") && !REDIRECTED_PATHS.iter().any(|it| path.starts_with(it));
     let wants_stale_read = parts.headers.contains_key(STALE_HEADER)
         || query_param(parts.uri.query(), "stale").is_some_and(|it| it == "true");
-    (is_forwarded_path || is_ui_request(&parts.headers))
+    (is_forwarded_path || AGENT_CALL_PATHS.contains(&path) || is_ui_request(&parts.headers))
         && !LOCAL_PATHS.contains(&path)
         && !wants_stale_read
 }
@@ -126,7 +134,7 @@ pub(crate) async fn handle_or_forward(
     admitted: AdmittedRequest<'_, AppContext>,
 ) -> Response {
     let parts = &admitted.request.parts;
-    let is_forwarded = parts.extensions.get::<ForwardedMarker>().is_some();
+    let is_forwarded = is_forwarded(parts);
     if !should_forward(admitted.path(), parts) {
         admitted.run_handler(app).await
     } else if matches!(parts.method, Method::GET | Method::HEAD) {
@@ -214,7 +222,10 @@ async fn respond_from_stale_state(
 }
 
 /// Sends a request to the leader and returns its response.
-async fn send_to_leader(app: &AppContext, request: RoutedRequest) -> anyhow::Result<Response> {
+pub(super) async fn send_to_leader(
+    app: &AppContext,
+    request: RoutedRequest,
+) -> anyhow::Result<Response> {
     let channel = app.forwarder.leader_channel(app).await?;
     let RoutedRequest {
         parts,

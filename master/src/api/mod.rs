@@ -1,6 +1,8 @@
 //! The handlers of the master's client port, which also serves the agent links. gRPC requests go to
 //! the gRPC services; all other requests are routed by path, as in Mesos.
 
+mod agent_call_acls;
+mod agent_calls;
 mod agent_frames;
 mod agent_links;
 mod agent_proxy;
@@ -10,6 +12,7 @@ pub(crate) mod context;
 mod drain;
 pub(crate) mod endpoint_hub;
 mod endpoints;
+mod exec;
 mod explain;
 pub(crate) mod forward;
 mod get_handlers;
@@ -67,6 +70,8 @@ const AGENT_PROXY_ACTIONS: RequiredPermission = PerObject(&[
     ViewFlags,
     GetEndpoints,
 ]);
+/// `agent_call_acls` authorizes each call separately.
+const AGENT_CALL_ACCESS: RouteAccess = Restricted(ReadWrite, PerObject(&[]));
 const MAINTENANCE_SCHEDULE_ACTIONS: RequiredPermission =
     PerObject(&[GetMaintenanceSchedules, UpdateMaintenanceSchedules]);
 const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMasters));
@@ -76,6 +81,7 @@ fn routes() -> RouteTable<AppContext> {
     let mut routes = common_endpoints::routes();
     routes.extend(tepui_service::web_ui::routes());
     routes.extend([
+        Route::call("agent", AGENT_CALL_ACCESS, agent_calls::handle_call),
         Route::read(
             "agents",
             Restricted(ReadOnly, PerObject(&[ViewRoles])),
@@ -148,6 +154,7 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, PerObject(&[ViewRoles])),
             get_handlers::roles,
         ),
+        Route::call("slave", AGENT_CALL_ACCESS, agent_calls::handle_call),
         Route::read(
             "slaves",
             Restricted(ReadOnly, PerObject(&[ViewRoles])),
@@ -198,6 +205,7 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, STATE_VIEW_ACTIONS),
             endpoints::handle,
         ),
+        Route::call("tepui/v1/exec", AGENT_CALL_ACCESS, exec::handle),
         Route::call(
             "tepui/v1/kill",
             Restricted(ReadWrite, PerObject(&[TeardownFrameworks])),

@@ -1,10 +1,11 @@
-//! Relays HTTP reads to agents. A request goes out over the agent link. The agent streams the
-//! response back on a separate connection, with backpressure from the client.
+//! Relays HTTP requests to agents. A request goes out over the agent link. The agent opens a
+//! separate connection, on which it fetches the body of a POST and streams the response back, with
+//! backpressure in both directions.
 
 use crate::shell::dispatcher::Dispatcher;
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream, stream::BoxStream};
 use http::StatusCode;
 use std::{
     collections::HashMap,
@@ -20,17 +21,23 @@ use tepui_master_machine::{
 use tepui_service::{
     http::api_error::ApiError,
     proto::tepui::agent::v1::{
-        AnswerHead, AnswerPart, Fetch, MasterMessage, Ping, answer_part::Kind, master_message,
+        AnswerHead, AnswerPart, Fetch, MasterMessage, Ping, RequestPart, answer_part::Kind,
+        master_message,
     },
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch},
     time::timeout,
 };
 use tonic::{Status, Streaming};
 
-/// Maximum number of relayed requests in flight.
+/// Maximum number of relayed GET requests in flight.
 const MAX_CONCURRENT_REQUESTS: usize = 256;
+/// Maximum number of exec sessions and relayed POST requests. They may last for hours, so they are
+/// counted apart from reads.
+const MAX_CONCURRENT_SESSIONS: usize = 512;
+/// Maximum size of one part of a request body.
+const MAX_PART_BYTES: usize = 64 << 10;
 /// Timeout for the head of a response. Clients may long-poll for up to half of it.
 const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the first part of a response, which the agent sends right after connecting.
@@ -49,7 +56,12 @@ pub(crate) struct AgentRelay {
     last_pongs: Mutex<HashMap<AgentId, Instant>>,
     /// Requests that wait for a response, by token.
     pending: Mutex<HashMap<String, oneshot::Sender<RelayedResponse>>>,
+    /// POST requests whose body the agent has yet to fetch, by token.
+    pending_posts: Mutex<HashMap<String, PendingPost>>,
+    /// For each link that has carried a POST, a sender that is dropped when the link closes.
+    link_guards: Mutex<HashMap<ConnectionId, watch::Sender<()>>>,
     permits: Arc<Semaphore>,
+    session_permits: Arc<Semaphore>,
 }
 
 impl Default for AgentRelay {
@@ -58,6 +70,9 @@ impl Default for AgentRelay {
             links: Mutex::default(),
             last_pongs: Mutex::default(),
             pending: Mutex::default(),
+            pending_posts: Mutex::default(),
+            link_guards: Mutex::default(),
+            session_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SESSIONS)),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
         }
     }
@@ -72,6 +87,7 @@ impl AgentRelay {
     /// Removes a closed link, unless the agent has already reconnected on another one.
     pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, connection: ConnectionId) {
         let mut links = lock(&self.links);
+        lock(&self.link_guards).remove(&connection);
         if links.get(agent) == Some(&connection) {
             links.remove(agent);
             lock(&self.last_pongs).remove(agent);
@@ -122,24 +138,9 @@ impl AgentRelay {
             api_error(StatusCode::SERVICE_UNAVAILABLE, error_message)
         })?;
         let link = lock(&self.links).get(agent).copied();
-        let connection = link.ok_or_else(|| {
-            let error_message = format!("agent {agent} is not connected to this master\n");
-            api_error(StatusCode::NOT_FOUND, error_message)
-        })?;
-        let (sender, response) = oneshot::channel();
-        let token = uuid::Uuid::new_v4().to_string();
-        lock(&self.pending).insert(token.clone(), sender);
-        let _guard = PendingRequestGuard(self, token.clone());
-        let message = MasterMessage {
-            fence: None,
-            kind: Some(master_message::Kind::Fetch(Fetch { token, ..fetch })),
-        };
-        // The request changes no state, so it is sent without waiting for a commit.
-        dispatcher.deliver(vec![OutboxMessage {
-            to: Destination::Agent(connection),
-            message: MessageBody::ToAgent(Box::new(message)),
-            condition: SendCondition::Committed,
-        }]);
+        let connection = link.ok_or_else(|| not_connected(agent))?;
+        let guard = PendingRequestGuard(self, uuid::Uuid::new_v4().to_string());
+        let response = guard.send(dispatcher, connection, fetch);
         match timeout(RESPONSE_HEAD_TIMEOUT, response).await {
             Ok(Ok(response)) => Ok(RelayedResponse {
                 _permit: Some(permit),
@@ -150,6 +151,123 @@ impl AgentRelay {
                 Err(api_error(StatusCode::GATEWAY_TIMEOUT, error_message))
             }
         }
+    }
+
+    /// Reserves the slot for an exec session or a POST request.
+    ///
+    /// # Errors
+    /// Returns 503 if none is free.
+    pub(crate) fn session_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        self.session_permits.clone().try_acquire_owned().map_err(|_| {
+            let message = format!("{MAX_CONCURRENT_SESSIONS} sessions with agents are already open: try again later\n");
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
+        })
+    }
+
+    /// Sends a POST request to an agent and waits, without a timeout, for the head of the response.
+    /// Dropping the future or the returned body cancels the request, and so does losing the link.
+    ///
+    /// # Errors
+    /// Returns 404 if the agent is not connected, 501 if its release cannot serve the request, and
+    /// 502 or 504 if it does not respond.
+    pub(crate) async fn post(
+        &self,
+        dispatcher: &Dispatcher,
+        agent: &AgentId,
+        fetch: Fetch,
+        body: Body,
+    ) -> Result<(AnswerHead, Body), ApiError> {
+        let (connection, mut link) = {
+            let links = lock(&self.links);
+            let connection = *links.get(agent).ok_or_else(|| not_connected(agent))?;
+            (
+                connection,
+                lock(&self.link_guards)
+                    .entry(connection)
+                    .or_default()
+                    .subscribe(),
+            )
+        };
+        let guard = PendingRequestGuard(self, uuid::Uuid::new_v4().to_string());
+        let ((opened, parts), (cancel, canceled)) = (oneshot::channel(), oneshot::channel());
+        lock(&self.pending_posts).insert(
+            guard.1.clone(),
+            PendingPost {
+                body,
+                opened,
+                canceled,
+            },
+        );
+        let answer = guard.send(dispatcher, connection, fetch);
+        let failure = |status, text: &str| ApiError::new(status, format!("agent {agent} {text}\n"));
+        let lost = || failure(StatusCode::BAD_GATEWAY, "disconnected");
+        let parts = tokio::select! {
+            Ok(parts) = parts => parts,
+            Ok(_) = answer => {
+                let text = "runs an older release that does not support this request: upgrade it";
+                return Err(failure(StatusCode::NOT_IMPLEMENTED, text));
+            }
+            _ = link.changed() => return Err(lost()),
+            () = tokio::time::sleep(FIRST_PART_TIMEOUT) => {
+                let text = "did not accept the request: it is unresponsive or runs an older release";
+                return Err(failure(StatusCode::GATEWAY_TIMEOUT, text));
+            }
+        };
+        let mut response = PostResponse {
+            parts,
+            link,
+            _cancel: cancel,
+        };
+        let Ok(Some(Kind::Head(head))) = response.next_part().await else {
+            return Err(lost());
+        };
+        let chunks = stream::try_unfold(response, |mut response| async move {
+            io::Result::Ok(match response.next_part().await? {
+                Some(Kind::Data(data)) => Some((data, response)),
+                _ => None,
+            })
+        });
+        Ok((head, Body::from_stream(chunks)))
+    }
+
+    /// Passes an agent's response to the POST request with `token`, and returns the request's body.
+    /// The returned stream stays open after the body, until the request is complete or canceled.
+    ///
+    /// # Errors
+    /// Returns `NOT_FOUND` if no such request is pending.
+    pub(crate) fn open_exchange(
+        &self,
+        token: &str,
+        response: Streaming<AnswerPart>,
+    ) -> Result<BoxStream<'static, Result<RequestPart, Status>>, Status> {
+        let post = lock(&self.pending_posts).remove(token);
+        let post = post.ok_or_else(|| Status::not_found("no pending request has this token"))?;
+        // If the client is gone, `canceled` ends the stream.
+        let _ = post.opened.send(response);
+        let parts = post.body.into_data_stream().flat_map(|chunk| {
+            let parts = match chunk {
+                Ok(data) => {
+                    let part = |it| {
+                        Ok(RequestPart {
+                            data: data.slice_ref(it),
+                            end: false,
+                        })
+                    };
+                    data.chunks(MAX_PART_BYTES).map(part).collect()
+                }
+                Err(error) => vec![Err(Status::aborted(error.to_string()))],
+            };
+            stream::iter(parts)
+        });
+        let end = stream::iter([Ok(RequestPart {
+            data: Bytes::new(),
+            end: true,
+        })]);
+        Ok(parts
+            .chain(end)
+            .chain(stream::pending())
+            .take_until(post.canceled)
+            .boxed())
     }
 
     /// Passes an agent's response to the request with the same token.
@@ -163,12 +281,71 @@ impl AgentRelay {
     }
 }
 
-/// Removes a pending request when it completes or is canceled.
+fn not_connected(agent: &AgentId) -> ApiError {
+    let message = format!("agent {agent} is not connected to this master\n");
+    ApiError::new(StatusCode::NOT_FOUND, message)
+}
+
+/// A POST request that has been announced to the agent.
+#[derive(Debug)]
+struct PendingPost {
+    body: Body,
+    opened: oneshot::Sender<Streaming<AnswerPart>>,
+    /// Completes when the client drops the request or its response.
+    canceled: oneshot::Receiver<()>,
+}
+
+/// An agent's response to a POST request.
+struct PostResponse {
+    parts: Streaming<AnswerPart>,
+    /// Closed with the agent link.
+    link: watch::Receiver<()>,
+    _cancel: oneshot::Sender<()>,
+}
+
+impl PostResponse {
+    async fn next_part(&mut self) -> io::Result<Option<Kind>> {
+        let part = tokio::select! {
+            part = self.parts.message() => part.ok(),
+            _ = self.link.changed() => None,
+        };
+        let part = part.ok_or_else(|| io::Error::other("the agent disconnected"))?;
+        Ok(part.and_then(|it| it.kind))
+    }
+}
+
+/// Removes a pending request, whose token it holds, when it completes or is canceled.
 struct PendingRequestGuard<'a>(&'a AgentRelay, String);
+
+impl PendingRequestGuard<'_> {
+    /// Sends the request over a link. The receiver gets the response of an `Answer` call.
+    fn send(
+        &self,
+        dispatcher: &Dispatcher,
+        connection: ConnectionId,
+        fetch: Fetch,
+    ) -> oneshot::Receiver<RelayedResponse> {
+        let (sender, response) = oneshot::channel();
+        let token = self.1.clone();
+        lock(&self.0.pending).insert(token.clone(), sender);
+        let message = MasterMessage {
+            fence: None,
+            kind: Some(master_message::Kind::Fetch(Fetch { token, ..fetch })),
+        };
+        // The request changes no replicated state, so it is sent without waiting for a commit.
+        dispatcher.deliver(vec![OutboxMessage {
+            to: Destination::Agent(connection),
+            message: MessageBody::ToAgent(Box::new(message)),
+            condition: SendCondition::Committed,
+        }]);
+        response
+    }
+}
 
 impl Drop for PendingRequestGuard<'_> {
     fn drop(&mut self) {
         lock(&self.0.pending).remove(&self.1);
+        lock(&self.0.pending_posts).remove(&self.1);
     }
 }
 
@@ -217,7 +394,7 @@ impl RelayedResponse {
     }
 
     fn into_parts(self) -> impl Stream<Item = io::Result<Bytes>> {
-        futures_util::stream::unfold(Some(self), |response| async {
+        stream::unfold(Some(self), |response| async {
             let mut response = response?;
             loop {
                 let data = match response.parts.next().await {

@@ -140,7 +140,10 @@ pub(crate) async fn handle_request(
             return Ok(response);
         }
     }
-    connection.slot.finish_request();
+    // The same holds for a WebSocket.
+    if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
+        connection.slot.finish_request();
+    }
     Ok(response)
 }
 

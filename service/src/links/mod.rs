@@ -52,6 +52,8 @@ use tokio_rustls::rustls;
 
 /// Path of the gRPC call that opens an agent link.
 pub const ATTACH_PATH: &str = "/tepui.agent.v1.AgentLink/Attach";
+/// Metadata key of the token that matches an `Exchange` call to its request.
+pub const TOKEN_METADATA: &str = "tepui-token";
 /// The protocol name in the `Upgrade` header.
 const UPGRADE_PROTOCOL: &str = "tepui-link";
 /// Idle time after which an end sends a heartbeat.

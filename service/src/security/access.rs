@@ -109,6 +109,11 @@ pub trait Authenticator {
 
     /// Returns the current ACLs.
     fn rules(&self) -> Arc<Authorizer>;
+
+    /// Returns whether a principal that a master authenticated may use `realm` here.
+    fn accepts_forwarded(&self, _realm: Realm, _principal: &Principal) -> bool {
+        true
+    }
 }
 
 /// Authenticates and authorizes a request for the route at `path`.
@@ -124,10 +129,14 @@ pub(crate) fn authorize_request(
     let RouteAccess::Restricted(realm, required) = access else {
         return Ok(ClientIdentity::new(None, &parts.extensions));
     };
-    // If the master forwarded no principal, authenticate the request like any other.
+    // If the master forwarded no acceptable principal, authenticate the request like any other.
     let principal = match parts.extensions.get::<ForwardedPrincipal>() {
-        Some(ForwardedPrincipal(Some(principal))) => Some(principal.clone()),
-        Some(ForwardedPrincipal(None)) | None => authenticator.admit(realm, &parts.headers)?,
+        Some(ForwardedPrincipal(Some(principal)))
+            if authenticator.accepts_forwarded(realm, principal) =>
+        {
+            Some(principal.clone())
+        }
+        _ => authenticator.admit(realm, &parts.headers)?,
     };
     let client = ClientIdentity::new(principal, &parts.extensions);
     let endpoint = format!("/{path}");

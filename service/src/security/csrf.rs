@@ -46,6 +46,11 @@ pub(crate) fn add_security_headers(response: &mut Response) {
     }
 }
 
+/// The policy of the terminal's document: xterm.js writes its styles into the page.
+pub(crate) const TERMINAL_CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
+     img-src 'self' data:; connect-src 'self'; base-uri 'self'; form-action 'self'; \
+     frame-ancestors 'none'";
+
 /// Returns a rejection if the request is cross-site (403) or may be a DNS-rebinding attack (421),
 /// and `None` if it is allowed.
 ///

@@ -11,6 +11,7 @@ use crate::http::{
     respond::{self, ResponseOptions},
     routing::RoutedRequest,
 };
+use crate::security::csrf::TERMINAL_CONTENT_SECURITY_POLICY;
 use axum::response::Response;
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
@@ -23,6 +24,9 @@ use std::{collections::BTreeMap, io::Write as _, sync::OnceLock};
 const BASE_TAG: &str = r#"<base href="./">"#;
 /// Directory of content-hashed, immutable files.
 const ASSETS_DIR: &str = "assets/";
+/// The terminal's document, if the UI has one, and the paths at which it is served.
+const TERMINAL_PAGE: &str = "shell.html";
+const TERMINAL_PREFIX: &str = "shell/";
 /// `Cache-Control` value for immutable files: one year.
 const CACHE_IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
@@ -143,17 +147,27 @@ impl EmbeddedAssets {
     }
 
     fn serve_path(&self, path: &str, base: &str, parts: &Parts) -> Response {
+        let page = |html: &str| {
+            let html = html.replacen(BASE_TAG, &format!(r#"<base href="{base}">"#), 1);
+            StaticFile::new("index.html", html.into()).to_response(parts, "no-cache")
+        };
+        if path.starts_with(TERMINAL_PREFIX)
+            && let Some(terminal) = self.files.get(TERMINAL_PAGE)
+        {
+            let mut response = page(&String::from_utf8_lossy(&terminal.content));
+            let policy = HeaderValue::from_static(TERMINAL_CONTENT_SECURITY_POLICY);
+            response
+                .headers_mut()
+                .insert(header::CONTENT_SECURITY_POLICY, policy);
+            return response;
+        }
         match self.files.get(path) {
             Some(file) if path.starts_with(ASSETS_DIR) => file.to_response(parts, CACHE_IMMUTABLE),
             Some(file) if path != "index.html" => file.to_response(parts, "no-cache"),
             // A missing asset was requested by a page from an older release; it is not a
             // client-side route.
             None if path.starts_with(ASSETS_DIR) => respond::not_found(),
-            _ => {
-                let base = format!(r#"<base href="{base}">"#);
-                let index_html = self.index_html.replacen(BASE_TAG, &base, 1);
-                StaticFile::new("index.html", index_html.into()).to_response(parts, "no-cache")
-            }
+            _ => page(self.index_html),
         }
     }
 }

@@ -5,9 +5,12 @@
 //! status ([`exit_status`]). Ctrl-C kills the tasks. A second Ctrl-C exits immediately, and so does
 //! the first if no task has been launched.
 //!
+//! With `-i` or `-t` the command attaches to the task once it is running ([`attach`]).
+//!
 //! With `--detach` the command exits once the tasks are running. The master recognizes such
 //! frameworks by a label and acknowledges their status updates itself.
 
+mod attach;
 mod exit_status;
 mod spec;
 mod stream_output;
@@ -17,14 +20,16 @@ use crate::{
     exit_code::FailureKind,
     output, pending_reason,
     sandbox::{self, AgentLocation, TaskLogReader},
+    session::{Outcome, terminal},
 };
 use anyhow::{Context as _, Result};
+use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
 use serde_json::json;
 pub(crate) use spec::RunOptions;
 use spec::TaskSpec;
 use std::{collections::BTreeMap, pin::pin, process::ExitCode, time::Duration};
 use stream_output::{CopiedOutput, OutputStreamer};
-use tepui_model::label::{DETACHED, READER};
+use tepui_model::label::{DETACHED, READER, STDIN};
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{Driver, Event, Events, Session, call, task, v1};
 use tokio::{
@@ -54,6 +59,11 @@ struct RunProgress {
 /// Runs the tasks and returns their exit status.
 pub(crate) async fn run(context: &Context, options: RunOptions) -> Result<ExitCode> {
     let spec = TaskSpec::from_options(&options)?;
+    let terminal_check = terminal::check_stdin(options.interactive, options.tty);
+    terminal_check.context(FailureKind::Usage.with_message("-t"))?;
+    if options.tty && context.json {
+        return Err(FailureKind::Usage.error("-t cannot be combined with --json"));
+    }
     let (interrupts, interrupted) = watch::channel(0_u32);
     tokio::spawn(async move {
         while tokio::signal::ctrl_c().await.is_ok() {
@@ -208,6 +218,8 @@ struct RunTask {
     /// The `host:port` address of each published port.
     ports: Vec<String>,
     output: Option<OutputStreamer>,
+    /// With `-t`, the source of the output for as long as no session has provided it.
+    unread_output: Option<TaskLogReader>,
     /// Whether the task has reached `TASK_RUNNING`.
     reached_running: bool,
     terminal_status: Option<v1::TaskStatus>,
@@ -220,6 +232,7 @@ impl RunTask {
             agent: None,
             ports: Vec::new(),
             output: None,
+            unread_output: None,
             reached_running: false,
             terminal_status: None,
         }
@@ -270,9 +283,32 @@ impl TaskRunner<'_> {
         };
         let mut explain_timer = pin!(tokio::time::sleep(EXPLAIN_DELAY));
         let mut explained = false;
-        while !self.is_done() {
+        let RunOptions {
+            interactive, tty, ..
+        } = *self.options;
+        let mut needs_attach = interactive || tty;
+        let mut attachment = pin!(Fuse::terminated());
+        // A terminal's last output may arrive after the task's last status.
+        while !self.is_done() || (tty && !attachment.is_terminated()) {
+            if needs_attach && self.tasks[0].reached_running {
+                needs_attach = false;
+                let (framework, task) = (self.framework_id.clone(), self.tasks[0].id.clone());
+                attachment.set(
+                    attach::attach(self.api.clone(), framework, task, interactive, tty).fuse(),
+                );
+            }
             let has_pending = self.has_pending_tasks();
             tokio::select! {
+                outcome = &mut attachment => {
+                    match outcome.context(FailureKind::CannotRun.with_message("the attachment to the task failed"))? {
+                        Some(Outcome::Exited(_)) => self.tasks[0].unread_output = None,
+                        Some(Outcome::Interrupted(_)) => {
+                            self.tasks[0].unread_output = None;
+                            self.kill_tasks();
+                        }
+                        None => {}
+                    }
+                }
                 event = self.events.next() => {
                     let event = event.context("the session with the master ended")?;
                     self.handle_event(event.map_err(session_error)?).await?;
@@ -430,12 +466,15 @@ impl TaskRunner<'_> {
         let address = address.context("the offer does not include the agent's address")?;
         let (mut task, ports) = self.spec.build_task(self.options, &id, offer);
         let reader = sandbox::new_reader_id();
-        if !self.options.detach {
-            task.labels = Some(v1::Labels {
-                labels: vec![v1::Label {
-                    key: READER.to_owned(),
-                    value: Some(reader.clone()),
-                }],
+        let reads_sandbox = !self.options.detach && !self.options.tty;
+        let labels = [
+            reads_sandbox.then_some((READER, reader.as_str())),
+            self.options.interactive.then_some((STDIN, "true")),
+        ];
+        for (key, value) in labels.into_iter().flatten() {
+            task.labels.get_or_insert_default().labels.push(v1::Label {
+                key: key.to_owned(),
+                value: Some(value.to_owned()),
             });
         }
         let host = address
@@ -467,11 +506,11 @@ impl TaskRunner<'_> {
         });
         self.driver.launch(offer, vec![task], filters).await?;
         let prefix = (self.tasks.len() > 1).then(|| format!("{id} | "));
-        let detach = self.options.detach;
-        let output = (!detach)
+        let output = reads_sandbox
             .then(|| OutputStreamer::start(&source, self.json, prefix, &self.error_sender));
         let task = &mut self.tasks[index];
         (task.ports, task.output) = (ports, output);
+        task.unread_output = self.options.tty.then_some(source);
         task.agent = Some(offer.agent_id.clone());
         Ok(())
     }
@@ -482,7 +521,10 @@ impl TaskRunner<'_> {
         self.interrupted.borrow_and_update();
         let mut outputs = Vec::new();
         for task in &mut self.tasks {
-            let Some(output) = task.output.take() else {
+            let unread = task.unread_output.take();
+            let unread =
+                unread.map(|it| OutputStreamer::start(&it, false, None, &self.error_sender));
+            let Some(output) = task.output.take().or(unread) else {
                 outputs.push(CopiedOutput::default());
                 continue;
             };

@@ -1,7 +1,7 @@
 //! Options of `tepui run`, and the task specification that is built from them and matched against
 //! offers.
 
-use crate::{exit_code::FailureKind, pending_reason::TaskRequirements, sizes};
+use crate::{exit_code::FailureKind, pending_reason::TaskRequirements, session::terminal, sizes};
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use tepui_operator_api::{Api, list};
@@ -70,12 +70,12 @@ pub(crate) struct RunOptions {
     /// Accepted for Docker compatibility and ignored: containers are always removed.
     #[arg(long, hide = true)]
     rm: bool,
-    /// Accepted only to report that interactive tasks are not supported yet.
-    #[arg(short, long, hide = true)]
-    interactive: bool,
-    /// Accepted only to report that terminals are not supported yet.
-    #[arg(short, long, hide = true)]
-    tty: bool,
+    /// Pass standard input to the task
+    #[arg(short, long, conflicts_with_all = ["detach", "instances"])]
+    pub(super) interactive: bool,
+    /// Give the task a terminal
+    #[arg(short, long, conflicts_with_all = ["detach", "instances"])]
+    pub(super) tty: bool,
 }
 
 /// A port to publish, parsed from `--publish`.
@@ -196,13 +196,6 @@ impl TaskSpec {
     /// # Errors
     /// The options are unsupported or conflict with each other.
     pub(super) fn from_options(options: &RunOptions) -> Result<TaskSpec> {
-        ensure!(
-            !(options.interactive || options.tty),
-            FailureKind::Usage.error(
-                "-i, -t: interactive tasks are planned for a later release; omit these flags to \
-                 stream the task's output"
-            )
-        );
         let is_process = options.image.is_none();
         let has_port_mapping = options.ports.iter().any(|it| it.host_port.is_some());
         ensure!(
@@ -392,6 +385,9 @@ fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
         let (name, value) = crate::env_vars::parse_env_var(env_arg)?;
         variables.push(env_variable(name, value));
     }
+    if options.tty && !variables.iter().any(|it| it.name == "TERM") {
+        variables.push(env_variable("TERM".to_owned(), terminal::TERM.to_owned()));
+    }
     if !variables.is_empty() {
         command.environment = Some(v1::Environment { variables });
     }
@@ -401,7 +397,7 @@ fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
 fn build_container(options: &RunOptions) -> Option<v1::ContainerInfo> {
     let mut container = match &options.image {
         Some(image) => task::docker(image),
-        None if options.volumes.is_empty() => return None,
+        None if options.volumes.is_empty() && !options.tty => return None,
         None => v1::ContainerInfo {
             r#type: v1::container_info::Type::Mesos as i32,
             ..Default::default()
@@ -439,6 +435,15 @@ fn build_container(options: &RunOptions) -> Option<v1::ContainerInfo> {
         volume
     });
     container.volumes = volumes.collect();
+    container.tty_info = options
+        .tty
+        .then(terminal::dimensions)
+        .map(|(rows, columns)| {
+            let (rows, columns) = (rows.into(), columns.into());
+            v1::TtyInfo {
+                window_size: Some(v1::tty_info::WindowSize { rows, columns }),
+            }
+        });
     Some(container)
 }
 

@@ -58,6 +58,8 @@ pub(super) enum RawEventKind {
     FrameworkRemoved(usize),
     TaskFailed(Box<log::TaskStatus>),
     TaskKillRequested,
+    /// A client ran this program in a task, or attached to the task's own if there is none.
+    SessionOpened(Option<String>),
     WeightChanged(log::Weight),
     QuotaChanged(Box<tepui_master_machine::model::wire::quota::QuotaConfig>),
     /// The maintenance state before and after the change.
@@ -86,10 +88,34 @@ pub(super) struct RawEventBatch {
     pub(super) dropped: usize,
 }
 
+impl RawEventBatch {
+    /// Returns the event for an exec session. The writer positions it after the latest event.
+    pub(super) fn for_session(
+        state: &ClusterState,
+        task: Arc<TaskRecord>,
+        principal: &str,
+        program: Option<String>,
+    ) -> RawEventBatch {
+        let event = RawEvent {
+            position: LogPosition::default(),
+            timestamp: system::now(),
+            kind: RawEventKind::SessionOpened(program),
+            principal: Some(principal.to_owned()),
+            agent: state.agent(&task.agent_id).cloned(),
+            framework: state.framework(&task.framework_id).cloned(),
+            task: Some(task),
+        };
+        RawEventBatch {
+            events: vec![event],
+            dropped: 0,
+        }
+    }
+}
+
 /// The Raft thread's end of the queue to the history writer.
 #[derive(Debug)]
 pub struct EventCollector {
-    queue: flume::Sender<RawEventBatch>,
+    pub(super) queue: flume::Sender<RawEventBatch>,
     dropped: usize,
     last_position: LogPosition,
 }

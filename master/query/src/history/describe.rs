@@ -191,6 +191,13 @@ fn describe_kind(
             let text = format!("kill requested for task {} of {framework}", event.task);
             ("task_killed", Info, text)
         }
+        RawEventKind::SessionOpened(program) => {
+            let task = format!("task {} of {framework}", event.task);
+            match program {
+                Some(program) => ("task_exec", Info, format!("{program} was run in {task}")),
+                None => ("task_attach", Info, format!("a client attached to {task}")),
+            }
+        }
         RawEventKind::WeightChanged(weight) => {
             event.role = weight.role.as_str().into();
             let text = match weight.micro {

@@ -8,7 +8,8 @@
 //!
 //! Entries that are reapplied after a restart are deduplicated by log position. A master that
 //! joined later, or lagged so far that it received a snapshot, has only the events since then, and
-//! records a `history_missing` event.
+//! records a `history_missing` event. Exec sessions are not in the log, so only the master that led
+//! at the time has their events.
 
 mod coalesce;
 mod collector;
@@ -23,19 +24,20 @@ pub use event::{HistoryEvent, LogPosition};
 pub use segments::RetentionLimits;
 
 use coalesce::FailureCoalescer;
-use collector::RawEventBatch;
+use collector::{RawEventBatch, RawEventKind};
 use segments::{HistorySegment, SegmentStore, scan_backward};
 use std::{
     collections::VecDeque,
     fs, io,
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     thread::JoinHandle,
     time::{Duration, SystemTime},
 };
 use tepui_safe_fs::ensure_private_dir;
 use tepui_service::observability::{log_throttle::LogThrottle, system};
+use tepui_state::{ClusterState, TaskRecord};
 use tokio::sync::watch;
 
 /// Number of recent events cached in memory (about 5 MB). Most result pages are served from the
@@ -64,6 +66,8 @@ struct HistoryState {
 pub struct EventHistory {
     state: Mutex<HistoryState>,
     latest_position: watch::Sender<LogPosition>,
+    /// The writer's queue. Weak, so that the thread still exits with the collector.
+    queue: OnceLock<flume::WeakSender<RawEventBatch>>,
 }
 
 impl EventHistory {
@@ -103,10 +107,25 @@ impl EventHistory {
         if is_existing_cluster && segments.segments().is_empty() {
             collector.record_missing_history();
         }
+        let _ = self.queue.set(collector.queue.downgrade());
         let history = self.clone();
         let thread = std::thread::Builder::new().name("history".into());
         let thread = thread.spawn(move || HistoryWriter::new(history, segments).run(&batches))?;
         Ok((collector, thread))
+    }
+
+    /// Records that `principal` ran `program` in a task, or attached to the task. Never blocks: if
+    /// the queue is full, the session is only in the audit log.
+    pub fn record_session(
+        &self,
+        state: &ClusterState,
+        task: Arc<TaskRecord>,
+        principal: &str,
+        program: Option<String>,
+    ) {
+        if let Some(queue) = self.queue.get().and_then(flume::WeakSender::upgrade) {
+            let _ = queue.try_send(RawEventBatch::for_session(state, task, principal, program));
+        }
     }
 
     /// Returns a receiver for the position of the latest event. It changes whenever events are
@@ -270,7 +289,8 @@ impl HistoryWriter {
         for raw_event in raw_events {
             // Skip events of entries that were already recorded and are being reapplied after a
             // restart.
-            if raw_event.position > self.recovered_position {
+            let is_session = matches!(raw_event.kind, RawEventKind::SessionOpened(_));
+            if is_session || raw_event.position > self.recovered_position {
                 self.coalescer
                     .push(describe::to_history_event(raw_event), events);
             }

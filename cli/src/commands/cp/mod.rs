@@ -1,0 +1,238 @@
+//! `tepui cp`: copies files to or from a running task, as an archive that `tar` reads or writes
+//! there.
+
+mod extract;
+
+use crate::{
+    Context,
+    exit_code::FailureKind,
+    session::{Outcome, Session, SignalMode, Streams, target},
+};
+use anyhow::{Context as _, Result, bail, ensure};
+use serde_json::{Value, json};
+use std::{
+    fs,
+    io::{self, BufWriter, Write},
+    path::Path,
+    process::ExitCode,
+};
+use tepui_operator_api::{Api, text};
+use tokio::task::spawn_blocking;
+
+/// Options of `tepui cp`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "TASK is a task ID, a unique partial ID or the ID of a service. A relative PATH starts at the task's working directory. The task must have `tar`.
+
+If DESTINATION is a directory, SOURCE is copied into it; otherwise the copy gets that name. `SOURCE/.` copies the contents of a directory. `-` reads or writes a tar archive."
+)]
+pub(crate) struct CpOptions {
+    /// Local path, or TASK:PATH
+    source: String,
+    /// TASK:PATH, or local path
+    destination: String,
+    /// Container of a pod (default: its first)
+    #[arg(short, long, value_name = "NAME")]
+    container: Option<String>,
+}
+
+/// Copies a file or directory.
+pub(crate) async fn run(context: &Context, options: CpOptions) -> Result<ExitCode> {
+    let (source, destination) = (options.source.as_str(), options.destination.as_str());
+    let (is_download, (name, path)) = find_remote(source, destination).ok_or_else(|| {
+        FailureKind::Usage.error(
+            "exactly one of SOURCE and DESTINATION must be TASK:PATH; write a local path that has a \
+             colon as ./PATH",
+        )
+    })?;
+    let api = context.api()?;
+    let row = target::resolve(context, &api, name, options.container.as_deref()).await?;
+    let task = RemoteTask { api, row };
+    // The prefix keeps a path from being taken for an option.
+    let path = match path.starts_with('/') {
+        true => path.to_owned(),
+        false => format!("./{path}"),
+    };
+    match is_download {
+        true => task.download(&path, destination).await?,
+        false => task.upload(source, &path).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns whether the source is the remote side, and the task and path of that side.
+fn find_remote<'a>(source: &'a str, destination: &'a str) -> Option<(bool, (&'a str, &'a str))> {
+    let split = |it: &'a str| {
+        it.split_once(':')
+            .filter(|(task, _)| !task.is_empty() && !task.starts_with('.'))
+    };
+    match (split(source), split(destination)) {
+        (Some(remote), None) => Some((true, remote)),
+        (None, Some(remote)) => Some((false, remote)),
+        // An absolute path is taken for a service ID only if the other side is local.
+        (Some(from), Some(to)) => match (from.0.starts_with('/'), to.0.starts_with('/')) {
+            (false, true) => Some((true, from)),
+            (true, false) => Some((false, to)),
+            _ => None,
+        },
+        (None, None) => None,
+    }
+}
+
+/// Splits a path into a directory and the name of an entry. The name is `.` if the path stands for
+/// the contents of a directory.
+fn split_path(path: &str) -> (&str, &str) {
+    let trimmed = path.trim_end_matches('/');
+    match trimmed.rsplit_once('/').unwrap_or((".", trimmed)) {
+        (_, "" | "." | "..") => (path, "."),
+        ("", name) => ("/", name),
+        parts => parts,
+    }
+}
+
+struct RemoteTask {
+    api: Api,
+    row: Value,
+}
+
+impl RemoteTask {
+    /// Runs a command in the task and returns its exit status.
+    async fn exec(&self, command: &[&str], streams: Streams) -> Result<Option<u8>> {
+        let (framework, id) = (text(&self.row, "framework"), text(&self.row, "id"));
+        let start = json!({"command": command, "stdin": streams.stdin.is_some()});
+        let session = Session::open(&self.api, framework, id, start).await?;
+        match session.run(streams, SignalMode::Default).await? {
+            Outcome::Exited(Some(126 | 127)) => bail!(
+                "task {id} has no `{}` program, which `tepui cp` requires; add it to the image, or \
+                 copy a single file with `tepui exec` and `cat`",
+                command[0]
+            ),
+            Outcome::Exited(code) => Ok(code),
+            Outcome::Interrupted(code) => Ok(Some(code)),
+        }
+    }
+
+    async fn tar(&self, arguments: &[&str], streams: Streams) -> Result<()> {
+        let code = self.exec(&[&["tar"], arguments].concat(), streams).await?;
+        ensure!(
+            code == Some(0),
+            "tar failed in task {}",
+            text(&self.row, "id")
+        );
+        Ok(())
+    }
+
+    async fn download(&self, path: &str, destination: &str) -> Result<()> {
+        let (directory, name) = split_path(path);
+        let entry = format!("./{name}");
+        let arguments = ["-c", "-f", "-", "-C", directory, &entry];
+        if destination == "-" {
+            return self.tar(&arguments, Streams::inherit(false)).await;
+        }
+        let extraction = extract::Extraction::prepare(destination, name)?;
+        let (mut reader, writer) = io::pipe()?;
+        let unpack = spawn_blocking(move || {
+            extraction.unpack(&mut reader)?;
+            // Padding follows the end of an archive.
+            io::copy(&mut reader, &mut io::sink())?;
+            anyhow::Ok(extraction)
+        });
+        let streams = Streams {
+            stdout: Box::new(writer),
+            ..Streams::inherit(false)
+        };
+        match (self.tar(&arguments, streams).await, unpack.await?) {
+            (Ok(()), Ok(extraction)) => extraction.install(),
+            (Err(error), _) if !crate::is_broken_pipe(&error) => Err(error),
+            (_, Err(error)) | (Err(error), _) => Err(error),
+        }
+    }
+
+    async fn upload(&self, source: &str, path: &str) -> Result<()> {
+        // `-o` makes the task's user the owner.
+        let arguments = |directory| ["-x", "-o", "-f", "-", "-C", directory];
+        if source == "-" {
+            return self.tar(&arguments(path), Streams::inherit(true)).await;
+        }
+        let cannot_read = || format!("cannot read {source}");
+        let is_directory = fs::symlink_metadata(source)
+            .with_context(cannot_read)?
+            .is_dir();
+        let (directory, name) = match self
+            .exec(&["test", "-d", path], Streams::inherit(false))
+            .await?
+        {
+            Some(0) => (path, split_path(source).1),
+            _ => {
+                ensure!(
+                    is_directory || !path.ends_with('/'),
+                    "the task has no directory {path}"
+                );
+                split_path(path)
+            }
+        };
+        let (reader, writer) = io::pipe()?;
+        let (local, name) = (source.to_owned(), name.to_owned());
+        let pack = spawn_blocking(move || pack(local.as_ref(), &name, is_directory, writer));
+        let streams = Streams {
+            stdin: Some(Box::new(reader)),
+            ..Streams::inherit(false)
+        };
+        let unpacked = self.tar(&arguments(directory), streams).await;
+        match pack.await? {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                Err(error).with_context(cannot_read)
+            }
+            _ => unpacked,
+        }
+    }
+}
+
+/// Writes an archive in which `source` is called `name`. Symbolic links are not followed.
+fn pack(source: &Path, name: &str, is_directory: bool, writer: impl Write) -> io::Result<()> {
+    let mut archive = tar::Builder::new(BufWriter::with_capacity(64 << 10, writer));
+    archive.follow_symlinks(false);
+    // BusyBox cannot read sparse entries.
+    archive.sparse(false);
+    match is_directory {
+        // Without an entry for itself, an existing directory keeps its permissions.
+        true => archive.append_dir_all(if name == "." { "" } else { name }, source)?,
+        false => archive.append_path_with_name(source, name)?,
+    }
+    archive.into_inner()?.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_the_remote_side() {
+        assert_eq!(find_remote("web:/a:b", "c"), Some((true, ("web", "/a:b"))));
+        assert_eq!(
+            find_remote("./a:b", "/shop/web:c"),
+            Some((false, ("/shop/web", "c")))
+        );
+        assert_eq!(
+            find_remote("/tmp/12:00", "web:"),
+            Some((false, ("web", "")))
+        );
+        assert_eq!(find_remote("a:b", "c:d"), None);
+        assert_eq!(find_remote("a", "b"), None);
+    }
+
+    #[test]
+    fn splits_paths() {
+        for (path, expected) in [
+            ("a", (".", "a")),
+            ("/a", ("/", "a")),
+            ("./a/b/", ("./a", "b")),
+            ("a/.", ("a/.", ".")),
+            ("..", ("..", ".")),
+            ("./", ("./", ".")),
+            ("/", ("/", ".")),
+        ] {
+            assert_eq!(split_path(path), expected);
+        }
+    }
+}
