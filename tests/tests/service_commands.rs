@@ -103,7 +103,7 @@ fn services_are_released_from_the_command_line() -> Result<()> {
         cluster: &cluster,
         services: &services,
     };
-    let cases: [fn(&Cli<'_>) -> Result<()>; 8] = [
+    let cases: [fn(&Cli<'_>) -> Result<()>; 10] = [
         apply_changes_only_what_differs,
         apply_takes_groups_and_services_together,
         crashing_release_is_reported_and_rolled_back,
@@ -112,6 +112,8 @@ fn services_are_released_from_the_command_line() -> Result<()> {
         stuck_deployment_times_out_and_can_be_canceled,
         secrets_reach_instances,
         endpoints_and_routes_are_shown,
+        pods_are_managed_like_apps,
+        failing_container_of_a_pod_is_reported,
     ];
     std::thread::scope(|scope| {
         let threads = cases.map(|case| scope.spawn(move || case(cli)));
@@ -353,4 +355,52 @@ fn endpoints_and_routes_are_shown(cli: &Cli<'_>) -> Result<()> {
     let first: Value = serde_json::from_str(&first.context("the watch printed nothing")?)?;
     ensure!(first["set"] == rows[0], "{first}");
     deleted?.map(drop).context("the watch ended")
+}
+
+/// Returns a pod whose first container serves and whose second runs `sidecar`.
+fn pod(id: &str, sidecar: &str) -> String {
+    format!(
+        "id: {id}
+scheduling: {{upgrade: {{minReadySeconds: 1}}}}
+containers:
+  - name: web
+    resources: {{cpus: 0.01, mem: 16Mi}}
+    exec: {{command: {{shell: {SERVE}}}}}
+    endpoints: [{{name: http, hostPort: 0}}]
+  - name: sidecar
+    resources: {{cpus: 0.01, mem: 16}}
+    exec: {{command: {{shell: {sidecar}}}}}
+"
+    )
+}
+
+fn pods_are_managed_like_apps(cli: &Cli<'_>) -> Result<()> {
+    let [first, second] = ["one", "two"].map(|it| pod("/duo", &format!("echo {it}; sleep 1000")));
+    let typo = first.replace("endpoints", "ports");
+    cli.expect(APPLY, &typo, 2, &["line 7", "did you mean \"endpoints\""])?;
+    cli.expect(APPLY_AND_WAIT, &first, 0, &["1 of 1 instances up"])?;
+    cli.expect("pod list", "", 0, &["pod: web, sidecar"])?;
+    cli.expect("service show duo", "", 0, &[".web.1", ".sidecar.1"])?;
+    let exported = cli.expect("service show duo --json", "", 0, &[])?;
+    cli.expect(APPLY, &exported, 0, &["no changes"])?;
+    cli.expect("service logs duo", "", 0, &["serving"])?;
+    cli.expect("service logs duo --all", "", 0, &["serving", "| one"])?;
+    cli.expect("service logs duo --container=x", "", 3, &["web, sidecar"])?;
+    let diff = ["~ containers[1].exec.command.shell", "done"];
+    cli.expect(APPLY_AND_WAIT, &second, 0, &diff)?;
+    let logs = "service logs duo --container=sidecar";
+    ensure!(cli.expect(logs, "", 0, &[])? == "two\n");
+    cli.expect("service rollback duo --wait", "", 0, &["done"])?;
+    cli.expect(APPLY, &first, 0, &["no changes"])?;
+    cli.expect("service scale duo 2 --wait", "", 0, &["2 of 2"])?;
+    cli.expect("service restart duo --wait", "", 0, &["2 of 2"])?;
+    cli.expect("service delete duo --yes --wait", "", 0, &["done"])?;
+    cli.expect("service show duo", "", 3, &[]).map(drop)
+}
+
+fn failing_container_of_a_pod_is_reported(cli: &Cli<'_>) -> Result<()> {
+    let file = pod("/broken-duo", CRASH);
+    cli.expect(APPLY_AND_WAIT, &file, 1, &[".sidecar.", "cannot start"])?;
+    cli.expect("service delete broken-duo --yes", "", 0, &[])
+        .map(drop)
 }

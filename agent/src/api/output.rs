@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `framework`, `executor` | the executor to read from; a command task's executor ID is its task ID |
 //! | `container` | the run; the latest by default |
+//! | `task` | instead of `container`: a task of the latest run of a task group |
 //! | `stream` | `stdout` or `stderr`; use `streams` for both in the order of writing, see [`output_interleaved`] |
 //! | `offset` | offset of the first byte to return; 0 is the first byte ever written |
 //! | `tail` | instead of `offset`: start this many bytes before the end |
@@ -229,10 +230,14 @@ pub(super) async fn find_run(
     };
     let runs = format!("/frameworks/{framework}/executors/{executor}/runs");
     let container_id = routing::query_param(query, "container");
-    let run = format!("{runs}/{}", container_id.as_deref().unwrap_or("latest"));
+    let latest = match routing::query_param(query, "task") {
+        Some(task) if container_id.is_none() => format!("latest/tasks/{task}"),
+        _ => "latest".to_owned(),
+    };
+    let run = format!("{runs}/{}", container_id.as_deref().unwrap_or(&latest));
     let permitted = authorization::authorize_file(app, client, &run).await;
     permitted.map_err(|forbidden| deny(client, format_args!("READ of {run}"), &forbidden))?;
-    let latest = app.files.real_path(&format!("{runs}/latest"));
+    let latest = app.files.real_path(&format!("{runs}/{latest}"));
     let latest = latest.ok_or_else(not_found)?;
     let sandbox = match container_id {
         Some(container_id) if is_safe_name(&container_id) => latest.with_file_name(container_id),

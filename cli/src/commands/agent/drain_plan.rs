@@ -173,12 +173,15 @@ impl DrainPlan {
                 client.await?,
                 [("embed", "apps.tasks"), ("embed", "apps.deployments")],
             );
-            client
-                .request("GET", "/v2/apps", &query, &Value::Null)
-                .await
+            let get = |path| client.request("GET", path, &query, &Value::Null);
+            let mut apps = list(get("/v2/apps").await?, "apps")?;
+            // Marathon and earlier releases lack this endpoint.
+            if let Ok(pods) = get("/tepui/v1/pods").await {
+                apps.extend(list(pods, "apps")?);
+            }
+            anyhow::Ok(apps)
         };
         let apps = tokio::time::timeout(SCHEDULER_TIMEOUT, fetch_apps).await??;
-        let apps = list(apps, "apps")?;
         let query = ListQuery {
             path: AGENTS.path,
             filter: AGENTS.live_filter.into(),

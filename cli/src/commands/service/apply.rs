@@ -19,13 +19,14 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use tepui_operator_api::text;
 
-/// Deploys any mix of apps and groups as one change. Its dry run returns the changed definitions.
-const DEFINITIONS_PATH: &str = "/tepui/v1/definitions";
+/// Deploys any mix of apps, pods and groups as one change. Its dry run returns the changed
+/// definitions.
+pub(super) const DEFINITIONS_PATH: &str = "/tepui/v1/definitions";
 
 /// Options of `tepui service apply` and `tepui service create`.
 #[derive(Debug, clap::Args)]
 pub(super) struct FileOptions {
-    /// JSON or YAML file with services or groups in Marathon's format; - for standard input
+    /// JSON or YAML file with apps, pods or groups in Marathon's format; - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
     /// Update existing services to match the file, as `apply` always does
@@ -90,7 +91,7 @@ pub(super) async fn run(
     let is_new = changes.iter().all(|it| it["action"] == "create");
     let response = match definitions.as_slice() {
         // The response of this endpoint includes the new service.
-        [app] if is_new && !definition::is_group(app) => {
+        [app] if is_new && !definition::is_group(app) && !definition::is_pod(app) => {
             client.request("POST", "/v2/apps", &query, app).await?
         }
         _ => {

@@ -1,5 +1,6 @@
 //! Client for the Marathon API of `tepui-marathon`.
 
+use super::definition;
 use crate::{
     Context,
     exit_code::FailureKind,
@@ -10,6 +11,10 @@ use anyhow::Result;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use tepui_operator_api::{list, text};
+
+/// Describes pods in the form of `/v2/apps`. The definition is in `pod`, and each of the `tasks` is
+/// an instance with its `containers`.
+const PODS_PATH: &str = "/tepui/v1/pods";
 
 const MARATHON_PROFILE: SchedulerProfile = SchedulerProfile {
     workload: "services",
@@ -40,7 +45,7 @@ impl MarathonClient {
     ///
     /// # Errors
     /// The name matches several services.
-    pub(super) async fn find_service(
+    pub(crate) async fn find_service(
         context: &Context,
         name: &str,
     ) -> Result<Option<(MarathonClient, Value)>> {
@@ -59,13 +64,11 @@ impl MarathonClient {
         let Some(client) = client.map(MarathonClient) else {
             return Ok(None);
         };
-        let Ok(apps) = client.fetch_apps().await else {
+        let Ok(apps) = client.fetch_apps(&[]).await else {
             return Ok(None);
         };
         let id = match resolve_among(&apps, name) {
-            Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NotFound) => {
-                return Ok(None);
-            }
+            Err(error) if is_not_found(&error) => return Ok(None),
             id => id?,
         };
         let app = client.fetch_app_by_id(&id).await?;
@@ -88,25 +91,44 @@ impl MarathonClient {
         self.0.request(method, path, query, body).await
     }
 
-    async fn fetch_apps(&self) -> Result<Vec<Value>> {
-        let apps = self.request("GET", "/v2/apps", &[], &Value::Null).await?;
-        Ok(list(apps, "apps")?)
+    /// Fetches the apps, and the pods in the same form.
+    pub(super) async fn fetch_apps(&self, query: &[(&str, &str)]) -> Result<Vec<Value>> {
+        let get = |path| self.request("GET", path, query, &Value::Null);
+        let (apps, pods) = tokio::join!(get("/v2/apps"), get(PODS_PATH));
+        let mut apps = list(apps?, "apps")?;
+        match pods {
+            // Marathon and earlier releases lack this endpoint.
+            Err(error) if is_not_found(&error) => {}
+            pods => apps.extend(list(pods?, "apps")?),
+        }
+        Ok(apps)
     }
 
-    /// Resolves a full service ID, or a unique suffix of path segments, to the service ID.
-    pub(super) async fn resolve_id(&self, name: &str) -> Result<String> {
-        resolve_among(&self.fetch_apps().await?, name)
+    /// Fetches a service without its tasks, by its full ID or a unique suffix of path segments.
+    pub(super) async fn resolve(&self, name: &str) -> Result<Value> {
+        let apps = self.fetch_apps(&[]).await?;
+        let id = resolve_among(&apps, name)?;
+        Ok(apps
+            .into_iter()
+            .find(|it| it["id"] == id)
+            .unwrap_or_default())
     }
 
-    /// Fetches a service with its tasks, by a name that [`Self::resolve_id`] accepts.
-    pub(super) async fn fetch_app(&self, name: &str) -> Result<Value> {
-        self.fetch_app_by_id(&self.resolve_id(name).await?).await
+    /// Fetches a service with its tasks, by a name that [`Self::resolve`] accepts.
+    pub(crate) async fn fetch_app(&self, name: &str) -> Result<Value> {
+        let id = resolve_among(&self.fetch_apps(&[]).await?, name)?;
+        self.fetch_app_by_id(&id).await
     }
 
     /// Fetches a service with its tasks.
     pub(super) async fn fetch_app_by_id(&self, id: &str) -> Result<Value> {
-        let (path, query) = (super::app_path(id), [("embed", "app.readiness")]);
-        Ok(self.request("GET", &path, &query, &Value::Null).await?["app"].take())
+        let query = [("embed", "app.readiness")];
+        let get = async |path: String| self.request("GET", &path, &query, &Value::Null).await;
+        let mut response = match get(super::app_path(id)).await {
+            Err(error) if is_not_found(&error) => get(format!("{PODS_PATH}{id}")).await,
+            response => response,
+        }?;
+        Ok(response["app"].take())
     }
 
     /// Fetches one snapshot of at least these services, with their tasks, keyed by ID.
@@ -125,26 +147,23 @@ impl MarathonClient {
             ("embed", "apps.lastTaskFailure"),
             ("embed", "apps.readiness"),
         ];
-        let apps = self
-            .request("GET", "/v2/apps", &query, &Value::Null)
-            .await?;
-        let apps = list(apps, "apps")?.into_iter();
+        let apps = self.fetch_apps(&query).await?.into_iter();
         Ok(apps.map(|it| (text(&it, "id").to_owned(), it)).collect())
     }
 
     /// Fetches the definition that a service had in one version.
-    pub(super) async fn fetch_version(&self, id: &str, version: &str) -> Result<Value> {
-        let path = format!("{}/versions/{version}", super::app_path(id));
+    pub(super) async fn fetch_version(&self, app: &Value, version: &str) -> Result<Value> {
+        let path = format!("{}/{version}", subresource_path(app, "versions"));
         self.request("GET", &path, &[], &Value::Null).await
     }
 
     /// Fetches the stored versions of a service, newest first.
-    pub(super) async fn fetch_versions(&self, id: &str) -> Result<Vec<String>> {
-        let path = format!("{}/versions", super::app_path(id));
-        let versions = list(
-            self.request("GET", &path, &[], &Value::Null).await?,
-            "versions",
-        )?;
+    pub(super) async fn fetch_versions(&self, app: &Value) -> Result<Vec<String>> {
+        let path = subresource_path(app, "versions");
+        let versions = match self.request("GET", &path, &[], &Value::Null).await? {
+            Value::Array(of_pod) => of_pod,
+            of_app => list(of_app, "versions")?,
+        };
         let versions = versions.iter().filter_map(Value::as_str);
         let mut versions: Vec<String> = versions.map(str::to_owned).collect();
         // Marathon returns versions unordered.
@@ -161,6 +180,19 @@ impl MarathonClient {
         deployments.sort_by(|a, b| text(a, "version").cmp(text(b, "version")));
         Ok(deployments)
     }
+}
+
+/// Returns the path of an app's or a pod's `versions`, `restart` and the like.
+pub(super) fn subresource_path(app: &Value, name: &str) -> String {
+    let id = text(app, "id");
+    match definition::is_pod(app) {
+        true => format!("/v2/pods{id}::{name}"),
+        false => format!("/v2/apps{id}/{name}"),
+    }
+}
+
+fn is_not_found(error: &anyhow::Error) -> bool {
+    FailureKind::from_error(error) == Some(FailureKind::NotFound)
 }
 
 fn resolve_among(apps: &[Value], name: &str) -> Result<String> {

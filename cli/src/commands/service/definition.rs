@@ -1,4 +1,4 @@
-//! Helpers for Marathon app and group definitions.
+//! Helpers for Marathon app, pod and group definitions.
 
 use super::instance::elements;
 use crate::exit_code::FailureKind;
@@ -10,7 +10,12 @@ pub(super) fn is_group(definition: &Value) -> bool {
     definition.get("apps").is_some() || definition.get("groups").is_some()
 }
 
-/// Returns the apps and groups of a file as complete definitions with absolute IDs.
+/// Returns whether this is the definition of a pod, or a pod in the form of an app.
+pub(super) fn is_pod(definition: &Value) -> bool {
+    definition.get("containers").is_some() || definition.get("pod").is_some()
+}
+
+/// Returns the apps, pods and groups of a file as complete definitions with absolute IDs.
 ///
 /// # Errors
 /// The file is empty, contains anything else, or has an app without an ID.
@@ -97,6 +102,13 @@ pub(super) struct DeployRequest {
 /// # Errors
 /// No single request has the required effect.
 pub(super) fn marathon_request(definitions: &[Value], update: bool) -> Result<DeployRequest> {
+    ensure!(
+        !definitions.iter().any(is_pod),
+        FailureKind::Usage.error(
+            "`tepui service` manages pods only with tepui-marathon; send the pod to this \
+             scheduler's /v2/pods instead"
+        )
+    );
     let (method, path, body) = match definitions {
         [one] => {
             let kind = if is_group(one) { "groups" } else { "apps" };
@@ -116,9 +128,9 @@ pub(super) fn marathon_request(definitions: &[Value], update: bool) -> Result<De
     Ok(DeployRequest { method, path, body })
 }
 
-/// Returns an app's definition without its runtime status and version fields.
+/// Returns a service's definition without its runtime status and version fields.
 pub(super) fn without_status_fields(app: &Value) -> Value {
-    let mut app = app.clone();
+    let mut app = app.get("pod").unwrap_or(app).clone();
     for field in [
         "deployments",
         "lastTaskFailure",
@@ -164,6 +176,7 @@ mod tests {
             ),
             (json!([{"id": "a"}, {"id": "b"}]), false, None),
             (json!({"cmd": "x"}), false, None),
+            (json!({"id": "/p", "containers": []}), false, None),
             (json!([]), true, None),
             (json!("web"), false, None),
         ] {

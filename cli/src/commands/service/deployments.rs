@@ -52,7 +52,20 @@ const COLUMNS: &[TableColumn] = &[
 
 pub(super) fn affected_services(deployment: &Value) -> Vec<&str> {
     let apps = elements(deployment, "affectedApps").iter();
-    apps.filter_map(Value::as_str).collect()
+    let pods = elements(deployment, "affectedPods");
+    apps.chain(pods).filter_map(Value::as_str).collect()
+}
+
+/// Returns the verb of a deployment's action, and the ID of its app or pod.
+pub(super) fn parse_action(action: &Value) -> (&str, &str) {
+    let verb = match text(action, "action") {
+        "StartApplication" | "StartPod" => "create",
+        "ScaleApplication" | "ScalePod" => "scale",
+        "RestartApplication" | "RestartPod" => "restart",
+        "StopApplication" | "StopPod" => "stop",
+        other => other,
+    };
+    (verb, action["pod"].as_str().unwrap_or(text(action, "app")))
 }
 
 pub(super) async fn run(
@@ -118,8 +131,8 @@ pub(super) async fn roll_back(
     let actions = elements(deployment, "steps")
         .iter()
         .flat_map(|it| elements(it, "actions"));
-    let created = actions.filter(|it| it["action"] == "StartApplication");
-    let created: Vec<&str> = created.map(|it| text(it, "app")).collect();
+    let created = actions.map(parse_action).filter(|it| it.0 == "create");
+    let created: Vec<&str> = created.map(|it| it.1).collect();
     let services = affected_services(deployment).into_iter().map(str::to_owned);
     let (deleted, running) = services.partition(|it| created.contains(&it.as_str()));
     let targets = Targets {

@@ -2,6 +2,7 @@
 
 use super::{
     client::MarathonClient,
+    definition, deployments,
     instance::{self, elements},
     routing,
 };
@@ -57,8 +58,11 @@ pub(super) fn format_age(timestamp: &str) -> String {
     output::format_age(time_format::parse_time(timestamp, 0.0).ok())
 }
 
-/// Returns the app's Docker image or, if it has none, its command.
+/// Returns the app's Docker image or, if it has none, its command. For a pod, names the containers.
 fn image_or_command(app: &Value) -> String {
+    if definition::is_pod(app) {
+        return format!("pod: {}", instance::container_names(app).join(", "));
+    }
     let image = text(&app["container"]["docker"], "image");
     let args = app["args"].as_array().into_iter().flatten();
     let args: Vec<&str> = args.filter_map(Value::as_str).collect();
@@ -103,9 +107,8 @@ pub(super) async fn fetch_launch_queue(client: &MarathonClient) -> Result<BTreeM
         .request("GET", "/v2/queue", &[], &Value::Null)
         .await?;
     let queue = items(queue, "queue")?.into_iter();
-    Ok(queue
-        .map(|it| (text(&it["app"], "id").to_owned(), it))
-        .collect())
+    let id = |entry: &Value| text(entry.get("pod").unwrap_or(&entry["app"]), "id").to_owned();
+    Ok(queue.map(|it| (id(&it), it)).collect())
 }
 
 pub(super) async fn list(
@@ -113,8 +116,7 @@ pub(super) async fn list(
     client: &MarathonClient,
     group: Option<&str>,
 ) -> Result<()> {
-    let apps = client.request("GET", "/v2/apps", &[], &Value::Null).await?;
-    let mut apps = items(apps, "apps")?;
+    let mut apps = client.fetch_apps(&[]).await?;
     if let Some(group) = group {
         let group_prefix = format!("/{}/", group.trim_matches('/'));
         apps.retain(|it| text(it, "id").starts_with(&group_prefix));
@@ -141,7 +143,8 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
     let id = text(&app, "id").to_owned();
     let queue = fetch_launch_queue(client).await?;
     app["state"] = service_state(&app, queue.get(&id)).into();
-    app["versions"] = client.fetch_versions(&id).await?.into();
+    let versions = client.fetch_versions(&app).await?;
+    app["versions"] = versions.into();
     if let Some(routing) = routing::fetch(client, Some(&id)).await.remove(&id) {
         routing.add_to(&mut app);
     }
@@ -211,13 +214,46 @@ pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Va
         ("versions", versions.collect::<Vec<_>>().join(" ")),
     ];
     fields.extend(strings("route_errors").map(|it| ("route error", it.to_owned())));
+    let containers = elements(&app["pod"], "containers").iter();
+    fields.extend(containers.map(|it| ("container", describe_container(it))));
     output::print_fields(&fields)?;
-    let tasks = items(app, "tasks")?;
+    let tasks = elements(&app, "tasks").iter();
+    let tasks: Vec<Value> = tasks.flat_map(task_rows).collect();
     if !tasks.is_empty() {
         output::print_line(format_args!(""))?;
         output::print_table(context, &tasks, TASK_COLUMNS)?;
     }
     Ok(())
+}
+
+/// Describes a container of a pod: its name, image and command.
+fn describe_container(container: &Value) -> String {
+    let command = &container["exec"]["command"];
+    let mut words = vec![text(&container["image"], "id"), text(command, "shell")];
+    words.extend(elements(command, "argv").iter().filter_map(Value::as_str));
+    words.retain(|it| !it.is_empty());
+    format!("{}: {}", text(container, "name"), words.join(" "))
+}
+
+/// Returns the table rows of an instance: its task, or one task for each container of a pod.
+fn task_rows(instance: &Value) -> Vec<Value> {
+    let container_row = |container: &Value| {
+        let mut row = instance.clone();
+        let ports = container["ports"].as_object().into_iter().flatten();
+        row["id"] = container["id"].clone();
+        row["state"] = container["state"].clone();
+        row["ports"] = ports.map(|it| it.1.clone()).collect();
+        row["health"] = match container["healthy"].as_bool() {
+            Some(true) => "healthy".into(),
+            Some(false) => "unhealthy".into(),
+            None => Value::Null,
+        };
+        row
+    };
+    match elements(instance, "containers") {
+        [] => vec![instance.clone()],
+        containers => containers.iter().map(container_row).collect(),
+    }
 }
 
 /// Returns whether an app asks for a group of load balancers.
@@ -227,6 +263,9 @@ fn has_group(app: &Value) -> bool {
 
 /// Lists the ports at which load balancers offer an app.
 fn service_ports(app: &Value) -> String {
+    if definition::is_pod(app) {
+        return String::new();
+    }
     let defined = elements(app, "portDefinitions").iter();
     let mapped = elements(&app["container"], "portMappings").iter();
     let ports = defined.map(|it| &it["port"]);
@@ -250,14 +289,8 @@ pub(super) fn format_plan(plan: &Value) -> Vec<String> {
 
 /// Formats an action of a deployment, such as `restart /shop/web`.
 pub(super) fn format_action(action: &Value) -> String {
-    let verb = match text(action, "action") {
-        "StartApplication" => "create",
-        "ScaleApplication" => "scale",
-        "RestartApplication" => "restart",
-        "StopApplication" => "stop",
-        other => other,
-    };
-    format!("{verb} {}", text(action, "app"))
+    let (verb, id) = deployments::parse_action(action);
+    format!("{verb} {id}")
 }
 
 /// Explains why a service has fewer instances than desired.

@@ -10,7 +10,25 @@ pub(super) fn elements<'a>(value: &'a Value, key: &str) -> &'a [Value] {
 
 /// Returns the ID of the instance that a task belongs to. It stays the same across restarts.
 pub(super) fn instance_id(task_id: &str) -> &str {
-    task_id.rsplit_once("._app.").map_or(task_id, |it| it.0)
+    launch_id(task_id).0
+}
+
+/// Returns a task's instance ID and incarnation, which the containers of a pod share. A task ID is
+/// `INSTANCE.CONTAINER.INCARNATION`, where an app's container is `_app`.
+pub(super) fn launch_id(task_id: &str) -> (&str, &str) {
+    let mut parts = task_id.rsplitn(3, '.');
+    match (parts.next(), parts.next(), parts.next()) {
+        (Some(incarnation), _, Some(instance)) if incarnation.parse::<u32>().is_ok() => {
+            (instance, incarnation)
+        }
+        _ => (task_id, ""),
+    }
+}
+
+/// Returns the names of a pod's containers; none for an app.
+pub(super) fn container_names(app: &Value) -> Vec<&str> {
+    let containers = elements(&app["pod"], "containers").iter();
+    containers.map(|it| text(it, "name")).collect()
 }
 
 pub(super) fn is_running(task: &Value) -> bool {
@@ -81,7 +99,7 @@ pub(super) fn failing_task_ids(app: &Value) -> Vec<&str> {
     let unready = tasks.iter().filter(|it| check_problem(app, it).is_some());
     let others = crashed.chain(unready).map(|it| text(it, "id"));
     last.into_iter()
-        .chain(others.filter(|it| Some(*it) != last))
+        .chain(others.filter(|it| Some(launch_id(it)) != last.map(launch_id)))
         .collect()
 }
 

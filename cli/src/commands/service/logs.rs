@@ -13,7 +13,7 @@ use crate::{
     output,
     sandbox::{LogDestination, LogStream, StartPosition, TaskLogReader},
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::{process::ExitCode, time::Duration};
 use tepui_operator_api::text;
@@ -32,6 +32,37 @@ pub(super) struct InstanceSelection {
     /// Print the logs of the instance that failed last, even if it has been replaced
     #[arg(long)]
     failed: bool,
+    /// Print the logs of this container of a pod (default: a failing one, or else the first)
+    #[arg(long, value_name = "NAME")]
+    container: Option<String>,
+}
+
+impl InstanceSelection {
+    /// Returns the tasks to print of the instances that `tasks` belong to.
+    fn select_containers(&self, app: &Value, tasks: &[&str]) -> Result<Vec<String>> {
+        let mut names = instance::container_names(app);
+        if let Some(name) = self.container.as_deref() {
+            let id = text(app, "id");
+            ensure!(
+                !names.is_empty(),
+                FailureKind::Usage.error(format!("{id} is not a pod; omit --container"))
+            );
+            let choice = names.join(", ");
+            names.retain(|it| *it == name);
+            ensure!(
+                !names.is_empty(),
+                FailureKind::NotFound
+                    .error(format!("{id} has no container {name:?}; it has {choice}"))
+            );
+        } else if !self.all || names.is_empty() {
+            return Ok(tasks.iter().map(|it| (*it).to_owned()).collect());
+        }
+        let launches = tasks.iter().map(|it| instance::launch_id(it));
+        let ids = launches.flat_map(|(instance, incarnation)| {
+            (names.iter()).map(move |name| format!("{instance}.{name}.{incarnation}"))
+        });
+        Ok(ids.collect())
+    }
 }
 
 /// Prints the logs of the selected instances of `app`.
@@ -55,6 +86,8 @@ pub(super) async fn print(
     } else {
         &tasks
     };
+    let selected = instances.select_containers(app, selected)?;
+    let selected: Vec<&str> = selected.iter().map(String::as_str).collect();
     let Some(first) = selected.first() else {
         return Err(FailureKind::NotFound.error(match instances.failed {
             true => format!("{id} has no failed instance"),
@@ -64,7 +97,7 @@ pub(super) async fn print(
         }));
     };
     if instances.all {
-        return logs::print_tasks(context, selected, selection).await;
+        return logs::print_tasks(context, &selected, selection).await;
     }
     if is_failing {
         eprintln!(
@@ -76,6 +109,13 @@ pub(super) async fn print(
             "tepui: showing {first}, the newest of {} instances; use --all with `tepui service \
              logs` for all of them",
             tasks.len()
+        );
+    }
+    let containers = instance::container_names(app);
+    if containers.len() > 1 && instances.container.is_none() {
+        eprintln!(
+            "tepui: {id} has the containers {}; select one with `tepui service logs --container`",
+            containers.join(", ")
         );
     }
     let api = context.api()?;

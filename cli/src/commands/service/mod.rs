@@ -1,9 +1,10 @@
-//! `tepui service`: manages long-running services.
+//! `tepui service`: manages long-running services, which are apps or pods.
 //!
 //! `tepui-marathon` keeps the services running. These commands call its Marathon-compatible API,
 //! and also work against Marathon itself.
 
 mod apply;
+mod changes;
 pub(crate) mod client;
 mod definition;
 mod deployments;
@@ -18,18 +19,11 @@ mod rollback;
 mod routing;
 mod wait;
 
-use crate::{
-    Context,
-    commands::logs::LogSelection,
-    confirm::{self, Impact},
-    output, time_format,
-};
+use crate::{Context, commands::logs::LogSelection, time_format};
 use anyhow::Result;
 use clap::Subcommand;
 use client::MarathonClient;
-use serde_json::{Value, json};
 use std::{process::ExitCode, time::Duration};
-use wait::Targets;
 
 /// Options of `tepui service`.
 #[derive(Debug, clap::Args)]
@@ -53,7 +47,7 @@ enum ServiceCommand {
 // The commands that call the scheduler. A doc comment would replace the help of `tepui service`.
 #[derive(Debug, Subcommand)]
 enum SchedulerCommand {
-    /// List services
+    /// List services, both apps and pods
     #[command(visible_alias = "ls")]
     List {
         /// List only the services in this group
@@ -173,10 +167,10 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             instances,
             change,
         } => {
-            scale(context, client, &one.service, instances, &change).await?;
+            changes::scale(context, client, &one.service, instances, &change).await?;
         }
         SchedulerCommand::Restart { one, change } => {
-            restart(context, client, &one.service, &change).await?;
+            changes::restart(context, client, &one.service, &change).await?;
         }
         SchedulerCommand::Rollback {
             one,
@@ -201,7 +195,7 @@ pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<Ex
             display::explain(context, client, &app).await?;
         }
         SchedulerCommand::Delete { one, change } => {
-            delete(context, client, &one.service, &change).await?
+            changes::delete(context, client, &one.service, &change).await?
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -218,74 +212,4 @@ pub(crate) async fn show_if_service(context: &Context, name: &str) -> Result<boo
 
 fn app_path(id: &str) -> String {
     format!("/v2/apps{id}")
-}
-
-async fn scale(
-    context: &Context,
-    client: &MarathonClient,
-    service: &str,
-    instances: u32,
-    options: &DeploymentOptions,
-) -> Result<()> {
-    let id = client.resolve_id(service).await?;
-    let count = output::format_count(instances, "instance");
-    confirm::prompt(context, Impact::Normal, &format!("Scale {id} to {count}?"))?;
-    let body = json!({ "instances": instances });
-    let response = client
-        .request("PUT", &app_path(&id), &options.query(), &body)
-        .await?;
-    let message = format!("scaling {id} to {count}");
-    wait::finish(
-        context,
-        client,
-        options,
-        Targets::one(&id),
-        response,
-        &message,
-    )
-    .await
-}
-
-async fn restart(
-    context: &Context,
-    client: &MarathonClient,
-    service: &str,
-    options: &DeploymentOptions,
-) -> Result<()> {
-    let id = client.resolve_id(service).await?;
-    confirm::prompt(context, Impact::Normal, &format!("Restart {id}?"))?;
-    let path = format!("{}/restart", app_path(&id));
-    let response = client
-        .request("POST", &path, &options.query(), &Value::Null)
-        .await?;
-    let message = format!("restarting {id}");
-    wait::finish(
-        context,
-        client,
-        options,
-        Targets::one(&id),
-        response,
-        &message,
-    )
-    .await
-}
-
-async fn delete(
-    context: &Context,
-    client: &MarathonClient,
-    service: &str,
-    options: &DeploymentOptions,
-) -> Result<()> {
-    let id = client.resolve_id(service).await?;
-    let question = format!("Delete {id} and stop all its instances?");
-    confirm::prompt(context, Impact::Irreversible, &question)?;
-    let response = client
-        .request("DELETE", &app_path(&id), &options.query(), &Value::Null)
-        .await?;
-    let message = format!("deleting {id}");
-    let targets = Targets {
-        deleted: vec![id],
-        ..Targets::default()
-    };
-    wait::finish(context, client, options, targets, response, &message).await
 }

@@ -3,7 +3,10 @@
 //! The API lists only deployments in progress, so the outcome is derived from the service itself.
 //! Versions are timestamps of one format, and are compared as strings.
 
-use super::instance::{self, elements};
+use super::{
+    deployments::parse_action,
+    instance::{self, elements, launch_id},
+};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -52,8 +55,8 @@ pub(super) struct ServiceProgress {
     is_restart: bool,
     /// The latest task of each new instance, and when it was first seen running.
     tasks: BTreeMap<String, (String, Option<Duration>)>,
-    /// The IDs of the new tasks that have failed.
-    failures: BTreeSet<String>,
+    /// The [launches](launch_id) of the new tasks that have failed.
+    failures: BTreeSet<(String, String)>,
     /// The ID of the task that failed last, and the scheduler's message if there is one.
     pub(super) last_failure: Option<(String, String)>,
     /// A new task that is running and does not pass its checks, and the reason.
@@ -134,8 +137,8 @@ impl ServiceProgress {
         let mut is_queued = false;
         for (step, number) in elements(deployment, "steps").iter().zip(1..) {
             let actions = elements(step, "actions").iter();
-            for action in actions.filter(|it| it["app"] == app["id"]) {
-                self.is_restart |= action["action"] == "RestartApplication" && !release.is_rollback;
+            for (verb, _) in actions.map(parse_action).filter(|it| app["id"] == it.1) {
+                self.is_restart |= verb == "restart" && !release.is_rollback;
                 is_queued |= number > current;
             }
         }
@@ -153,7 +156,7 @@ impl ServiceProgress {
                 let instance = instance::instance_id(id).to_owned();
                 let before = self.tasks.remove(&instance);
                 let (same, earlier) = match before {
-                    Some((before, since)) if before == id => (since, None),
+                    Some((before, since)) if launch_id(&before) == launch_id(id) => (since, None),
                     before => (None, before),
                 };
                 if let Some((earlier, _)) = earlier {
@@ -170,8 +173,10 @@ impl ServiceProgress {
     }
 
     fn record_failure(&mut self, task: &str, message: &str) {
-        let is_last = self.last_failure.as_ref().is_some_and(|it| it.0 == task);
-        if self.failures.insert(task.to_owned()) || is_last && !message.is_empty() {
+        let launch = launch_id(task);
+        let is_last = (self.last_failure.as_ref()).is_some_and(|it| launch_id(&it.0) == launch);
+        let is_new = self.failures.insert((launch.0.into(), launch.1.into()));
+        if is_new || is_last && !message.is_empty() {
             self.last_failure = Some((task.to_owned(), message.to_owned()));
         }
     }
@@ -202,8 +207,8 @@ impl ServiceProgress {
     /// A daemon service gets a new instance after each failure, so the total counts too.
     fn is_crash_loop(&self, desired: usize) -> bool {
         let mut counts = BTreeMap::<&str, usize>::new();
-        for task in &self.failures {
-            *counts.entry(instance::instance_id(task)).or_default() += 1;
+        for (instance, _) in &self.failures {
+            *counts.entry(instance).or_default() += 1;
         }
         self.failures.len() >= CRASH_LOOP_FAILURES * desired.max(1)
             || counts.values().any(|it| *it >= CRASH_LOOP_FAILURES)
@@ -306,6 +311,15 @@ mod tests {
         let verdicts =
             [1, 2, 3, 4].map(|it| scenario.observe(None, &[&format!("a.{it} RUNNING 2")]));
         assert_eq!(verdicts, [Pending, Pending, Pending, Failing]);
+    }
+
+    #[test]
+    fn containers_of_one_launch_count_as_one_failure() {
+        let mut progress = ServiceProgress::new(false);
+        progress.record_failure("a.web.1", "");
+        progress.record_failure("a.sidecar.1", "exited");
+        assert_eq!(progress.failures.len(), 1);
+        assert_eq!(progress.last_failure.unwrap().0, "a.sidecar.1");
     }
 
     #[test]

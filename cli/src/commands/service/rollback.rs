@@ -2,6 +2,7 @@
 
 use super::{
     DeploymentOptions, app_path,
+    apply::DEFINITIONS_PATH,
     client::MarathonClient,
     definition, deployments,
     instance::{self, elements},
@@ -27,7 +28,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let app = client.fetch_app(service).await?;
     let (id, current) = (text(&app, "id"), text(&app, "version"));
-    let versions = client.fetch_versions(id).await?;
+    let versions = client.fetch_versions(&app).await?;
     let earlier: Vec<&String> = versions.iter().filter(|it| it.as_str() < current).collect();
     let mut deployments = client.fetch_deployments().await?;
     deployments.retain(|it| deployments::affected_services(it).contains(&id));
@@ -60,9 +61,14 @@ pub(super) async fn run(
         .iter()
         .all(|it| deployments::affected_services(it) == [id]);
     let force = (options.force || is_alone).to_string();
-    let body = json!({ "version": version });
+    let (path, body) = if definition::is_pod(&app) {
+        let pod = definition::without_status_fields(&client.fetch_version(&app, &version).await?);
+        (DEFINITIONS_PATH.to_owned(), json!([pod]))
+    } else {
+        (app_path(id), json!({ "version": version }))
+    };
     let response = client
-        .request("PUT", &app_path(id), &[("force", &force)], &body)
+        .request("PUT", &path, &[("force", &force)], &body)
         .await?;
     let message = format!("rolling back {subject}");
     wait::finish(
@@ -88,12 +94,12 @@ async fn last_working_version(
     let tasks = elements(app, "tasks").iter();
     let ready = tasks.filter(|it| instance::is_ready(app, it));
     let oldest = match ready.filter_map(|it| it["version"].as_str()).min() {
-        Some(version) => client.fetch_version(id, version).await.ok(),
+        Some(version) => client.fetch_version(app, version).await.ok(),
         None => None,
     };
     let current = definition::without_status_fields(app);
     for (index, version) in earlier.iter().enumerate() {
-        let candidate = client.fetch_version(id, version).await?;
+        let candidate = client.fetch_version(app, version).await?;
         let has_failed = oldest
             .as_ref()
             .is_some_and(|it| was_never_completed(&candidate, it));
@@ -115,6 +121,7 @@ async fn last_working_version(
 fn was_never_completed(candidate: &Value, surviving: &Value) -> bool {
     text(surviving, "version") < text(candidate, "version")
         && candidate["upgradeStrategy"]["inPlace"] != true
+        && candidate["scheduling"]["upgrade"]["inPlace"] != true
         && launch_settings(candidate) != launch_settings(surviving)
 }
 
@@ -122,6 +129,7 @@ fn was_never_completed(candidate: &Value, surviving: &Value) -> bool {
 fn launch_settings(app: &Value) -> Value {
     let mut app = definition::without_status_fields(app);
     app["instances"] = Value::Null;
+    app["scaling"] = Value::Null;
     app["executorResources"] = Value::Null;
     // Any update makes the default port of a health check explicit.
     let checks = app.get_mut("healthChecks").and_then(Value::as_array_mut);

@@ -265,12 +265,11 @@ impl Watch<'_> {
 
     /// Returns whether a service has the definition that it had before the release.
     async fn is_rolled_back(&self, app: &Value) -> Result<bool> {
-        let id = text(app, "id");
-        let versions = self.client.fetch_versions(id).await?;
+        let versions = self.client.fetch_versions(app).await?;
         let Some(before) = versions.iter().find(|it| **it < self.release.version) else {
             return Ok(false);
         };
-        let before = self.client.fetch_version(id, before).await?;
+        let before = self.client.fetch_version(app, before).await?;
         Ok(definition::without_status_fields(&before) == definition::without_status_fields(app))
     }
 }

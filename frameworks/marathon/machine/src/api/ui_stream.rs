@@ -38,7 +38,7 @@ struct UiUpdate<'a> {
     at: f64,
 }
 
-/// An app's row in the UI. Most zero, empty and false fields are omitted.
+/// An app's or a pod's row in the UI. Most zero, empty and false fields are omitted.
 #[derive(Serialize)]
 struct AppRow<'a> {
     id: &'a PathId,
@@ -75,6 +75,8 @@ struct AppRow<'a> {
     /// Whether the app has persistent volumes on its agents.
     #[serde(skip_serializing_if = "is_false")]
     resident: bool,
+    #[serde(skip_serializing_if = "is_false")]
+    pod: bool,
     cpus: f64,
     mem: f64,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -231,6 +233,7 @@ impl<'a> AppRow<'a> {
             checked: !app.health_checks.is_empty(),
             daemon: app.daemon,
             resident: app.is_resident(),
+            pod: app.is_pod(),
             cpus: app.cpus,
             mem: app.mem,
             labels: &app.labels,
