@@ -240,3 +240,21 @@ fn bulk_updates_require_app_ids() {
         );
     }
 }
+
+#[test]
+fn mesos_containers_get_networks_and_external_volumes_with_or_without_an_image() {
+    let options = json!({"dvdi/driver": "rclone", "dvdi/type": "local"});
+    let external = json!({"name": "v", "provider": "dvdi", "options": options});
+    let volumes = json!([{"containerPath": "data", "mode": "RW", "external": external}]);
+    for docker in [json!(null), json!({"image": "web"})] {
+        for network in [json!({"mode": "container/bridge"}), json!({"name": "blue"})] {
+            let container = json!({"type": "MESOS", "docker": docker, "volumes": volumes});
+            let app =
+                json!({"id": "/a", "cmd": "run", "networks": [network], "container": container});
+            let mut harness = DefinitionHarness::new(&["external_volumes"]);
+            let created = harness.send("POST /v2/apps", Some(&app), None);
+            let stored = &created.json["container"]["volumes"][0]["external"];
+            assert_eq!(stored["options"], options, "{}", created.json);
+        }
+    }
+}
