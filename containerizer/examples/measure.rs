@@ -77,6 +77,9 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
         check: None,
         labels: Vec::new(),
         last_output: 0,
+        parent: None,
+        has_image_members: false,
+        open_stdin: false,
     };
 
     let (mut started, mut exited) = (Vec::new(), Vec::new());

@@ -3,6 +3,7 @@
 use crate::{
     cgroups::devices::DeviceRule,
     dns::{DefaultDns, DnsSettings},
+    network::NetworkConfig,
 };
 use std::{path::PathBuf, time::Duration};
 
@@ -152,13 +153,23 @@ pub struct ContainerizerConfig {
     /// Interval between disk usage checks (`--container_disk_watch_interval`); `None` without
     /// `--enforce_container_disk_quota`.
     pub disk_watch_interval: Option<Duration>,
+    /// Configuration of container networks.
+    pub network: NetworkConfig,
+    /// Directory that records the mounts of external volumes. It must survive a reboot.
+    pub volume_records_dir: PathBuf,
+    /// Directories that hold the sockets and spec files of Docker volume plugins.
+    pub volume_plugin_dirs: Vec<PathBuf>,
 }
 
 impl ContainerizerConfig {
     /// Returns the default configuration, with both process and Docker tasks enabled.
     pub fn new(runtime_dir: impl Into<PathBuf>, owner: impl Into<String>) -> ContainerizerConfig {
+        let runtime_dir = runtime_dir.into();
         ContainerizerConfig {
-            runtime_dir: runtime_dir.into(),
+            // No container ID starts with a dot.
+            volume_records_dir: runtime_dir.join(".volumes"),
+            network: NetworkConfig::new(runtime_dir.join(".networks")),
+            runtime_dir,
             use_tmpfs: false,
             owner: owner.into(),
             legacy_owner: None,
@@ -169,6 +180,9 @@ impl ContainerizerConfig {
             frameworks_home: None,
             fetch: crate::fetcher::FetchLimits::default(),
             disk_watch_interval: None,
+            volume_plugin_dirs: ["/run", "/etc", "/usr/lib"]
+                .map(|it| PathBuf::from(it).join("docker/plugins"))
+                .into(),
         }
     }
 }

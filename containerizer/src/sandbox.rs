@@ -2,7 +2,8 @@
 //!
 //! A sandbox is
 //! `slaves/<agent>/frameworks/<framework>/executors/<executor>/runs/<container>`, with a `latest` symlink next to it. It contains `stdout` and `stderr`,
-//! and is owned by the task's user.
+//! and is owned by the task's user. The sandbox of a task in a group, `runs/<group>.<container>`, is
+//! next to the group's and not inside it, so that no task controls the path to another's.
 
 use crate::{output_interleaved, users::User};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -29,8 +30,12 @@ pub fn path(
     path
 }
 
-/// Returns the work directory that a sandbox [`path`] starts with.
+/// Returns the work directory that a sandbox [`path`] starts with, or that of a standalone
+/// container's sandbox, `containers/<id>`.
 pub(crate) fn work_dir(sandbox: &Path) -> Option<&Path> {
+    if let Some(containers) = sandbox.parent().filter(|it| it.ends_with("containers")) {
+        return containers.parent();
+    }
     let slaves = sandbox.ancestors().nth(7)?;
     (slaves.file_name()? == "slaves").then(|| slaves.parent())?
 }
@@ -42,6 +47,18 @@ pub fn executor_path(work_dir: &Path, agent: &str, framework: &str, executor: &s
         path.push(part);
     }
     path
+}
+
+/// Returns the sandbox of the group that a task's sandbox belongs to, if any.
+pub fn group_of(sandbox: &Path) -> Option<PathBuf> {
+    let (group, _) = sandbox.file_name()?.to_str()?.split_once('.')?;
+    Some(sandbox.with_file_name(group))
+}
+
+/// Creates a sandbox that only the agent's user can enter.
+pub(crate) fn create_private(sandbox: &Path) -> io::Result<()> {
+    create(sandbox, None)?;
+    fs::set_permissions(sandbox, fs::Permissions::from_mode(0o700))
 }
 
 /// Creates the sandbox with its output files, and points `runs/latest` at it. Idempotent.
@@ -82,6 +99,7 @@ pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> 
     let (runs, name) = (sandbox.parent(), sandbox.file_name());
     if let (Some(runs), Some(name)) = (runs, name)
         && runs.file_name().is_some_and(|it| it == "runs")
+        && group_of(sandbox).is_none()
         && symlink(sandbox, runs.join("latest")).is_err()
     {
         // `latest` already exists. Replace it by a rename, so that it is never missing.

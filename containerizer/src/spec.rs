@@ -16,6 +16,9 @@ pub enum ContainerizerKind {
     Docker,
     /// A process under a shim, in its own namespaces and cgroups.
     Process,
+    /// The default executor of a task group. It has no process, and holds the sandbox and the
+    /// network that its tasks share.
+    Group,
 }
 
 /// A resource limit, which may exceed the request.
@@ -116,12 +119,27 @@ pub struct ContainerSpec {
     /// Number of trailing output bytes to report when the container terminates.
     #[serde(default)]
     pub last_output: u32,
+    /// ID of the running container that this one is nested in. It shares the parent's network,
+    /// unless it names networks itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// Whether Docker containers will join the network of this group.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_image_members: bool,
+    /// Whether the command's standard input stays open for attached clients, even without a TTY.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open_stdin: bool,
 }
 
 impl ContainerSpec {
     /// Returns the name of the Docker container: `mesos-<container id>`.
     pub fn docker_name(&self) -> String {
         format!("mesos-{}", self.container_id)
+    }
+
+    pub(crate) fn has_terminal(&self) -> bool {
+        let container = self.container.as_ref();
+        container.is_some_and(|it| it.tty_info.is_some())
     }
 
     pub(crate) fn has_command_check(&self) -> bool {

@@ -9,8 +9,10 @@ use prost::Message;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::Path};
 use tepui_agent_machine::{
+    is_group_member,
     model::{Resources, link, secrets, wire},
     output::{AgentView, FrameworkView, TaskView},
+    parent_container_id,
 };
 use tepui_containerizer::sandbox;
 
@@ -83,11 +85,12 @@ pub(crate) fn framework_executors<'a>(
     }
     for task in &framework.tasks {
         let container_id = task.task.container_id.as_str();
+        let container_id = parent_container_id(container_id).unwrap_or(container_id);
         if let Some(index) = custom_indexes.get(container_id) {
             summaries[*index].tasks.push(task);
             continue;
         }
-        if task.task.under_executor {
+        if !is_command_task(task) {
             custom_indexes.insert(container_id, summaries.len());
         }
         summaries.push(ExecutorSummary {
@@ -101,16 +104,27 @@ pub(crate) fn framework_executors<'a>(
     summaries
 }
 
+/// Iterates over the running tasks of default executors. Each has a nested container of its own.
+pub(crate) fn group_members(view: &AgentView) -> impl Iterator<Item = &TaskView> {
+    let all = view.frameworks.iter().flat_map(|it| &it.tasks);
+    all.filter(|it| is_group_member(&it.task) && tasks::stage(it) == TaskStage::Launched)
+}
+
+/// Returns whether a task runs without an executor of its framework.
+pub(super) fn is_command_task(task: &TaskView) -> bool {
+    !task.task.under_executor && !task.task.in_group
+}
+
 impl ExecutorSummary<'_> {
     /// Returns whether the executor's container has terminated.
     pub(crate) fn is_terminated(&self) -> bool {
-        let mut command_tasks = self.tasks.iter().filter(|it| !it.task.under_executor);
+        let mut command_tasks = self.tasks.iter().filter(|it| is_command_task(it));
         !self.is_live_custom && command_tasks.all(|it| is_task_terminated(it))
     }
 
     /// Returns whether the executor's container is running.
     pub(crate) fn is_running(&self) -> bool {
-        let mut command_tasks = self.tasks.iter().filter(|it| !it.task.under_executor);
+        let mut command_tasks = self.tasks.iter().filter(|it| is_command_task(it));
         self.is_live_custom || command_tasks.any(|it| tasks::stage(it) == TaskStage::Launched)
     }
 
@@ -128,7 +142,7 @@ impl ExecutorSummary<'_> {
     /// Represents the executor as a single task, which is what most containers hold.
     pub(crate) fn as_task(&self) -> TaskView {
         let first = self.tasks.first();
-        let command = first.filter(|it| !it.task.under_executor);
+        let command = first.filter(|it| is_command_task(it));
         let under_executor = || link::LaunchedTask {
             task_info_payload: wire::TaskInfo {
                 executor: Some(self.info.clone()),
@@ -241,14 +255,21 @@ fn executor_info(task: &TaskView) -> wire::ExecutorInfo {
     if let Some(executor) = info.executor.take() {
         return executor;
     }
-    let name = command_executor_name(&info);
-    wire::ExecutorInfo {
+    let ids = wire::ExecutorInfo {
         executor_id: wire::ExecutorId {
             value: task.task.executor_id.clone(),
         },
         framework_id: Some(wire::FrameworkId {
             value: task.task.framework_id.clone(),
         }),
+        ..Default::default()
+    };
+    if is_group_member(&task.task) {
+        let r#type = Some(wire::executor_info::Type::Default as i32);
+        return wire::ExecutorInfo { r#type, ..ids };
+    }
+    let name = command_executor_name(&info);
+    wire::ExecutorInfo {
         // The task's command runs directly, without an executor binary.
         command: info.command,
         resources: command_executor_resources(task),
@@ -256,7 +277,7 @@ fn executor_info(task: &TaskView) -> wire::ExecutorInfo {
         source: Some(task.task.task_id.clone()),
         discovery: info.discovery,
         labels: info.labels,
-        ..Default::default()
+        ..ids
     }
 }
 

@@ -48,10 +48,10 @@ pub(crate) fn redacted_task_info(task: &TaskView) -> wire::TaskInfo {
     info
 }
 
-/// Returns the ID of the task's custom executor, or `None` for a command task.
+/// Returns the ID of the task's executor, or `None` for a command task.
 fn custom_executor_id(task: &TaskView) -> Option<&String> {
     let executor_id = Some(&task.task.executor_id);
-    executor_id.filter(|_| task.task.under_executor)
+    executor_id.filter(|_| !super::executors::is_command_task(task))
 }
 
 /// Renders a launched task for `/state`.

@@ -2,7 +2,7 @@
 
 use crate::{
     config::AgentSettings,
-    shell::{executors::ExecutorRegistry, ignored_fields, task_field_support},
+    shell::{executors::ExecutorRegistry, group_members, ignored_fields, task_field_support},
 };
 use std::{
     net::SocketAddr,
@@ -13,13 +13,13 @@ use std::{
 use tepui_agent_machine::{
     model::{
         Principal, Resource, Resources,
-        label::{LAST_OUTPUT, READER},
+        label::{LAST_OUTPUT, READER, STDIN},
         probe_address,
         resources::DiskKind,
         time::duration_from_wire,
         wire,
     },
-    output::LaunchRequest,
+    output::{GroupRole, LaunchRequest},
 };
 use tepui_containerizer::{
     ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit, sandbox,
@@ -100,6 +100,10 @@ impl ContainerLaunchContext {
     /// Returns the reason for the denial.
     pub(crate) fn authorize(&self, launch: &LaunchRequest) -> Result<(), String> {
         let (task, framework) = (&launch.task, &launch.framework);
+        if is_group(launch) {
+            // It runs nothing. Its tasks are authorized when they launch.
+            return Ok(());
+        }
         let command_user = task.command.as_ref().and_then(|it| it.user.as_ref());
         let user = effective_user(command_user.unwrap_or(&framework.user));
         let principal = framework.principal.as_deref().map(Principal::from);
@@ -175,6 +179,11 @@ fn containerizer_kind(task: &wire::TaskInfo) -> ContainerizerKind {
     }
 }
 
+/// Returns whether the request is for the container of a default executor.
+fn is_group(launch: &LaunchRequest) -> bool {
+    matches!(launch.group, Some(GroupRole::Executor { .. }))
+}
+
 /// Returns whether the task's container is of type DOCKER.
 fn is_docker_type(task: &wire::TaskInfo) -> bool {
     let container = task.container.as_ref();
@@ -202,6 +211,26 @@ pub(crate) fn build_spec(
     context: &ContainerLaunchContext,
 ) -> Result<ContainerSpec, String> {
     let mut task = launch.task.clone();
+    let (agent, framework) = (&launch.agent_id, &launch.framework_id);
+    let sandbox_path = |run| context.sandbox_path(agent, framework, &launch.executor_id, run);
+    let mut shared_volumes = Vec::new();
+    let parent = match &launch.group {
+        Some(GroupRole::Member(group)) => {
+            if let Some(container) = &mut task.container {
+                let (sandbox, work_dir) = (sandbox_path(&group.container_id), &context.work_dir);
+                shared_volumes =
+                    group_members::resolve_parent_volumes(container, group, &sandbox, work_dir)?;
+            }
+            Some(group.container_id.clone())
+        }
+        Some(GroupRole::Executor { .. }) => {
+            task.command = Some(wire::CommandInfo::default());
+            // Only the tasks mount them.
+            task.container.iter_mut().for_each(|it| it.volumes.clear());
+            None
+        }
+        None => None,
+    };
     let ignored = ignored_fields::remove(&mut task);
     let task = &task;
     let resources = Resources::from_wire(&launch.resources).map_err(|error| error.to_string())?;
@@ -209,14 +238,17 @@ pub(crate) fn build_spec(
         .command
         .clone()
         .ok_or("the task has neither a command nor an executor")?;
-    let kind = containerizer_kind(task);
+    let kind = match is_group(launch) {
+        true => ContainerizerKind::Group,
+        false => containerizer_kind(task),
+    };
     task_field_support::validate_task_fields(task, kind)?;
     for rule in ignored {
         context
             .warnings
             .log_once(rule, &launch.framework_id, &task.task_id.value);
     }
-    let user = match context.switch_user {
+    let user = match context.switch_user && !is_group(launch) {
         true => Some(
             command
                 .user
@@ -247,17 +279,17 @@ pub(crate) fn build_spec(
             ..resource_amounts(&resources, task)
         },
         user,
-        sandbox: context.sandbox_path(
-            &launch.agent_id,
-            &launch.framework_id,
-            &launch.executor_id,
-            &launch.container_id,
-        ),
-        volumes: persistent_volumes(&resources, &context.work_dir),
+        sandbox: sandbox_path(&launch.container_id),
+        volumes: [
+            persistent_volumes(&resources, &context.work_dir),
+            shared_volumes,
+        ]
+        .concat(),
         kill_grace: kill_grace
             .and_then(duration_from_wire)
             .unwrap_or(match kind {
                 ContainerizerKind::Process if !launch.is_executor => COMMAND_KILL_GRACE,
+                _ if parent.is_some() => COMMAND_KILL_GRACE,
                 _ => context.kill_grace,
             }),
         max_completion_time: task
@@ -269,6 +301,9 @@ pub(crate) fn build_spec(
         probes: task.probes.clone(),
         labels: probe_address_labels(task),
         last_output: last_output_bytes(task),
+        parent,
+        has_image_members: launch.group == Some(GroupRole::Executor { has_images: true }),
+        open_stdin: label_value(task, STDIN) == Some("true"),
     })
 }
 
@@ -328,6 +363,17 @@ fn build_environment(
 ) -> Vec<(String, String)> {
     let mut variables: Vec<(String, String)> = Vec::new();
     let mut add = |name: &str, value: String| variables.push((name.to_owned(), value));
+    let mut is_on_host_network = !has_own_network(&launch.task);
+    match &launch.group {
+        Some(GroupRole::Executor { .. }) => return Vec::new(),
+        Some(GroupRole::Member(group)) if is_on_host_network => {
+            let address = group.ip_addresses.first().cloned();
+            is_on_host_network = address.is_none();
+            let address = address.unwrap_or_else(|| context.address.ip().to_string());
+            add("MESOS_CONTAINER_IP", address);
+        }
+        _ => {}
+    }
     // An executor needs these to find its agent, even in a Docker container.
     if launch.is_executor || !is_docker_type(&launch.task) {
         // Do not override an image's own `PATH`.
@@ -340,7 +386,7 @@ fn build_environment(
         // Executors survive agent restarts, whether or not their framework enabled checkpointing.
         let checkpoint = launch.is_executor || launch.framework.checkpoint();
         // The agent's address cannot be bound inside a separate network namespace.
-        if !has_own_network(&launch.task) {
+        if is_on_host_network {
             add("LIBPROCESS_IP", context.address.ip().to_string());
         }
         add("LIBPROCESS_PORT", "0".to_owned());
@@ -381,7 +427,10 @@ fn build_environment(
 }
 
 /// Returns the persistent volumes as (host directory, container path, read-only).
-fn persistent_volumes(resources: &Resources, work_dir: &Path) -> Vec<(PathBuf, String, bool)> {
+pub(super) fn persistent_volumes(
+    resources: &Resources,
+    work_dir: &Path,
+) -> Vec<(PathBuf, String, bool)> {
     resources
         .iter()
         .filter(|it| it.is_persistent_volume())
@@ -461,6 +510,7 @@ mod tests {
             container_id: "c".into(),
             task,
             is_executor: false,
+            group: None,
             resources: resources.allocate(&role).to_wire(),
         }
     }

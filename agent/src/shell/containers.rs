@@ -4,9 +4,11 @@
 //! Each container has its own command queue and tokio task, so a slow Docker operation on one
 //! container delays neither the others nor the state machine.
 
+use crate::nested::NestedContainers;
 use crate::shell::{
     container_spec::{self, ContainerLaunchContext},
     gc::SandboxCollector,
+    group_members,
     machine_thread::MachineInbox,
     volumes::VolumeManager,
 };
@@ -220,6 +222,13 @@ impl ContainerManager {
             owner = volume_owner(spec.kind, &name, lookup)
                 .map_err(|it| (it, LaunchFailureCause::UnknownUser))?;
         }
+        if let Some(group_id) = spec.parent.clone() {
+            let spec = spec.clone();
+            let prepared =
+                tokio::task::spawn_blocking(move || group_members::prepare(&spec, &group_id));
+            let prepared = prepared.await.map_err(|it| failed(it.to_string()))?;
+            prepared.map_err(failed)?;
+        }
         if !spec.volumes.is_empty() {
             // Disk operations can be slow or hang.
             let dirs: Vec<PathBuf> = spec.volumes.iter().map(|it| it.0.clone()).collect();
@@ -329,8 +338,12 @@ impl ContainerManager {
     pub(crate) async fn forward_events(
         self: Arc<Self>,
         mut events: mpsc::Receiver<containerizer::ContainerEvent>,
+        nested: Arc<NestedContainers>,
     ) {
         while let Some(event) = events.recv().await {
+            if nested.observe(&event) {
+                continue;
+            }
             let id = event.container_id().to_owned();
             if is_terminal_event(&event) {
                 self.lock_tracked().killed.remove(&id);
@@ -344,8 +357,13 @@ impl ContainerManager {
     /// # Errors
     /// Fails if the containerizer cannot determine their state. Aborting the start is better than
     /// losing tasks.
-    pub(crate) async fn recover(&self, expected: &[String]) -> Result<(), ContainerizerError> {
-        let recovered = self.containerizer.recover(expected).await?;
+    pub(crate) async fn recover(
+        &self,
+        expected: &[String],
+        nested: &Arc<NestedContainers>,
+    ) -> Result<(), ContainerizerError> {
+        let mut recovered = self.containerizer.recover(expected).await?;
+        nested.recover(&mut recovered);
         for container in &recovered {
             let running = matches!(container.state, containerizer::RecoveredState::Running(_));
             if let Some(Ok(view)) = container

@@ -1,6 +1,7 @@
 //! Sandbox garbage collection. A sandbox is attached under `/files` while it exists, and deleted
 //! some time after its container terminates, or sooner when the disk fills.
 
+use super::group_members::LINK_DIRS;
 use crate::{config::AgentSettings, resources::disk_usage};
 use std::{
     collections::BTreeMap,
@@ -16,12 +17,17 @@ use tepui_agent_machine::{gc::SandboxGcSchedule, model::time::WallTime};
 use tepui_containerizer::{sandbox, sandbox_paths::SandboxView};
 use tepui_service::http::files::AttachedFiles;
 
+/// Directory in the work directory with the sandboxes of containers that belong to no executor.
+pub(crate) const STANDALONE_DIR: &str = "containers";
+
 #[derive(Debug)]
 struct GcState {
     /// Sandboxes of live containers, by container ID.
     live: BTreeMap<String, PathBuf>,
     /// Sandboxes of terminated containers, with their termination times.
     ended: SandboxGcSchedule,
+    /// Mount points of the attached volumes, by sandbox.
+    volume_paths: BTreeMap<PathBuf, Vec<PathBuf>>,
 }
 
 /// Tracks and garbage-collects all sandboxes in the work directory.
@@ -45,6 +51,7 @@ impl SandboxCollector {
             files,
             state: Mutex::new(GcState {
                 live: BTreeMap::new(),
+                volume_paths: BTreeMap::new(),
                 ended: SandboxGcSchedule::new(flags.gc_delay, flags.gc_disk_headroom),
             }),
             succeeded: AtomicU64::new(0),
@@ -60,7 +67,10 @@ impl SandboxCollector {
     /// Finds the sandboxes on disk. Those of `live` containers are kept; the others are scheduled
     /// for deletion based on their modification time. Blocks on disk I/O.
     pub(crate) fn scan(&self, live: &[String]) {
-        for run in list_sandboxes(&self.work_dir) {
+        let mut runs = list_sandboxes(&self.work_dir);
+        // The tasks of a group are attached below the group's paths.
+        runs.sort_by_key(|it| sandbox::group_of(it).is_some());
+        for run in runs {
             // Runs are listed in arbitrary order, so use the `latest` symlink to identify the
             // newest.
             let newest = run.parent().map(|it| fs::canonicalize(it.join("latest")));
@@ -92,6 +102,14 @@ impl SandboxCollector {
     /// Attaches a run's persistent volumes under `/files` at their mount points, until the run is
     /// released.
     pub(crate) fn attach_volumes(&self, view: &SandboxView) {
+        if view.volumes().is_empty() {
+            return;
+        }
+        let mount_points = view.volumes().iter().map(|it| it.mount_point.clone());
+        let sandbox = view.sandbox().to_owned();
+        self.lock()
+            .volume_paths
+            .insert(sandbox, mount_points.collect());
         for path in self.virtual_paths(view.sandbox()) {
             for volume in view.volumes() {
                 let virtual_path = format!("{path}/{}", volume.mount_point.display());
@@ -102,8 +120,12 @@ impl SandboxCollector {
 
     /// Detaches a terminated run's volumes and schedules its sandbox for deletion.
     pub(crate) fn release(&self, sandbox: &Path) {
+        let volumes = self.lock().volume_paths.remove(sandbox);
         for path in self.virtual_paths(sandbox) {
-            self.files.detach_below(&path);
+            for mount_point in volumes.iter().flatten() {
+                let mount_point = mount_point.display();
+                self.files.detach(&format!("{path}/{mount_point}"));
+            }
         }
         let mut state = self.lock();
         if state.live.remove(&container_of(sandbox)).is_some() {
@@ -133,6 +155,15 @@ impl SandboxCollector {
     fn attach(&self, run: &Path, newest: &Path) {
         let Some(path) = run.to_str() else { return };
         self.files.attach(path, run);
+        if run.starts_with(self.work_dir.join(STANDALONE_DIR)) {
+            return;
+        }
+        if sandbox::group_of(run).is_some() {
+            for path in self.paths_in_group(run) {
+                self.files.attach(path, run);
+            }
+            return;
+        }
         for latest in run
             .parent()
             .and_then(Path::parent)
@@ -157,11 +188,25 @@ impl SandboxCollector {
             .map(str::to_owned)
             .into_iter()
             .chain(latest)
+            .chain(self.paths_in_group(run))
+            .collect()
+    }
+
+    /// Returns the virtual paths at which the sandbox of a group links to a run.
+    fn paths_in_group(&self, run: &Path) -> Vec<String> {
+        let Some(group) = sandbox::group_of(run) else {
+            return Vec::new();
+        };
+        let group_paths = self.virtual_paths(&group);
+        let links = member_links(&group).filter(|(_, target)| target == run);
+        links
+            .flat_map(|(link, _)| group_paths.iter().map(move |it| format!("{it}/{link}")))
             .collect()
     }
 
     fn detach(&self, run: &Path) {
         for path in self.virtual_paths(run) {
+            self.files.detach_below(&path);
             self.files.detach(&path);
         }
     }
@@ -238,6 +283,22 @@ fn latest_virtual_paths(executor: &Path) -> Vec<String> {
     paths
 }
 
+/// Iterates over the links in a group's sandbox, such as `tasks/web`, and the sandboxes of the
+/// group's tasks that they lead to.
+fn member_links(group: &Path) -> impl Iterator<Item = (String, PathBuf)> {
+    LINK_DIRS.into_iter().flat_map(move |dir| {
+        let entries = fs::read_dir(group.join(dir))
+            .into_iter()
+            .flatten()
+            .flatten();
+        entries.filter_map(move |entry| {
+            let member = group.with_file_name(fs::read_link(entry.path()).ok()?.file_name()?);
+            let link = format!("{dir}/{}", entry.file_name().to_str()?);
+            (sandbox::group_of(&member)? == group).then_some((link, member))
+        })
+    })
+}
+
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();
@@ -251,7 +312,7 @@ fn subdirectories(dir: &Path) -> Vec<PathBuf> {
 
 /// Returns all sandboxes under the work directory.
 fn list_sandboxes(work_dir: &Path) -> Vec<PathBuf> {
-    let mut paths = Vec::new();
+    let mut paths = subdirectories(&work_dir.join(STANDALONE_DIR));
     for agent in subdirectories(&work_dir.join("slaves")) {
         for framework in subdirectories(&agent.join("frameworks")) {
             for executor in subdirectories(&framework.join("executors")) {
@@ -287,6 +348,7 @@ mod tests {
             files: AttachedFiles::new(),
             state: Mutex::new(GcState {
                 live: BTreeMap::new(),
+                volume_paths: BTreeMap::new(),
                 ended: SandboxGcSchedule::new(delay, 0.0),
             }),
             succeeded: AtomicU64::new(0),

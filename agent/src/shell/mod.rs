@@ -10,6 +10,7 @@ pub(crate) mod detector;
 pub(crate) mod estimator;
 pub(crate) mod executors;
 pub(crate) mod gc;
+mod group_members;
 pub(crate) mod ignored_fields;
 pub(crate) mod machine_thread;
 pub(crate) mod master_links;

@@ -33,9 +33,10 @@ const NO_SECRET_RESOLVER: TaskFieldSupport =
     Rejected("secret references are not supported; pass the secret as a value");
 const NO_FETCHER_CACHE: TaskFieldSupport = Ignored("there is no fetcher cache");
 const OTHER_CONTAINER_TYPE: TaskFieldSupport = Ignored("applies only to the other container type");
-const NO_PARENT: TaskFieldSupport = OnlyValue("SELF", "a task has no parent container");
-const HOST_NETWORK: TaskFieldSupport = Ignored("processes use the host network");
-const NO_GROUPS: TaskFieldSupport = Rejected("network groups are not supported");
+const NO_PARENT: TaskFieldSupport = OnlyValue(
+    "SELF",
+    "`PARENT` works only in a task group on the default executor",
+);
 const NO_CSI: TaskFieldSupport = Rejected("CSI plugins are not supported");
 const IGNORED_BY_MESOS: TaskFieldSupport = Ignored("Mesos ignores it too");
 const CHECK_USER: TaskFieldSupport = Ignored("checks run as the task's user, as in Mesos");
@@ -103,22 +104,22 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ("container.volumes.source.type", Supported, Supported),
     (
         "container.volumes.source.docker_volume",
-        USE_DOCKER,
+        Supported,
         Supported,
     ),
     (
         "container.volumes.source.docker_volume.driver",
-        USE_DOCKER,
+        Supported,
         Supported,
     ),
     (
         "container.volumes.source.docker_volume.name",
-        USE_DOCKER,
+        Supported,
         Supported,
     ),
     (
         "container.volumes.source.docker_volume.driver_options",
-        USE_DOCKER,
+        Supported,
         Supported,
     ),
     ("container.volumes.source.host_path", Supported, Supported),
@@ -170,7 +171,7 @@ const FIELD_TABLE: &[FieldEntry] = &[
         Supported,
     ),
     ("container.volumes.source.csi_volume", NO_CSI, NO_CSI),
-    ("container.hostname", HOST_NETWORK, Supported),
+    ("container.hostname", Supported, Supported),
     ("container.docker", OTHER_CONTAINER_TYPE, Supported),
     ("container.docker.image", OTHER_CONTAINER_TYPE, Supported),
     ("container.docker.network", OTHER_CONTAINER_TYPE, Supported),
@@ -286,34 +287,30 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ),
     (
         "container.network_infos.ip_addresses.ip_address",
-        HOST_NETWORK,
+        Supported,
         Supported,
     ),
-    (
-        "container.network_infos.name",
-        Rejected("processes always use the host network; use a container of type DOCKER"),
-        Supported,
-    ),
-    ("container.network_infos.groups", HOST_NETWORK, NO_GROUPS),
+    ("container.network_infos.name", Supported, Supported),
+    ("container.network_infos.groups", Supported, Supported),
     ("container.network_infos.labels", Supported, Supported),
     (
         "container.network_infos.port_mappings",
-        HOST_NETWORK,
+        Supported,
         Supported,
     ),
     (
         "container.network_infos.port_mappings.host_port",
-        HOST_NETWORK,
+        Supported,
         Supported,
     ),
     (
         "container.network_infos.port_mappings.container_port",
-        HOST_NETWORK,
+        Supported,
         Supported,
     ),
     (
         "container.network_infos.port_mappings.protocol",
-        HOST_NETWORK,
+        Supported,
         Supported,
     ),
     ("container.linux_info", Supported, Supported),
@@ -360,8 +357,8 @@ const FIELD_TABLE: &[FieldEntry] = &[
     ),
     (
         "container.linux_info.share_cgroups",
-        Ignored("applies only to task groups"),
-        Ignored("applies only to task groups"),
+        Ignored("every task of a group has cgroups of its own"),
+        Ignored("every task of a group has cgroups of its own"),
     ),
     ("container.rlimit_info", Supported, Supported),
     ("container.rlimit_info.rlimits", Supported, Supported),
@@ -433,7 +430,7 @@ const FIELD_TABLE: &[FieldEntry] = &[
 /// Describes a container kind in error messages.
 fn describe_kind(kind: ContainerizerKind) -> &'static str {
     match kind {
-        ContainerizerKind::Process => "a process",
+        ContainerizerKind::Process | ContainerizerKind::Group => "a process",
         ContainerizerKind::Docker => "a Docker container",
     }
 }
@@ -441,7 +438,7 @@ fn describe_kind(kind: ContainerizerKind) -> &'static str {
 fn field_support(path: &str, kind: ContainerizerKind) -> Option<TaskFieldSupport> {
     let row = FIELD_TABLE.iter().find(|(it, ..)| *it == path);
     row.map(|(_, process, docker)| match kind {
-        ContainerizerKind::Process => *process,
+        ContainerizerKind::Process | ContainerizerKind::Group => *process,
         ContainerizerKind::Docker => *docker,
     })
 }
@@ -635,8 +632,8 @@ mod tests {
              message and its `stderr` name the field and what to do instead.\n\nA container of \
              type `MESOS` with an image runs in the Docker engine, so the Docker column applies \
              to it, except\nfor `container.mesos`. It keeps the Mesos defaults: the task runs as \
-             its framework's user, uses the\nhost network unless it names another (`mesos-bridge` \
-             is Docker's bridge), and starts in the sandbox\nunless the image sets a working \
+             its framework's user, uses the\nhost network unless it names another (see \
+             [Networks](networks.md)), and starts in the sandbox\nunless the image sets a working \
              directory.\n\nThe rows for `command` and `container` also apply to those of an \
              `executor`. A custom executor reports the status of its tasks\nitself, except for \
              probes: the agent runs those if the executor was started for that task \
@@ -701,8 +698,14 @@ mod tests {
         };
         for (task, field_path) in [
             (
-                container("network_infos", json!([{}, { "name": "front" }])),
-                "container.network_infos[1].name",
+                container(
+                    "volumes",
+                    json!([
+                        { "mode": "RW", "container_path": "a" },
+                        { "mode": "RW", "container_path": "b", "image": { "type": "DOCKER" } },
+                    ]),
+                ),
+                "container.volumes[1].image",
             ),
             (
                 container("linux_info", json!({ "bounding_capabilities": {} })),

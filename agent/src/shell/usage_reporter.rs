@@ -3,7 +3,7 @@
 //! receives the latest report immediately.
 
 use crate::{
-    render::containers::running_containers,
+    render::{containers::running_containers, executors::group_members},
     shell::{
         machine_thread::MachineInbox, master_links::MasterLinks, statistics::fetch_statistics,
     },
@@ -73,6 +73,7 @@ impl UsageReporter {
         let view = self.inbox.view().await?;
         let running: Vec<_> = running_containers(&view)
             .map(|it| it.task.container_id.clone())
+            .chain(group_members(&view).map(|it| it.task.container_id.clone()))
             .collect();
         let requests = running.into_iter().map(|id| async {
             let stats = fetch_statistics(&self.containerizer, &id).await?;

@@ -23,6 +23,7 @@ impl Containerizer {
         let handle = self.inner.handle(id)?;
         let started = handle.require_running()?;
         let usage = match handle.spec.kind {
+            ContainerizerKind::Group => return Ok(self.group_statistics(id).await),
             ContainerizerKind::Process => self
                 .inner
                 .process
@@ -65,6 +66,46 @@ impl Containerizer {
         })
     }
 
+    /// Returns the total usage of a group's running tasks.
+    async fn group_statistics(&self, id: &str) -> wire::ResourceStatistics {
+        let mut total = wire::ResourceStatistics {
+            timestamp: now_ms() as f64 / 1000.0,
+            ..Default::default()
+        };
+        for child in self.inner.children(id) {
+            let Ok(part) = Box::pin(self.statistics(&child.spec.container_id)).await else {
+                continue;
+            };
+            macro_rules! add {
+                ($($field:ident),*) => {$(
+                    if let Some(value) = part.$field {
+                        *total.$field.get_or_insert_default() += value;
+                    }
+                )*};
+            }
+            add!(
+                processes,
+                threads,
+                cpus_user_time_secs,
+                cpus_system_time_secs
+            );
+            add!(
+                cpus_limit,
+                cpus_soft_limit,
+                mem_limit_bytes,
+                mem_soft_limit_bytes
+            );
+            add!(
+                mem_total_bytes,
+                mem_rss_bytes,
+                mem_anon_bytes,
+                mem_cache_bytes,
+                mem_file_bytes
+            );
+        }
+        total
+    }
+
     /// Returns the PID and IP addresses of a container. A container on the host network has no
     /// address of its own.
     ///
@@ -88,12 +129,12 @@ impl Containerizer {
         let mut network = declared.unwrap_or_default();
         network.ip_addresses = addresses.collect();
         Ok(wire::ContainerStatus {
-            container_id: Some(wire::ContainerId {
-                value: id.to_owned(),
-                parent: None,
+            container_id: id.split('.').fold(None, |parent, value| {
+                let (value, parent) = (value.to_owned(), parent.map(Box::new));
+                Some(wire::ContainerId { value, parent })
             }),
             network_infos: vec![network],
-            executor_pid: Some(started.pid),
+            executor_pid: Some(started.pid).filter(|it| *it != 0),
             ..Default::default()
         })
     }

@@ -1,0 +1,191 @@
+//! Kills the agent at random points while groups with networks and volumes launch and end.
+
+use crate::support::{
+    RclonePlugin, launch_group, member, mounts_below, prepare_docker, with_image,
+};
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+    process::Command,
+    sync::mpsc::{self, RecvTimeoutError},
+    time::Duration,
+};
+use tepui_sim::random::SimRng;
+use tepui_tests::{
+    cluster::{Cluster, wait_for},
+    cni::{self, CniNetworks},
+    http::DEFAULT_TIMEOUT,
+    scheduler::{self, TestScheduler},
+};
+
+const GROUPS: usize = 200;
+
+/// Room for four groups at a time.
+const RESOURCES: &str = "--resources=cpus:1.2;mem:4096;disk:4096";
+
+#[test]
+fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
+    prepare_docker()?;
+    RclonePlugin::install()?;
+    cni::run_isolated(|networks| {
+        networks.define("pods", 1)?;
+        let plugin = RclonePlugin::start()?;
+        let mut cluster = Cluster::start(&[])?;
+        let [config_dir, plugins_dir] = networks.agent_flags();
+        let flags = [
+            RESOURCES,
+            "--docker_remove_delay=0secs",
+            &config_dir,
+            &plugins_dir,
+        ];
+        cluster.add_agent(&flags)?;
+        let work_dir = cluster.agents[0].work_dir.clone();
+        let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "crashes")?;
+        let (statuses, crashes) = std::thread::scope(|scope| {
+            let (stop, stopped) = mpsc::sync_channel::<()>(0);
+            let (cluster, flags) = (&mut cluster, &flags);
+            let killer = scope.spawn(move || {
+                let mut random = SimRng::new(u64::from(std::process::id()), "crashes");
+                let mut uptime = || Duration::from_millis(random.below(1500));
+                let mut crashes = 0;
+                while stopped.recv_timeout(uptime()) == Err(RecvTimeoutError::Timeout) {
+                    cluster.restart_agent(0, flags)?;
+                    crashes += 1;
+                }
+                anyhow::Ok(crashes)
+            });
+            let statuses = run_groups(&mut scheduler, &plugin);
+            drop(stop);
+            (statuses, killer.join().expect("the killer does not panic"))
+        });
+        let (statuses, crashes) = (statuses?, crashes?);
+        println!("{crashes} crashes");
+        ensure!(crashes > 0);
+        for number in 0..GROUPS {
+            for (task, state) in [("main", "TASK_FAILED"), ("sidecar", "TASK_KILLED")] {
+                let status = &statuses[&format!("{task}-{number}")];
+                ensure!(status["state"] == state, "{status}");
+                let message = status["message"].to_string();
+                ensure!(task != "main" || message.contains("status 7"), "{status}");
+            }
+        }
+        let groups = statuses
+            .values()
+            .map(|it| &it["container_status"]["container_id"]["parent"]);
+        let groups: BTreeSet<&str> = groups.filter_map(|it| it["value"].as_str()).collect();
+        ensure!(groups.len() == GROUPS);
+        wait_for("everything to be released", DEFAULT_TIMEOUT, || {
+            let leaks = find_leaks(networks, &plugin, &work_dir, &groups)?;
+            ensure!(leaks.is_empty(), "{leaks:#?}");
+            Ok(Some(()))
+        })
+    })
+}
+
+/// Launches the groups and returns the terminal status of each task. An agent's crash rescinds
+/// offers, so a group that was not launched is launched again.
+fn run_groups(
+    scheduler: &mut TestScheduler,
+    plugin: &RclonePlugin,
+) -> Result<BTreeMap<String, Value>> {
+    let mut waiting: BTreeSet<usize> = (0..GROUPS).collect();
+    let mut ended = BTreeMap::new();
+    while ended.len() < 2 * GROUPS {
+        let is_progress = |it: &Value| it["type"] != "HEARTBEAT";
+        let event = scheduler.wait_for_event("progress", DEFAULT_TIMEOUT, is_progress)?;
+        for offer in event["offers"]["offers"].as_array().into_iter().flatten() {
+            let fits = scheduler::scalar_amount(offer, "cpus") > 0.29;
+            match fits.then(|| waiting.pop_first()).flatten() {
+                Some(number) => launch(scheduler, offer, number, plugin)?,
+                None => scheduler.decline(offer, 0.05)?,
+            }
+        }
+        let status = &event["update"]["status"];
+        let Some(task) = status["task_id"]["value"].as_str() else {
+            continue;
+        };
+        if status["reason"] == "REASON_INVALID_OFFERS" {
+            if let Some(number) = task.strip_prefix("main-") {
+                waiting.insert(number.parse()?);
+            }
+            continue;
+        }
+        if !status["uuid"].is_null() {
+            scheduler.acknowledge(status)?;
+        }
+        if !["TASK_STARTING", "TASK_RUNNING"]
+            .iter()
+            .any(|it| status["state"] == *it)
+        {
+            ended.insert(task.to_owned(), status.clone());
+        }
+    }
+    Ok(ended)
+}
+
+/// Launches a group whose main task fails with status 7 once it has reached the sidecar and written
+/// to the external volume. Every tenth sidecar has an image.
+fn launch(
+    scheduler: &TestScheduler,
+    offer: &Value,
+    number: usize,
+    plugin: &RclonePlugin,
+) -> Result<()> {
+    let serve = "echo up > shared/index.html; exec busybox httpd -f -p 80 -h shared";
+    let mut sidecar = member(&format!("sidecar-{number}"), offer, serve);
+    sidecar["kill_policy"] = json!({ "grace_period": { "nanoseconds": 0 } });
+    if number.is_multiple_of(10) {
+        sidecar = with_image(sidecar);
+    }
+    let fetch = "until busybox wget -qO page http://127.0.0.1/; do sleep 0.05; done";
+    let command = format!("{fetch}; cp page data/ && exit 7");
+    let mut main = member(&format!("main-{number}"), offer, &command);
+    let name = format!("volume-{number}");
+    let options = json!({ "parameter": [{ "key": "remote", "value": plugin.store(&name)? }] });
+    let volume = json!({ "driver": "rclone", "name": name, "driver_options": options });
+    let source = json!({ "type": "DOCKER_VOLUME", "docker_volume": volume });
+    let volumes = main["container"]["volumes"]
+        .as_array_mut()
+        .context("volumes")?;
+    volumes.push(json!({ "container_path": "data", "mode": "RW", "source": source }));
+    let port = json!({ "host_port": 20_000 + number, "container_port": 80 });
+    let network = json!({ "name": "pods", "port_mappings": [port] });
+    launch_group(
+        scheduler,
+        offer,
+        &format!("pod-{number}"),
+        Some(network),
+        &[main, sidecar],
+    )
+}
+
+/// Describes everything that the groups still hold.
+fn find_leaks(
+    networks: &CniNetworks,
+    plugin: &RclonePlugin,
+    work_dir: &Path,
+    groups: &BTreeSet<&str>,
+) -> Result<Vec<String>> {
+    let mut leaks = networks.in_use(work_dir)?;
+    leaks.extend(plugin.mounts()?);
+    let docker = Command::new("docker")
+        .args(["ps", "--all", "--no-trunc"])
+        .output()?;
+    ensure!(docker.status.success(), "{docker:?}");
+    let mut candidates = mounts_below(work_dir)?;
+    candidates.extend(String::from_utf8(docker.stdout)?.lines().map(str::to_owned));
+    for process in fs::read_dir("/proc")?.flatten() {
+        // A task's cgroup and a shim's command line both contain the container ID.
+        let files = ["cgroup", "cmdline"].map(|it| fs::read(process.path().join(it)));
+        let text = files.map(Result::unwrap_or_default).concat();
+        candidates.push(String::from_utf8_lossy(&text).into_owned());
+    }
+    candidates.retain(|it| groups.iter().any(|group| it.contains(group)));
+    leaks.extend(candidates);
+    let records = fs::read_dir(work_dir.join("external-volumes"))?.flatten();
+    leaks.extend(records.map(|it| it.path().display().to_string()));
+    Ok(leaks)
+}
