@@ -57,6 +57,7 @@ pub(crate) const CAPABILITIES: &[&str] = &[
     "TASK_RESOURCE_LIMITS",
     // Tepui-specific.
     "TEPUI_CUSTOM_EXECUTOR",
+    "TEPUI_DEFAULT_EXECUTOR",
 ];
 
 /// Validated startup configuration of the agent.
@@ -384,6 +385,14 @@ impl AgentSettings {
         config.hostname = Some(identity.hostname.clone());
         let enable_cfs = flags.cgroups_enable_cfs;
         let dns = &flags.default_container_dns.0;
+        // Not in `--runtime_dir`, which a reboot may empty.
+        config.volume_records_dir = self.work_dir.join("external-volumes");
+        config.network.state_dir = self.work_dir.join("networks");
+        config.network.config_dir = flags.network_cni_config_dir.clone();
+        if let Some(path) = &flags.network_cni_plugins_dir {
+            config.network.plugins_path.clone_from(path);
+        }
+        config.network.dns = dns.clone();
         config.docker = match selection.docker {
             true => Some(containerizer::DockerConfig {
                 socket: flags.docker_socket.clone(),

@@ -103,6 +103,11 @@ flags! {
         /// zk://HOST:PORT,.../PATH to the leader published in ZooKeeper. One master is enough to
         /// discover the others.
         pub master: Option<MasterList>,
+        /// Directory of CNI network configurations, which is read at each launch. A network that
+        /// no file defines is a Docker network.
+        pub network_cni_config_dir: Option<PathBuf>,
+        /// Colon-separated directories of CNI plugins. Defaults to /opt/cni/bin:/usr/lib/cni.
+        pub network_cni_plugins_dir: Option<String>,
         /// Interval between estimates of oversubscribed resources.
         pub oversubscribed_resources_interval: Duration = "15secs",
         /// Port to listen on.
@@ -152,8 +157,6 @@ const LINK_AUTH_REASON: &str = "credentials are sent with the first request of t
 const PORT_MAPPING_REASON: &str =
     "applies only to the network/port_mapping isolator; see --isolation";
 const FETCHER_CACHE_REASON: &str = "there is no fetcher cache; URIs are fetched for each task";
-const NETWORKS_REASON: &str =
-    "networks are managed by the Docker engine; a process task that requests one is rejected";
 
 /// Mesos agent flags that Tepui does not support. `docs/mesos-flags.md` lists them all.
 const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
@@ -271,7 +274,7 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
     UnsupportedFlag::ignored(
         "gc_non_executor_container_sandboxes",
-        "nested containers are not supported",
+        "sandboxes of nested containers are always collected",
     ),
     UnsupportedFlag::ignored(
         "hadoop_home",
@@ -355,10 +358,14 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     UnsupportedFlag::ignored("minimum_ingress_rate_limit", PORT_MAPPING_REASON),
     UnsupportedFlag::rejected("modules", MODULES_REASON),
     UnsupportedFlag::rejected("modules_dir", MODULES_REASON),
-    UnsupportedFlag::ignored("network_cni_config_dir", NETWORKS_REASON),
-    UnsupportedFlag::ignored("network_cni_metrics", NETWORKS_REASON),
-    UnsupportedFlag::ignored("network_cni_plugins_dir", NETWORKS_REASON),
-    UnsupportedFlag::ignored("network_cni_root_dir_persist", NETWORKS_REASON),
+    UnsupportedFlag::ignored(
+        "network_cni_metrics",
+        "statistics contain only what cgroups measure",
+    ),
+    UnsupportedFlag::ignored(
+        "network_cni_root_dir_persist",
+        "the state of networks is always kept in --work_dir",
+    ),
     UnsupportedFlag::ignored("network_enable_rate_statistics", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored("network_enable_snmp_statistics", PORT_MAPPING_REASON),
     UnsupportedFlag::ignored(

@@ -1,4 +1,4 @@
-//! The default DNS settings of containers (`--default_container_dns`).
+//! The DNS settings of containers, and their defaults (`--default_container_dns`).
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -14,6 +14,40 @@ pub struct DnsSettings {
 }
 
 impl DnsSettings {
+    /// Reads the host's file, without the loopback servers that another network cannot reach.
+    pub(crate) fn from_host_resolv_conf(content: &str) -> DnsSettings {
+        let mut settings = DnsSettings::default();
+        for line in content.lines() {
+            let line = line.split(['#', ';']).next().unwrap_or_default();
+            let mut words = line.split_whitespace().map(str::to_owned);
+            match words.next().as_deref() {
+                Some("nameserver") => {
+                    let server = words.next().and_then(|it| it.parse::<IpAddr>().ok());
+                    settings
+                        .nameservers
+                        .extend(server.filter(|it| !it.is_loopback()));
+                }
+                Some("search" | "domain") => settings.search = words.collect(),
+                Some("options") => settings.options.extend(words),
+                _ => {}
+            }
+        }
+        settings
+    }
+
+    /// Returns the first settings that are not empty, with the first name servers that there are.
+    pub(crate) fn first_of(candidates: &[DnsSettings]) -> DnsSettings {
+        let first = candidates.iter().find(|it| **it != DnsSettings::default());
+        let mut servers = candidates.iter().map(|it| &it.nameservers);
+        DnsSettings {
+            nameservers: servers
+                .find(|it| !it.is_empty())
+                .cloned()
+                .unwrap_or_default(),
+            ..first.cloned().unwrap_or_default()
+        }
+    }
+
     pub(crate) fn to_resolv_conf(&self) -> String {
         let servers = self
             .nameservers
@@ -49,6 +83,12 @@ pub struct DefaultDns {
 }
 
 impl DefaultDns {
+    /// Returns the settings of a container on the CNI network `name`.
+    pub(crate) fn for_cni(&self, name: &str) -> Option<&DnsSettings> {
+        let own = self.mesos.get(&DnsNetwork::Named(name.to_owned()));
+        own.or_else(|| self.mesos.get(&DnsNetwork::OtherNamed))
+    }
+
     /// Returns the settings of a container that the Docker engine runs in `network_mode`.
     pub(crate) fn find(&self, is_mesos: bool, network_mode: &str) -> Option<&DnsSettings> {
         let entries = if is_mesos { &self.mesos } else { &self.docker };
@@ -69,6 +109,22 @@ impl DefaultDns {
 #[cfg(test)]
 mod tests {
     use super::{DnsNetwork::*, *};
+
+    #[test]
+    fn the_hosts_servers_complete_settings_that_have_none() {
+        let host = "nameserver 127.0.0.53\nnameserver 10.0.0.2 # a\nsearch a b\noptions edns0\n";
+        let host = DnsSettings::from_host_resolv_conf(host);
+        let chosen = |first: DnsSettings| DnsSettings::first_of(&[first, host.clone()]);
+        assert_eq!(
+            chosen(DnsSettings::default()).to_resolv_conf(),
+            "nameserver 10.0.0.2\nsearch a b\noptions edns0\n"
+        );
+        let only_search = DnsSettings::from_host_resolv_conf("domain c");
+        assert_eq!(
+            chosen(only_search).to_resolv_conf(),
+            "nameserver 10.0.0.2\nsearch c\n"
+        );
+    }
 
     #[test]
     fn entries_are_chosen_by_container_type_and_network() {

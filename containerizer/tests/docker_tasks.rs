@@ -507,3 +507,7 @@ async fn timed_out_command_leaves_no_processes_and_spares_the_task() {
 
 #[path = "docker_tasks/dns.rs"]
 mod dns;
+#[path = "docker_tasks/isolated_host.rs"]
+mod isolated_host;
+#[path = "docker_tasks/networks.rs"]
+mod networks;

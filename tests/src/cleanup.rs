@@ -1,6 +1,7 @@
 //! Cleans up tasks that a test left running. Tasks outlive their agent, so they would otherwise
 //! stay on the host indefinitely.
 
+use rustix::mount::{UnmountFlags, unmount};
 use std::{
     collections::BTreeSet,
     fs,
@@ -13,7 +14,7 @@ use std::{
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills the shims, processes and Docker containers of all agents with a work directory in `dir`,
-/// and removes their cgroups and tmpfs directories. The agents must already be dead.
+/// and removes their cgroups, network namespaces and tmpfs directories. The agents must already be dead.
 pub fn remove_leftovers(dir: &Path) {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     remove_leftovers_of(entries.map(|it| it.path()));
@@ -42,6 +43,10 @@ pub fn remove_leftovers_of(work_dirs: impl IntoIterator<Item = PathBuf>) {
     for agent in &agents {
         for group in agent.cgroups() {
             let _ = fs::remove_dir(group);
+        }
+        let networks = fs::read_dir(agent.runtime_dir.with_file_name("networks"));
+        for network in networks.into_iter().flatten().flatten() {
+            let _ = unmount(network.path().join("ns"), UnmountFlags::DETACH);
         }
         for tmpfs_dir in &agent.tmpfs_dirs {
             let _ = fs::remove_dir_all(tmpfs_dir);

@@ -4,6 +4,7 @@
 pub mod chronos;
 mod cleanup;
 pub mod cluster;
+pub mod cni;
 pub mod dig;
 pub mod discovery;
 pub mod doc_tables;

@@ -264,7 +264,7 @@ fn launch_errors_are_written_to_sandbox_stderr() -> Result<()> {
             network,
             "network",
             "TASK_FAILED",
-            "container.network_infos[0].name",
+            "--network_cni_config_dir",
         ),
     ];
     scheduler.launch(&offer, all.iter().map(|it| it.0.clone()).collect())?;
@@ -412,3 +412,6 @@ fn uris_are_fetched_and_failures_name_them() -> Result<()> {
     ensure!(read_task_output(&cluster, &scheduler, "good", "stdout")? == "content\n");
     Ok(())
 }
+
+#[path = "processes/networks.rs"]
+mod networks;

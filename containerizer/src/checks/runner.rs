@@ -143,7 +143,8 @@ impl CheckRunner<'_> {
 
     /// Returns the port of the task's own network to which a TCP port of the host is mapped.
     fn mapped_port(&self, host_port: u16) -> Option<u16> {
-        let container = self.handle.spec.container.as_ref()?;
+        let owner = self.inner.network_owner(&self.handle.spec).ok()??;
+        let container = owner.container.as_ref()?;
         let docker = container.docker.iter().flat_map(|it| &it.port_mappings);
         let docker = docker.map(|it| (it.host_port, it.container_port, it.protocol()));
         let networks = container.network_infos.iter();

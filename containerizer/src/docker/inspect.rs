@@ -79,7 +79,7 @@ pub(super) fn started_from_inspect(
 }
 
 /// Returns the container's addresses, starting with those in the network that it was created in.
-fn ip_addresses(inspect: &ContainerInspectResponse) -> Vec<String> {
+pub(super) fn ip_addresses(inspect: &ContainerInspectResponse) -> Vec<String> {
     let host = inspect.host_config.as_ref();
     let primary = host.and_then(|it| it.network_mode.as_ref());
     let settings = inspect.network_settings.as_ref();

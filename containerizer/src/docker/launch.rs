@@ -6,6 +6,7 @@ use super::{
     inspect::{InspectedState, started_from_inspect},
     mapping,
     parameters::PullPolicy,
+    pause,
     relay::OutputRelay,
     removal::remove_after_ambiguous_create,
     task_files::read_parameter_file,
@@ -14,6 +15,7 @@ use super::{
 use crate::{
     blocking_io::run_blocking_with_timeout,
     event::StartedContainer,
+    network::JoinedNetwork,
     process::LaunchError,
     runtime::{ContainerDir, now_ms},
     sandbox_paths::ResolvedPath,
@@ -67,6 +69,7 @@ impl DockerBackend {
         spec: &ContainerSpec,
         container_dir: &ContainerDir,
         user: Option<&User>,
+        network: Option<&JoinedNetwork>,
         is_killed: impl Fn() -> bool,
     ) -> Result<AttachedContainer, StartError> {
         let engine_error = |error: EngineError| {
@@ -75,6 +78,9 @@ impl DockerBackend {
         };
         let request = self.build_create_request(spec, user).await;
         let mut request = request.map_err(StartError::Failed)?;
+        if let Some(network) = network {
+            pause::join_network(&mut request, network);
+        }
         if unified::is_unified(spec) {
             unified::set_default_working_dir(
                 &self.client,

@@ -86,7 +86,7 @@ pub fn build_create_request(
     }
     volumes::add_mounts(&mut request, spec, &resolver, config)?;
     apply_network(&mut request, spec, container, docker)?;
-    container_info::apply(&mut request, container)?;
+    container_info::apply(&mut request, container, spec.open_stdin)?;
     let files = ParameterFiles::new(&resolver, read);
     for parameter in &docker.parameters {
         parameters::apply(&mut request, &parameter.key, &parameter.value, &files)?;
@@ -181,7 +181,7 @@ fn burstable_oom_score_adj(request: u64, total: u64) -> i64 {
     (1000 - i64::try_from(share).unwrap_or(1000)).clamp(3, 999)
 }
 
-fn apply_network(
+pub(super) fn apply_network(
     request: &mut CreateRequest,
     spec: &ContainerSpec,
     container: &wire::ContainerInfo,
@@ -254,7 +254,7 @@ fn apply_network(
 }
 
 /// Applies `--default_container_dns`. As in Mesos, any DNS parameter of the task replaces all of it.
-fn apply_default_dns(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerConfig) {
+pub(super) fn apply_default_dns(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerConfig) {
     if host.dns.is_some() || host.dns_search.is_some() || host.dns_options.is_some() {
         return;
     }

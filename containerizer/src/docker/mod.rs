@@ -15,9 +15,12 @@ pub mod mapping;
 #[cfg(test)]
 mod mock_engine_tests;
 pub mod parameters;
+mod pause;
+mod pause_image;
 mod pull;
 mod relay;
 mod removal;
+mod session;
 mod supervise;
 mod task_files;
 mod unified;
@@ -26,6 +29,7 @@ mod volumes;
 
 pub(crate) use engine::EngineError;
 pub(crate) use launch::StartError;
+pub(crate) use pause::{PAUSE_SUFFIX, PauseContainers};
 pub(crate) use supervise::{AttachedContainer, RecoveredDockerContainer, StopRequest};
 pub(crate) use unified::{MESOS_BRIDGE_NETWORK, is_unified, to_docker_spec};
 

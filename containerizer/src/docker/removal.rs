@@ -38,12 +38,16 @@ impl DockerBackend {
 
     /// Removes a container, whether running or not. Succeeds if it does not exist.
     pub async fn remove(&self, id: &str) -> Result<(), EngineError> {
-        match force_remove(&self.client, id).await {
-            Ok(()) => Ok(()),
-            // Already removed, or removal is in progress.
-            Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
-            Err(error) => Err(error),
-        }
+        remove(&self.client, id).await
+    }
+}
+
+pub(super) async fn remove(client: &EngineClient, id: &str) -> Result<(), EngineError> {
+    match force_remove(client, id).await {
+        Ok(()) => Ok(()),
+        // Already removed, or removal is in progress.
+        Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

@@ -105,7 +105,7 @@ fn user_parameters(user: Option<&User>) -> Vec<(&'static str, String)> {
 
 /// Returns the Docker network mode for `infos`: the host network unless one is named. Clears the
 /// name if it is [`MESOS_BRIDGE_NETWORK`].
-fn network_mode(infos: &mut [wire::NetworkInfo]) -> Network {
+pub(super) fn network_mode(infos: &mut [wire::NetworkInfo]) -> Network {
     let names = infos.iter().filter_map(|it| it.name.as_deref());
     let names: Vec<&str> = names.filter(|it| !it.is_empty()).collect();
     match names[..] {

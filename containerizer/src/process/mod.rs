@@ -8,15 +8,19 @@
 mod command;
 mod fork_client;
 pub(crate) mod orphans;
+mod packets;
 pub(crate) mod protocol;
 mod resolv_conf;
+mod session;
 mod shim;
+mod task_input;
 mod volumes;
 
 use crate::{
     cgroups::{self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter},
     config::{LogLimits, ProcessConfig},
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
+    network::JoinedNetwork,
     runtime::{ContainerDir, now_ms},
     runtime_dirs::RuntimeDirs,
     sandbox,
@@ -27,6 +31,7 @@ use fork_client::ForkClient;
 pub(crate) use protocol::SpecWriter;
 pub(crate) use shim::{RecoveredShim, Shim, ShimExit, signal_process, wait_for_exit};
 use std::{path::PathBuf, process::Stdio, time::Duration};
+pub(crate) use task_input::TaskInput;
 use tepui_model::wire;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -221,6 +226,7 @@ impl ProcessLauncher {
         spec: &ContainerSpec,
         dir: &ContainerDir,
         user: Option<&User>,
+        network: Option<&JoinedNetwork>,
     ) -> Result<Shim, LaunchError> {
         let group = self.tree.as_ref().map(|it| it.cgroup(&spec.container_id));
         let is_init = self.uses_pid_namespace(spec);
@@ -240,7 +246,8 @@ impl ProcessLauncher {
                     })?;
                 }
             }
-            self.build_shim_spec(spec, user, group.as_ref()).await
+            self.build_shim_spec(spec, user, group.as_ref(), network)
+                .await
         };
         Shim::start(&self.fork_client, dir, is_init, shim_spec, group.clone()).await
     }
@@ -290,6 +297,7 @@ impl ProcessLauncher {
         spec: &ContainerSpec,
         user: Option<&User>,
         group: Option<&Cgroup>,
+        network: Option<&JoinedNetwork>,
     ) -> Result<Vec<u8>, LaunchError> {
         let mut out = SpecWriter::new();
         command::put_command(&mut out, &spec.command)?;
@@ -310,8 +318,17 @@ impl ProcessLauncher {
         if self.mount_namespace {
             out.put("mount_namespace", "1");
         }
-        if let Some(file) = &self.resolv_conf {
+        if let Some(network) = network {
+            if !self.mount_namespace {
+                let problem = "a process task can join a network only if the agent can create mount namespaces";
+                return Err(LaunchError::runtime(problem));
+            }
+            resolv_conf::put_network(&mut out, network);
+        } else if let Some(file) = &self.resolv_conf {
             out.put("resolv_conf", file);
+        }
+        if spec.open_stdin {
+            out.put("open_stdin", "1");
         }
         let terminal = spec.container.as_ref().and_then(|it| it.tty_info.as_ref());
         if let Some(terminal) = terminal {

@@ -1,11 +1,29 @@
-//! The `/etc/resolv.conf` that process tasks share, which the shim mounts over the host's.
+//! The files that the shim mounts over the host's in `/etc`: the `resolv.conf` that process tasks on
+//! the host's network share, or the files of a task's network.
 
-use crate::{dns::DnsSettings, runtime::write_atomic};
+use super::SpecWriter;
+use crate::{dns::DnsSettings, network::JoinedNetwork, runtime::write_atomic};
 use std::{
     fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
+
+/// Tells the shim to start the task in `network`.
+pub(super) fn put_network(out: &mut SpecWriter, network: &JoinedNetwork) {
+    out.put("net_namespace", &network.namespace);
+    out.put("hostname", &network.hostname);
+    for (key, name) in [
+        ("resolv_conf", "resolv.conf"),
+        ("hosts_file", "hosts"),
+        ("hostname_file", "hostname"),
+    ] {
+        // A file can only be mounted over another.
+        if fs::symlink_metadata(Path::new("/etc").join(name)).is_ok() {
+            out.put(key, network.dir.join(name));
+        }
+    }
+}
 
 /// Writes the file and returns its path, or warns and returns `None` if tasks cannot be given it.
 /// Running tasks keep the file that they started with.

@@ -1,0 +1,340 @@
+//! Network namespaces that the agent manages: those on CNI networks, and those on Docker networks
+//! that process tasks or groups use.
+//!
+//! Each has a directory, named after the container that owns it, with the pinned namespace, the
+//! files for `/etc` and a [record](NetworkRecord). The record is on disk before anything else is
+//! created and is deleted last, so a network can be released after any crash.
+
+mod cni_config;
+mod cni_result;
+mod etc_files;
+mod namespace;
+mod plan;
+mod plugins;
+mod record;
+mod release;
+
+pub(crate) use etc_files::ETC_FILES;
+pub(crate) use plan::{has_own_network, named_networks};
+
+use crate::{
+    containerizer::lock,
+    dns::{DefaultDns, DnsSettings},
+    docker::PauseContainers,
+    event::StartedContainer,
+    process::LaunchError,
+    spec::{ContainerSpec, ContainerizerKind},
+};
+use plan::NetworkPlan;
+use plugins::PluginRunner;
+use record::NetworkRecord;
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+/// Configuration of container networks.
+#[derive(Clone, Debug)]
+pub struct NetworkConfig {
+    /// Directory for the state of networks. It must survive a reboot, as allocated addresses do.
+    pub state_dir: PathBuf,
+    /// `--network_cni_config_dir`, which is read at each launch.
+    pub config_dir: Option<PathBuf>,
+    /// `--network_cni_plugins_dir`: directories, separated by colons.
+    pub plugins_path: String,
+    /// How long a plugin may run before it is killed.
+    pub plugin_timeout: Duration,
+    /// `--default_container_dns`.
+    pub dns: DefaultDns,
+}
+
+impl NetworkConfig {
+    /// Returns a configuration without CNI networks, and with the usual plugin directories.
+    pub fn new(state_dir: PathBuf) -> NetworkConfig {
+        NetworkConfig {
+            state_dir,
+            config_dir: None,
+            plugins_path: "/opt/cni/bin:/usr/lib/cni".into(),
+            plugin_timeout: Duration::from_secs(60),
+            dns: DefaultDns::default(),
+        }
+    }
+}
+
+/// What a container needs to start in a managed network.
+#[derive(Clone, Debug)]
+pub(crate) struct JoinedNetwork {
+    /// The directory with the [`ETC_FILES`].
+    pub dir: PathBuf,
+    /// The pinned namespace.
+    pub namespace: PathBuf,
+    pub hostname: String,
+    /// For a Docker container: the name of a running one in the namespace. The engine can join a
+    /// namespace in no other way.
+    pub docker_peer: Option<String>,
+}
+
+/// The managed networks of an agent.
+pub(crate) struct Networks {
+    config: NetworkConfig,
+    pause: Option<PauseContainers>,
+    /// By the ID of the owning container. Whoever removes an entry releases the network.
+    entries: Mutex<BTreeMap<String, NetworkEntry>>,
+}
+
+#[derive(Debug, Default)]
+struct NetworkEntry {
+    addresses: Vec<String>,
+    /// Whether there is a pause container that only serves Docker containers to join.
+    has_spare_pause: bool,
+    is_pause_removed: bool,
+}
+
+impl From<&NetworkRecord> for NetworkEntry {
+    fn from(record: &NetworkRecord) -> NetworkEntry {
+        NetworkEntry {
+            addresses: record.addresses.clone(),
+            has_spare_pause: record.has_pause && !record.attachments.is_empty(),
+            is_pause_removed: false,
+        }
+    }
+}
+
+impl Networks {
+    /// Loads the networks of an earlier run.
+    pub fn open(config: &NetworkConfig, pause: Option<PauseContainers>) -> io::Result<Arc<Self>> {
+        let mut config = config.clone();
+        // Shims and the Docker engine have other working directories.
+        config.state_dir = std::path::absolute(&config.state_dir)?;
+        let dirs = match fs::read_dir(&config.state_dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            other => Some(other?),
+        };
+        let entries = dirs.into_iter().flatten().flatten().filter_map(|dir| {
+            let record = NetworkRecord::read(&dir.path()).unwrap_or_default();
+            Some((dir.file_name().into_string().ok()?, (&record).into()))
+        });
+        Ok(Arc::new(Networks {
+            entries: Mutex::new(entries.collect()),
+            config,
+            pause,
+        }))
+    }
+
+    /// Returns the IDs of the containers that own a network.
+    pub fn owners(&self) -> Vec<String> {
+        lock(&self.entries).keys().cloned().collect()
+    }
+
+    /// Returns the addresses in the network of container `id`, if it owns one.
+    pub fn addresses(&self, id: &str) -> Option<Vec<String>> {
+        Some(lock(&self.entries).get(id)?.addresses.clone())
+    }
+
+    /// Sets up the networks that a container names. Returns false if that is left to the Docker
+    /// engine. Not cancel safe. After an error, call [`Networks::release`].
+    pub async fn create(
+        &self,
+        spec: &ContainerSpec,
+        is_killed: impl Fn() -> bool,
+    ) -> Result<bool, LaunchError> {
+        let has_images = spec.kind == ContainerizerKind::Docker || spec.has_image_members;
+        let plan = plan::plan(spec, &self.config).map_err(LaunchError::invalid)?;
+        let (attachments, has_pause) = match plan {
+            NetworkPlan::Engine => return Ok(false),
+            NetworkPlan::Pause => (Vec::new(), true),
+            NetworkPlan::Cni(attachments) => (attachments, has_images),
+        };
+        let hostname = plan::hostname(spec).map_err(LaunchError::invalid)?;
+        let record = NetworkRecord {
+            attachments,
+            has_pause,
+            addresses: Vec::new(),
+        };
+        let created = self.set_up(spec, record, &hostname, is_killed).await;
+        created.map(|()| true).map_err(|problem| {
+            let names: Vec<&str> = named_networks(spec).map(|it| it.name()).collect();
+            let names = names.join("', '");
+            LaunchError::runtime(format!("Failed to join the network '{names}': {problem}"))
+        })
+    }
+
+    async fn set_up(
+        &self,
+        spec: &ContainerSpec,
+        mut record: NetworkRecord,
+        hostname: &str,
+        is_killed: impl Fn() -> bool,
+    ) -> Result<(), String> {
+        let id = &spec.container_id;
+        let dir = self.config.state_dir.join(id);
+        let is_cni = !record.attachments.is_empty();
+        let not_cni = match is_cni {
+            true => "",
+            false => {
+                "no file in --network_cni_config_dir defines it, so it means a Docker network: "
+            }
+        };
+        if record.has_pause && self.pause.is_none() {
+            return Err(format!("{not_cni}Docker is disabled by --containerizers"));
+        }
+        if !crate::users::is_root() {
+            return Err(format!(
+                "{not_cni}the agent must run as root to manage network namespaces"
+            ));
+        }
+        let plugins = self.plugin_runner(id, &dir);
+        let mut attachments = record.attachments.iter();
+        attachments.try_for_each(|it| plugins.check_installed(it))?;
+        let disk_error = |error| format!("cannot write to {}: {error}", dir.display());
+        self.create_dir(&dir).map_err(disk_error)?;
+        lock(&self.entries).insert(id.clone(), NetworkEntry::default());
+        record.write(&dir).await.map_err(disk_error)?;
+        let pin = dir.join(namespace::PIN);
+        match self.pause.as_ref().filter(|_| record.has_pause) {
+            Some(pause) => {
+                let started = pause.start(spec, hostname, is_cni, is_killed).await;
+                let started = started.map_err(|problem| format!("{not_cni}{problem}"))?;
+                namespace::pin_process(started.pid, &pin).map_err(namespace_error)?;
+                if !is_cni {
+                    etc_files::copy_from_process(started.pid, &dir).map_err(disk_error)?;
+                    record.addresses = started.ip_addresses;
+                }
+            }
+            None => {
+                let created = tokio::task::spawn_blocking(move || namespace::create(&pin)).await;
+                let created = created.unwrap_or_else(|error| Err(error.into()));
+                created.map_err(namespace_error)?;
+            }
+        }
+        let mut addresses = Vec::new();
+        for index in 0..record.attachments.len() {
+            let result = plugins.add(&record.attachments[index]).await?;
+            let assigned = cni_result::addresses(&result);
+            record.attachments[index].result = Some(result);
+            addresses.extend(assigned.iter().flatten().copied());
+            record.addresses = addresses.iter().map(ToString::to_string).collect();
+            record.write(&dir).await.map_err(disk_error)?;
+            let assigned = assigned?;
+            let mut requested = record.attachments[index].requested_addresses.iter();
+            if let Some(address) = requested.find(|it| !assigned.contains(it)) {
+                return Err(format!(
+                    "its plugins did not assign the requested address {address}"
+                ));
+            }
+        }
+        match is_cni {
+            true => etc_files::write(&dir, hostname, &addresses, self.dns_candidates(&record)),
+            false => record.write(&dir).await,
+        }
+        .map_err(disk_error)?;
+        lock(&self.entries).insert(id.clone(), (&record).into());
+        Ok(())
+    }
+
+    /// Returns the DNS settings of the plugins' results, and then the defaults of their networks.
+    fn dns_candidates(&self, record: &NetworkRecord) -> Vec<DnsSettings> {
+        let attachments = record.attachments.iter();
+        let results = attachments.clone().flat_map(|it| &it.result);
+        let defaults = attachments.filter_map(|it| self.config.dns.for_cni(&it.network).cloned());
+        results.map(cni_result::dns).chain(defaults).collect()
+    }
+
+    /// Starts to manage the network that the Docker engine gave to the running container `id`, so
+    /// that nested containers can join it. Does nothing if `id` owns a network already.
+    pub fn adopt(&self, id: &str, running: &StartedContainer) -> Result<(), String> {
+        // Held throughout, because several nested containers may start at once.
+        let mut entries = lock(&self.entries);
+        if entries.contains_key(id) {
+            return Ok(());
+        }
+        let dir = self.config.state_dir.join(id);
+        let record = NetworkRecord {
+            addresses: running.ip_addresses.clone(),
+            ..NetworkRecord::default()
+        };
+        self.create_dir(&dir).map_err(|error| error.to_string())?;
+        let adopted = record
+            .write_volatile(&dir)
+            .and_then(|()| etc_files::copy_from_process(running.pid, &dir))
+            .and_then(|()| namespace::pin_process(running.pid, &dir.join(namespace::PIN)));
+        if let Err(error) = adopted {
+            let _ = fs::remove_dir_all(&dir);
+            return Err(namespace_error(error));
+        }
+        entries.insert(id.to_owned(), (&record).into());
+        Ok(())
+    }
+
+    /// Returns what a container needs to start in the network of container `id`.
+    pub fn join(&self, id: &str) -> Result<JoinedNetwork, String> {
+        let dir = self.config.state_dir.join(id);
+        let namespace = dir.join(namespace::PIN);
+        if !namespace::is_pinned(&namespace) {
+            return Err("its namespace no longer exists".into());
+        }
+        Ok(JoinedNetwork {
+            hostname: etc_files::read_hostname(&dir).map_err(|error| error.to_string())?,
+            dir,
+            namespace,
+            docker_peer: None,
+        })
+    }
+
+    /// Returns the name of the pause container of `id`'s network, if it is running.
+    pub async fn running_pause(&self, id: &str) -> Option<String> {
+        let is_removed = lock(&self.entries).get(id)?.is_pause_removed;
+        let pause = self.pause.as_ref().filter(|_| !is_removed)?;
+        pause.running_name(id).await
+    }
+
+    /// Removes the pause container of a CNI network in the background, to save its memory. The pin
+    /// keeps the namespace.
+    pub fn remove_spare_pause(&self, id: &str) {
+        let mut entries = lock(&self.entries);
+        let entry = entries.get_mut(id);
+        let entry = entry.filter(|it| it.has_spare_pause && !it.is_pause_removed);
+        if let (Some(entry), Some(pause)) = (entry, self.pause.clone()) {
+            entry.is_pause_removed = true;
+            let id = id.to_owned();
+            // If this fails, it is removed with the network.
+            tokio::spawn(async move { pause.remove(&id).await });
+        }
+    }
+
+    fn plugin_runner<'a>(&'a self, container_id: &'a str, dir: &'a Path) -> PluginRunner<'a> {
+        PluginRunner {
+            config: &self.config,
+            container_id,
+            dir,
+        }
+    }
+
+    /// Creates a network's directory. It is private, because a configuration may hold credentials.
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        crate::tmpfs::ensure_private_dir(&self.config.state_dir)?;
+        match DirBuilder::new().mode(0o700).create(dir) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(io::Error::other(
+                "the network of an earlier attempt has not been released yet",
+            )),
+            other => other,
+        }
+    }
+}
+
+fn namespace_error(error: io::Error) -> String {
+    let advice = match error.kind() {
+        io::ErrorKind::PermissionDenied => "; the agent needs CAP_SYS_ADMIN and CAP_NET_ADMIN",
+        io::ErrorKind::NotFound => "; the agent must be in the Docker engine's PID namespace",
+        _ => "",
+    };
+    format!("cannot set up the network namespace: {error}{advice}")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! Decides from a container's spec who provides its network.
+
+use super::{
+    NetworkConfig,
+    cni_config::{self, Attachment},
+};
+use crate::spec::{ContainerSpec, ContainerizerKind};
+use tepui_model::wire::{
+    self,
+    container_info::{Type, docker_info::Network},
+};
+
+/// Maximum length of a host name in Linux.
+const MAX_HOSTNAME_LEN: usize = 64;
+
+/// How a container gets the networks that it names.
+#[derive(Debug)]
+pub(super) enum NetworkPlan {
+    /// The Docker engine sets up the network with the container.
+    Engine,
+    /// A pause container on a Docker network provides the namespace.
+    Pause,
+    /// CNI plugins add these interfaces.
+    Cni(Vec<Attachment>),
+}
+
+fn network_infos(spec: &ContainerSpec) -> impl Iterator<Item = &wire::NetworkInfo> {
+    spec.container.iter().flat_map(|it| &it.network_infos)
+}
+
+/// Returns the container's named networks.
+pub(crate) fn named_networks(spec: &ContainerSpec) -> impl Iterator<Item = &wire::NetworkInfo> {
+    network_infos(spec).filter(|it| !it.name().is_empty())
+}
+
+fn docker_typed(spec: &ContainerSpec) -> Option<&wire::ContainerInfo> {
+    let container = spec.container.as_ref();
+    container.filter(|it| it.r#type() == Type::Docker && spec.kind == ContainerizerKind::Docker)
+}
+
+/// Returns whether the container asks for a network other than the host's or its parent's.
+pub(crate) fn has_own_network(spec: &ContainerSpec) -> bool {
+    let docker = docker_typed(spec).and_then(|it| it.docker.as_ref());
+    named_networks(spec).next().is_some() || docker.is_some_and(|it| it.network() != Network::Host)
+}
+
+/// Plans the network of a container that has its own. Reads the CNI configurations.
+pub(super) fn plan(spec: &ContainerSpec, config: &NetworkConfig) -> Result<NetworkPlan, String> {
+    if docker_typed(spec).is_some() {
+        return Ok(NetworkPlan::Engine);
+    }
+    let (mut attachments, mut undefined) = (Vec::<Attachment>::new(), Vec::new());
+    for info in named_networks(spec) {
+        let name = info.name();
+        if attachments.iter().any(|it| it.network == name) {
+            return Err(format!("container.network_infos names '{name}' twice"));
+        }
+        let network = config.config_dir.as_ref();
+        let network = network.map(|it| cni_config::find(it, name)).transpose()?;
+        match network.flatten() {
+            Some(network) => attachments.push(network.attachment(info, attachments.len())?),
+            None => undefined.push(name),
+        }
+    }
+    match undefined[..] {
+        [_] if attachments.is_empty() && spec.kind == ContainerizerKind::Docker => {
+            Ok(NetworkPlan::Engine)
+        }
+        _ if network_infos(spec).any(|it| it.name().is_empty() && !it.port_mappings.is_empty()) => {
+            Err("container.network_infos: an entry with port_mappings needs a name".into())
+        }
+        [] => Ok(NetworkPlan::Cni(attachments)),
+        [_] if attachments.is_empty() => Ok(NetworkPlan::Pause),
+        [name, ..] => Err(format!(
+            "container.network_infos: no file in --network_cni_config_dir defines '{name}', and \
+             a Docker network cannot be combined with other networks"
+        )),
+    }
+}
+
+/// Returns `container.hostname`, or else the container's ID.
+pub(super) fn hostname(spec: &ContainerSpec) -> Result<String, String> {
+    let name = spec.container.as_ref().map_or("", |it| it.hostname());
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+    match name {
+        "" => Ok(spec.container_id.chars().take(MAX_HOSTNAME_LEN).collect()),
+        _ if name.len() <= MAX_HOSTNAME_LEN && name.chars().all(is_allowed) => Ok(name.to_owned()),
+        _ => Err(format!(
+            "container.hostname must be at most {MAX_HOSTNAME_LEN} letters, digits, '-', '.' or '_'"
+        )),
+    }
+}
