@@ -91,9 +91,7 @@ impl Machine {
             .flat_map(launched_tasks);
         let new =
             pending_launches.filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty());
-        // The container of a default executor is the parent of its tasks' containers.
-        let root = |id: &str| id.split('.').next().unwrap_or_default().to_owned();
-        new.map(|it| root(&it.container_id)).collect()
+        new.map(|it| executor_container_id(&it)).collect()
     }
 
     fn reconcile_reported_task(
@@ -158,7 +156,7 @@ impl Machine {
                 framework_id: it.framework_id.clone(),
                 executor_info_payload: it.executor_info_payload.clone(),
                 resources: it.executor_resources.clone(),
-                container_id: it.container_id.clone(),
+                container_id: executor_container_id(&it),
             })
             .collect();
         for executor in executors {
@@ -269,4 +267,11 @@ fn launched_tasks(command: &tepui_state::CommandRecord) -> Vec<log::RunTask> {
         Some(log::command::Kind::RunTaskGroup(group)) => group.tasks,
         _ => Vec::new(),
     }
+}
+
+/// Returns the container ID of a task's executor. A default executor's container is the parent of
+/// its tasks' containers.
+fn executor_container_id(task: &log::RunTask) -> String {
+    let id = &task.container_id;
+    id.split_once('.').map_or(&**id, |it| it.0).to_owned()
 }
