@@ -1,7 +1,7 @@
 //! The per-container driver task: launches the container, watches it until it exits, and emits an
 //! event for both.
 
-use super::{ContainerHandle, ContainerPhase, ContainerizerInner, lock};
+use super::{ContainerHandle, ContainerPhase, ContainerizerInner, lock, nesting, networks};
 use crate::{
     cgroups::Cgroup,
     checks,
@@ -36,6 +36,8 @@ const VOLUME_MOVE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) enum RunningContainer {
     Docker(docker::AttachedContainer),
     Process(Box<Shim>),
+    /// The container of a task group, which has no process.
+    Group,
 }
 
 impl ContainerizerInner {
@@ -48,19 +50,22 @@ impl ContainerizerInner {
                 let started = match &running {
                     RunningContainer::Docker(attached) => attached.started.clone(),
                     RunningContainer::Process(shim) => Some(process::started_event(shim)),
+                    RunningContainer::Group => None,
                 };
-                // `None` if the Docker engine started the container but did not respond to the
-                // inspect request.
+                // `None` for a group, and if the Docker engine started the container but did not
+                // respond to the inspect request.
                 let started = started.unwrap_or_else(|| StartedContainer {
                     pid: 0,
                     ip_addresses: Vec::new(),
                     inspect: None,
                     started_ms: now_ms(),
                 });
-                if handle.spec.kind == ContainerizerKind::Docker {
+                if handle.spec.kind != ContainerizerKind::Process {
                     handle.update_progress(|it| it.started_ms = started.started_ms);
                 }
+                let started = self.with_addresses(&handle.spec, started);
                 *lock(&handle.phase) = ContainerPhase::Running(started.clone());
+                self.remove_spare_pause(&handle.spec);
                 self.emit(ContainerEvent::StartedContainer {
                     container_id: id,
                     started,
@@ -99,6 +104,11 @@ impl ContainerizerInner {
         let mut kill = handle.kill.subscribe();
         let killed_error =
             || LaunchError::new(FailureClass::Killed, "Killed before the task was launched");
+        if spec.kind == ContainerizerKind::Group {
+            nesting::create_group_sandbox(handle)?;
+            Box::pin(self.join_network(handle)).await?;
+            return Ok(RunningContainer::Group);
+        }
         // Fetching and pulling can be slow and are cancel safe, so a kill aborts them.
         let user = tokio::select! {
             fetched = self.prepare_sandbox(spec) => fetched?,
@@ -114,10 +124,17 @@ impl ContainerizerInner {
             let _ = tokio::time::timeout(VOLUME_MOVE_TIMEOUT, move_files).await;
             return Err(killed_error());
         }
+        // A kill does not abort this: the plugins would allocate the address anyway.
+        let network = Box::pin(self.join_network(handle)).await?;
+        let network = network.as_ref();
+        let in_network = network.map(|_| networks::without_network_settings(spec));
+        let spec = in_network.as_ref().unwrap_or(spec);
         let spec = tokio::select! {
             prepared = self.prepare_secrets_and_image(spec, user.as_ref()) => prepared?,
             _ = kill.wait_for(Option::is_some) => return Err(killed_error()),
         };
+        // A kill does not abort this: the plugin would mount the volume anyway.
+        let spec = self.volume_plugins.mount(spec).await?;
         if kill.borrow().is_some() {
             return Err(killed_error());
         }
@@ -126,7 +143,15 @@ impl ContainerizerInner {
             (ContainerizerKind::Docker, Some(engine), _) => {
                 let kill_state = kill.clone();
                 let is_killed = || kill_state.borrow().is_some();
-                let start = || engine.start(spec, &handle.container_dir, user.as_ref(), is_killed);
+                let start = || {
+                    engine.start(
+                        spec,
+                        &handle.container_dir,
+                        user.as_ref(),
+                        network,
+                        is_killed,
+                    )
+                };
                 // Try to start first: checking for the image beforehand would add an API call to
                 // every launch.
                 let mut result = start().await;
@@ -150,7 +175,7 @@ impl ContainerizerInner {
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
                 let shim = launcher
-                    .start(spec, &handle.container_dir, user.as_ref())
+                    .start(spec, &handle.container_dir, user.as_ref(), network)
                     .await?;
                 Ok(RunningContainer::Process(Box::new(shim)))
             }
@@ -295,19 +320,27 @@ impl ContainerizerInner {
                     self.watch_docker(&handle, attached, started).await
                 }
                 RunningContainer::Process(shim) => Some(self.watch_process(&handle, *shim).await),
+                RunningContainer::Group => Some(nesting::watch_group(&handle).await),
             }
         };
         let termination = tokio::select! {
             ended = ended => ended,
             () = enforce_disk_quota(&handle, self.config.disk_watch_interval) => None,
+            () = self.kill_if_disconnected(&handle) => None,
         };
         drop(checks);
         let Some(mut termination) = termination else {
             return;
         };
         termination.last_output = read_last_output(&handle.spec).await;
+        let _ = handle.exit.set(termination.exit);
         self.secrets.remove(&handle.spec);
         *lock(&handle.phase) = ContainerPhase::Ended;
+        self.kill_children(&id, &termination).await;
+        // Before the exit is reported, because the task's successor may need the volumes.
+        self.volume_plugins.release(&id).await;
+        // The successor may also need the host ports.
+        self.networks.release(&id).await;
         let _ = handle.ended.send_replace(true);
         self.emit(ContainerEvent::Exited {
             container_id: id,
@@ -442,6 +475,7 @@ impl ContainerizerInner {
     async fn release_resources(&self, handle: &ContainerHandle) -> Result<(), ContainerizerError> {
         let id = &handle.spec.container_id;
         self.readers.remove_container(id);
+        self.networks.release(id).await;
         self.secrets.remove(&handle.spec);
         match (handle.spec.kind, &self.docker, &self.process) {
             (ContainerizerKind::Docker, Some(engine), _) => {
@@ -459,6 +493,7 @@ impl ContainerizerInner {
             }
             _ => {}
         }
+        self.volume_plugins.release(id).await;
         Ok(())
     }
 }

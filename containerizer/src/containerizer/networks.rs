@@ -5,6 +5,7 @@ use crate::{
     event::StartedContainer,
     network::{JoinedNetwork, has_own_network},
     process::LaunchError,
+    sandbox,
     spec::{ContainerSpec, ContainerizerKind},
 };
 use futures_util::{StreamExt, stream};
@@ -94,6 +95,18 @@ impl ContainerizerInner {
                 self.networks.remove_spare_pause(id);
             }
         }
+    }
+
+    /// Kills a container that has lost its network, so that its scheduler replaces it. Checks would
+    /// not notice, because they run inside the namespace. Never returns.
+    pub(super) async fn kill_if_disconnected(&self, handle: &ContainerHandle) {
+        let spec = &handle.spec;
+        self.networks.wait_for_disconnect(&spec.container_id).await;
+        let message = "Killed because the pause container, which held its Docker network, exited";
+        tracing::warn!(container = spec.container_id, "{message}");
+        let _ = sandbox::append_to_stderr(&spec.sandbox, message);
+        handle.kill(spec.kill_grace, None);
+        std::future::pending().await
     }
 
     /// Adds the addresses of a container in a network that the agent manages.

@@ -14,12 +14,13 @@ use crate::{
     config::DockerConfig,
     event::StartedContainer,
     network::{ETC_FILES, JoinedNetwork, named_networks},
+    process,
     runtime::now_ms,
     spec::{ContainerSpec, ContainerizerKind},
 };
-use bollard::models::{Mount, MountType};
+use bollard::models::{ContainerInspectResponse, Mount, MountType};
 use serde_json::Value;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tepui_model::wire::{
     self,
     container_info::{DockerInfo, Type, docker_info::Network},
@@ -27,6 +28,9 @@ use tepui_model::wire::{
 
 /// A pause container is named and labeled like the container `<owner's ID>-pause`.
 pub(crate) const PAUSE_SUFFIX: &str = "-pause";
+
+/// Delay before the engine is asked again whether a pause container runs.
+const INSPECT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts and removes the pause containers of an agent.
 #[derive(Clone)]
@@ -75,11 +79,8 @@ impl PauseContainers {
         created.map_err(failed)?;
         self.client.start(&name, &is_killed).await.map_err(failed)?;
         let details = self.client.inspect(&name).await.map_err(failed)?;
-        let pid = details.state.as_ref().and_then(|it| it.pid);
-        let pid = pid.and_then(|it| u32::try_from(it).ok());
-        let pid = pid.filter(|it| *it > 0);
         Ok(StartedContainer {
-            pid: pid.ok_or("the pause container exited at once")?,
+            pid: running_pid(&details).ok_or("the pause container exited at once")?,
             ip_addresses: inspect::ip_addresses(&details),
             inspect: None,
             started_ms: now_ms(),
@@ -131,14 +132,36 @@ impl PauseContainers {
     /// Returns the name of the pause container of `id`, if it is running.
     pub async fn running_name(&self, id: &str) -> Option<String> {
         let name = docker_name(id);
-        let state = self.client.inspect(&name).await.ok()?.state?;
-        state.running?.then_some(name)
+        running_pid(&self.client.inspect(&name).await.ok()?).map(|_| name)
+    }
+
+    /// Waits until the engine reports that the pause container of `id` is not running.
+    pub async fn wait_for_exit(&self, id: &str) {
+        loop {
+            match self.client.inspect(&docker_name(id)).await {
+                Ok(details) => {
+                    let Some(pid) = running_pid(&details) else {
+                        return;
+                    };
+                    let start_time = process::protocol::start_time(pid as i32).unwrap_or(0);
+                    process::wait_for_exit(&format!("{pid} {start_time}")).await;
+                }
+                Err(error) if error.is_not_found() => return,
+                Err(_) => {}
+            }
+            tokio::time::sleep(INSPECT_RETRY_INTERVAL).await;
+        }
     }
 
     /// Removes the pause container of `id`. Succeeds if there is none.
     pub async fn remove(&self, id: &str) -> Result<(), EngineError> {
         removal::remove(&self.client, &format!("{id}{PAUSE_SUFFIX}")).await
     }
+}
+
+fn running_pid(details: &ContainerInspectResponse) -> Option<u32> {
+    let pid = details.state.as_ref()?.pid?;
+    u32::try_from(pid).ok().filter(|it| *it > 0)
 }
 
 fn docker_name(id: &str) -> String {

@@ -90,17 +90,30 @@ pub(crate) struct Networks {
 #[derive(Debug, Default)]
 struct NetworkEntry {
     addresses: Vec<String>,
-    /// Whether there is a pause container that only serves Docker containers to join.
-    has_spare_pause: bool,
-    is_pause_removed: bool,
+    pause: PauseRole,
+}
+
+/// The purpose of a network's pause container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum PauseRole {
+    /// There is none, or it has been removed.
+    #[default]
+    Absent,
+    /// It is on a Docker network, which disconnects the namespace when it exits.
+    Connection,
+    /// It only lets Docker containers join a CNI network.
+    Spare,
 }
 
 impl From<&NetworkRecord> for NetworkEntry {
     fn from(record: &NetworkRecord) -> NetworkEntry {
         NetworkEntry {
             addresses: record.addresses.clone(),
-            has_spare_pause: record.has_pause && !record.attachments.is_empty(),
-            is_pause_removed: false,
+            pause: match (record.has_pause, record.attachments.is_empty()) {
+                (false, _) => PauseRole::Absent,
+                (true, true) => PauseRole::Connection,
+                (true, false) => PauseRole::Spare,
+            },
         }
     }
 }
@@ -288,9 +301,20 @@ impl Networks {
 
     /// Returns the name of the pause container of `id`'s network, if it is running.
     pub async fn running_pause(&self, id: &str) -> Option<String> {
-        let is_removed = lock(&self.entries).get(id)?.is_pause_removed;
-        let pause = self.pause.as_ref().filter(|_| !is_removed)?;
+        let role = lock(&self.entries).get(id)?.pause;
+        let pause = self.pause.as_ref().filter(|_| role != PauseRole::Absent)?;
         pause.running_name(id).await
+    }
+
+    /// Waits until the network of container `id` is disconnected, as by a restart of the Docker
+    /// engine. Never returns for other than Docker networks.
+    pub async fn wait_for_disconnect(&self, id: &str) {
+        let role = lock(&self.entries).get(id).map(|it| it.pause);
+        match (&self.pause, role) {
+            // Boxed, because every running container holds this future.
+            (Some(pause), Some(PauseRole::Connection)) => Box::pin(pause.wait_for_exit(id)).await,
+            _ => std::future::pending().await,
+        }
     }
 
     /// Removes the pause container of a CNI network in the background, to save its memory. The pin
@@ -298,9 +322,9 @@ impl Networks {
     pub fn remove_spare_pause(&self, id: &str) {
         let mut entries = lock(&self.entries);
         let entry = entries.get_mut(id);
-        let entry = entry.filter(|it| it.has_spare_pause && !it.is_pause_removed);
+        let entry = entry.filter(|it| it.pause == PauseRole::Spare);
         if let (Some(entry), Some(pause)) = (entry, self.pause.clone()) {
-            entry.is_pause_removed = true;
+            entry.pause = PauseRole::Absent;
             let id = id.to_owned();
             // If this fails, it is removed with the network.
             tokio::spawn(async move { pause.remove(&id).await });

@@ -366,6 +366,11 @@ fn images_and_processes_share_cni_and_docker_networks() {
         output_of(&mut env, nested).await;
         stop(&mut env, &task).await;
 
+        let lost = spec_on(&env, Process, "lost", &["mesos-bridge"], "sleep 600");
+        env.launch(&lost).await;
+        sh(&format!("docker kill mesos-{}-pause", lost.container_id));
+        assert!(env.wait_exited().await.killed);
+
         let unknown = spec_on(&env, Process, "unknown", &["typo"], "true");
         let error = launch_error(&mut env, unknown).await;
         assert!(error.contains("--network_cni_config_dir"), "{error}");
