@@ -115,6 +115,14 @@ fn replace_in_gzip(request: &mut Value, replacements: &BTreeMap<String, String>)
     Ok(())
 }
 
+/// Returns the headers of a recorded request.
+pub fn request_headers(request: &Value) -> Vec<(&str, &str)> {
+    let headers = request["headers"].as_object().into_iter().flatten();
+    headers
+        .filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)))
+        .collect()
+}
+
 /// Replays the recorded request. Returns `None` if the server closes the connection without a
 /// response.
 ///
@@ -126,12 +134,7 @@ pub fn replay(exchange: &RecordedExchange, address: SocketAddr) -> Result<Option
         let raw = raw.replace("<100,000 times a>", &"a".repeat(100_000));
         return http::exchange(address, raw.as_bytes());
     }
-    let mut headers: Vec<(&str, &str)> = request["headers"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)))
-        .collect();
+    let mut headers = request_headers(request);
     if let Some(body) = request["body_base64"].as_str() {
         let body = STANDARD.decode(body)?;
         let method = request["method"].as_str().unwrap_or("POST");
@@ -308,6 +311,11 @@ pub fn check(
                 findings.push(format!("status {} {}", recorded["status"], response.status));
             } else {
                 compare_headers(recorded, response, &mut findings);
+                if let Some(records) = recorded["records"].as_array()
+                    && sorted_records(&response.body) != Some(sorted_texts(records))
+                {
+                    findings.push(format!("records {:?}", response.text()));
+                }
                 if !recorded["json"].is_null() {
                     match response.json() {
                         Ok(actual) => findings.extend(compare(&recorded["json"], &actual)),
@@ -320,9 +328,30 @@ pub fn check(
     differences.unexpected(&exchange.title(), findings)
 }
 
+/// Returns recorded records as text. They are sorted because a command's two output streams have
+/// no order between them.
+fn sorted_texts(records: &[Value]) -> Vec<String> {
+    let mut texts: Vec<String> = records.iter().map(Value::to_string).collect();
+    texts.sort();
+    texts
+}
+
+/// Splits a RecordIO body like [`sorted_texts`]. A record that is not JSON is recorded as a string.
+fn sorted_records(body: &[u8]) -> Option<Vec<String>> {
+    let mut decoder = tepui_proto::recordio::Decoder::new(body.len());
+    decoder.push(body);
+    let mut records = Vec::new();
+    while let Some(record) = decoder.next_record().ok()? {
+        let as_text = |_| String::from_utf8_lossy(&record).into();
+        records.push(serde_json::from_slice::<Value>(&record).unwrap_or_else(as_text));
+    }
+    Some(sorted_texts(&records))
+}
+
 /// Headers whose value must match. Other recorded headers only need to be present.
 const EXACT_VALUE_HEADERS: &[&str] = &[
     "content-type",
+    "message-content-type",
     "allow",
     "content-disposition",
     "content-encoding",

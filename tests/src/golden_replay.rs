@@ -14,9 +14,6 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
-/// The ID of the recorded master, which prefixes all IDs that it assigned.
-const RECORDED_MASTER_ID: &str = "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a";
-
 /// `--work_dir` of the recorded agent.
 const RECORDED_WORK_DIR: &str = "/var/lib/mesos/a";
 
@@ -52,7 +49,23 @@ impl<'a> GoldenReplay<'a> {
     /// # Errors
     /// If the subscription is rejected or the recording cannot be read.
     pub fn start(cluster: &'a Cluster) -> Result<GoldenReplay<'a>> {
-        let recorded = load_stream("streams-scheduler-json")?;
+        GoldenReplay::start_from(cluster, "streams-scheduler-json")
+    }
+
+    /// Like [`GoldenReplay::start`], for the framework whose events are recorded in `file`.
+    ///
+    /// # Errors
+    /// If the subscription is rejected or the recording cannot be read.
+    pub fn start_from(cluster: &'a Cluster, file: &str) -> Result<GoldenReplay<'a>> {
+        let recorded = load_stream(file)?;
+        // The ID of a master prefixes all IDs that it assigns.
+        let master_id = recorded_events(&recorded)
+            .find_map(|it| {
+                it["subscribed"]["framework_id"]["value"]
+                    .as_str()?
+                    .strip_suffix("-0000")
+            })
+            .context("the recording has no SUBSCRIBED event")?;
         let info = &recorded.request["json"]["subscribe"]["framework_info"];
         let operator_stream = open_stream(cluster, &load_stream("streams-operator-json")?.request)?;
         let scheduler = TestScheduler::subscribe(cluster.master.address, info.clone())?;
@@ -66,11 +79,8 @@ impl<'a> GoldenReplay<'a> {
             .context("the cluster has no agent")?
             .work_dir;
         let replacements = BTreeMap::from([
-            (format!("{RECORDED_MASTER_ID}-S0"), agent.to_owned()),
-            (
-                format!("{RECORDED_MASTER_ID}-0000"),
-                scheduler.framework_id.clone(),
-            ),
+            (format!("{master_id}-S0"), agent.to_owned()),
+            (format!("{master_id}-0000"), scheduler.framework_id.clone()),
             (stream_id(&recorded), scheduler.stream_id.clone()),
             (RECORDED_WORK_DIR.to_owned(), work_dir.display().to_string()),
         ]);
@@ -309,6 +319,31 @@ impl<'a> GoldenReplay<'a> {
             events.push(serde_json::from_slice(&record)?);
         }
         Ok(events)
+    }
+
+    /// Opens the agent's stream that is recorded in `file`, and adds the differences of its head to
+    /// the findings.
+    ///
+    /// # Errors
+    /// If the recording cannot be read or the request cannot be sent.
+    pub fn open_agent_stream(&mut self, file: &str) -> Result<http::StreamingResponse> {
+        let recorded = load_stream(file)?.with_replacements(&self.replacements)?;
+        let headers = golden::request_headers(&recorded.request);
+        let body = recorded.request["json"].to_string();
+        let request = http::request_bytes("POST", "/api/v1", &headers, body.as_bytes());
+        let stream = http::StreamingResponse::open(self.cluster.agents[0].address, &request)?;
+        let head = http::Response {
+            status: stream.status,
+            headers: stream.headers.clone(),
+            body: Vec::new(),
+        };
+        let recorded_head = RecordedExchange {
+            response: json!({ "status": 200, "headers": recorded.response["headers"] }),
+            ..recorded
+        };
+        let findings = golden::check(&recorded_head, Some(&head), &self.differences);
+        self.findings.extend(findings);
+        Ok(stream)
     }
 
     /// Returns the operator events up to the removal of the named framework.

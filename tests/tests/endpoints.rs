@@ -1,4 +1,8 @@
-//! Tests the endpoint aliases and route fallbacks that clients rely on.
+//! Tests the endpoint aliases and route fallbacks that clients rely on, and the agent's container
+//! calls.
+
+#[path = "endpoints/nested_containers.rs"]
+mod nested_containers;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
@@ -154,7 +158,7 @@ fn streaming_calls_return_call_specific_errors() -> Result<()> {
     for (accept, call, status) in [
         ("application/recordio", &output, 404),
         ("application/json", &output, 404),
-        ("application/recordio", &session, 501),
+        ("application/recordio", &session, 400),
         (
             "application/recordio",
             &json!({ "type": "ATTACH_CONTAINER_OUTPUT" }),

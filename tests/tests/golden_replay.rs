@@ -1,6 +1,7 @@
 //! Replays a framework's lifecycle recorded from a real Mesos, comparing every call and event.
 
 use anyhow::{Context, Result};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tepui_tests::{
@@ -177,6 +178,41 @@ fn framework_lifecycle_matches_recording() -> Result<()> {
 
     replay.replay(&golden::load("agent-gone", &no_replacements)?)?;
 
+    assert_no_findings(&replay);
+    Ok(())
+}
+
+#[test]
+fn groups_and_nested_containers_match_recording() -> Result<()> {
+    let mut cluster = Cluster::start(&[])?;
+    cluster.add_agent(AGENT)?;
+    let mut replay = GoldenReplay::start_from(&cluster, "streams-scheduler-json-nested")?;
+    let calls = golden::load("nested-calls", &BTreeMap::new())?;
+
+    let (before_input, calls) = split_at_name(&calls, "ATTACH_CONTAINER_INPUT")?;
+    replay.replay(&before_input)?;
+    let mut session = replay.open_agent_stream("streams-nested-session-tty")?;
+    let (input, calls) = calls.split_at(1);
+    replay.replay(input)?;
+    let mut output = Vec::new();
+    while let Some(record) = session.next_record()? {
+        let record: Value = serde_json::from_slice(&record)?;
+        output.extend(STANDARD.decode(record["data"]["data"].as_str().context("data")?)?);
+    }
+    // The terminal's echo, and the output of `cat`.
+    assert_eq!(String::from_utf8(output)?, "typed\r\ntyped\r\n");
+
+    let mut attached = replay.open_agent_stream("streams-attach-output-tty-task")?;
+    replay.replay(calls)?;
+    assert_eq!(attached.next_record()?, None);
+    replay.scheduler.read_to_end()?;
+    let events = std::mem::take(&mut replay.scheduler.received);
+    replay.compare_stream("streams-scheduler-json-nested", &events)?;
+    assert_no_findings(&replay);
+    Ok(())
+}
+
+fn assert_no_findings(replay: &GoldenReplay<'_>) {
     let findings = &replay.findings;
     assert!(
         findings.is_empty(),
@@ -184,5 +220,4 @@ fn framework_lifecycle_matches_recording() -> Result<()> {
         findings.len(),
         findings.join("\n")
     );
-    Ok(())
 }

@@ -118,8 +118,10 @@ impl NestedContainers {
         };
         let session = self.containerizer.attach(&runtime_id, from_start).await;
         let session = session.map_err(|error| api_error(id, &error))?;
+        let container = self.containerizer.describe(&runtime_id);
+        let is_running = container.is_some_and(|it| it.is_running);
         Ok(Attachment {
-            stdio: Some(Stdio::of(&session)),
+            stdio: is_running.then(|| Stdio::of(&session)),
             output: session.output,
             permit,
         })

@@ -272,6 +272,7 @@ fn executor_info(task: &TaskView) -> wire::ExecutorInfo {
     wire::ExecutorInfo {
         // The task's command runs directly, without an executor binary.
         command: info.command,
+        container: info.container,
         resources: command_executor_resources(task),
         name: Some(name),
         source: Some(task.task.task_id.clone()),

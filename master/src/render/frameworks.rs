@@ -178,7 +178,9 @@ fn write_executor(writer: &mut JsonWriter, record: &log::Executor) {
         it.string_field("executor_id", &record.executor_id);
         it.string_field("name", info.name());
         it.string_field("framework_id", &record.framework_id);
-        write_command(it, info.command.as_ref());
+        // As in Mesos, the default executor has an empty command.
+        let empty = wire::CommandInfo::default();
+        write_command(it, info.command.as_ref().unwrap_or(&empty));
         resources::write_summary(
             it.key("resources"),
             &totals::decode_resources(&record.resources),
@@ -200,9 +202,8 @@ fn write_executor(writer: &mut JsonWriter, record: &log::Executor) {
     });
 }
 
-fn write_command(writer: &mut JsonWriter, command: Option<&wire::CommandInfo>) {
+fn write_command(writer: &mut JsonWriter, command: &wire::CommandInfo) {
     writer.object_field("command", |writer| {
-        let Some(command) = command else { return };
         if let Some(shell) = command.shell {
             writer.bool_field("shell", shell);
         }
