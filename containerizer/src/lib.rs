@@ -16,6 +16,8 @@
 //! containerizer/          container map, per-container driver task, recovery, usage
 //! process/                shim spec and state files, pidfds, launch, reattach
 //! docker/                 engine API calls, option mapping, events, output, image pulls
+//! volume_plugins/         external volumes, through Docker volume plugins
+//! network/                CNI networks and pinned network namespaces
 //! cgroups/                cgroups v1 and v2
 //! checks/                 health checks, checks and probes
 //! session/                exec and attach sessions
@@ -67,6 +69,7 @@ pub mod fetcher;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod messages;
+mod network;
 pub mod output;
 pub mod output_interleaved;
 pub mod ownership_label;
@@ -84,15 +87,17 @@ mod tmpfs;
 mod trash;
 mod uri_redaction;
 pub mod users;
+mod volume_plugins;
 
 pub use config::{ContainerizerConfig, DockerConfig, LogLimits, ProcessConfig};
-pub use containerizer::Containerizer;
+pub use containerizer::{ContainerDescription, Containerizer};
 pub use dns::{DefaultDns, DnsNetwork, DnsSettings};
 pub use error::ContainerizerError;
 pub use event::{
     ContainerEvent, Exit, FailureClass, Limitation, RecoveredContainer, RecoveredState,
     StartedContainer, Termination,
 };
+pub use network::NetworkConfig;
 pub use readers::OutputReaders;
 pub use session::{
     Session, SessionInput, SessionOutput, SessionRequest, SessionSender, WindowSize,

@@ -1,6 +1,6 @@
 //! Workloads that run a whole cluster over real sockets.
 //!
-//! The masters are the binaries in this executable's directory. Except in `tasks` and in the upgrades
+//! The masters are the binaries in this executable's directory. Except in `tasks`, `pods` and the upgrades
 //! of `discovery`, the agents are [`crate::noop_agent`]s, which start no processes, so only the
 //! cost of masters, agent links and frameworks is measured. Frameworks use only the public v1
 //! API, so `-p master=HOST:PORT` can measure any Mesos v1 master with its own agents.
@@ -17,6 +17,7 @@ mod launch_scaling;
 mod load;
 mod marathon;
 mod offers;
+mod pods;
 mod raw_http;
 mod readers;
 mod scale;
@@ -40,4 +41,5 @@ pub(crate) static ALL: &[&Workload] = &[
     &trace::WORKLOAD,
     &jobs::WORKLOAD,
     &discovery::WORKLOAD,
+    &pods::WORKLOAD,
 ];

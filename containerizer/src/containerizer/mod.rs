@@ -4,18 +4,24 @@
 //! events. Other code reaches it through its [`ContainerHandle`]. A kill request is a value that
 //! only ever becomes stricter, so kills are idempotent and cannot be lost.
 
+mod description;
 mod driver;
 mod handle;
+mod nesting;
+mod networks;
 mod recovery;
+mod sessions;
 mod usage;
 
+pub use description::ContainerDescription;
 pub(crate) use handle::ContainerHandle;
 
 use crate::{
     config::ContainerizerConfig,
-    docker::DockerBackend,
+    docker::{DockerBackend, PauseContainers},
     error::ContainerizerError,
     event::{ContainerEvent, Exit},
+    network::Networks,
     process::{self, ProcessLauncher},
     readers::OutputReaders,
     runtime::validate_id,
@@ -23,6 +29,7 @@ use crate::{
     secrets::SecretFiles,
     spec::{ContainerSpec, ContainerizerKind, ResourceAmounts},
     trash::Trash,
+    volume_plugins::VolumePlugins,
 };
 use handle::ContainerPhase;
 use std::{
@@ -57,6 +64,8 @@ pub(crate) struct ContainerizerInner {
     readers: OutputReaders,
     host_addresses: OnceCell<Vec<IpAddr>>,
     secrets: SecretFiles,
+    networks: Arc<Networks>,
+    volume_plugins: VolumePlugins,
     runtime_dirs: Arc<RuntimeDirs>,
     trash: Trash,
 }
@@ -133,10 +142,17 @@ impl Containerizer {
                 }
             }
         }
+        let networks = Networks::open(&config.network, docker.as_ref().map(PauseContainers::new))
+            .map_err(ContainerizerError::file("read", &config.network.state_dir))?;
         Ok(Containerizer {
             inner: Arc::new(ContainerizerInner {
+                networks,
                 readers: OutputReaders::new(runtime_dirs.clone()),
                 secrets: SecretFiles::new(&config.owner),
+                volume_plugins: VolumePlugins::new(
+                    &config.volume_records_dir,
+                    &config.volume_plugin_dirs,
+                ),
                 trash: Trash::new(runtime_dirs.disk()),
                 runtime_dirs,
                 config,
@@ -165,13 +181,15 @@ impl Containerizer {
     /// progress; a `Started` or `LaunchFailed` event follows.
     ///
     /// # Errors
-    /// Fails if the id is invalid or in use, the containerizer is unavailable, or the disk is full.
+    /// Fails if the id is invalid or in use, the parent is not running, the containerizer is
+    /// unavailable, or the disk is full.
     /// No event follows an error.
     pub async fn launch(&self, spec: ContainerSpec) -> Result<(), ContainerizerError> {
         validate_id(&spec.container_id)?;
         let is_available = match spec.kind {
             ContainerizerKind::Docker => self.inner.docker.is_some(),
             ContainerizerKind::Process => self.inner.process.is_some(),
+            ContainerizerKind::Group => true,
         };
         if !is_available {
             let reason = self.unavailable_reason(spec.kind).unwrap_or_default();
@@ -184,6 +202,9 @@ impl Containerizer {
             let mut containers = lock(&self.inner.containers);
             if containers.contains_key(&id) {
                 return Err(ContainerizerError::Duplicate(id));
+            }
+            if let Some(parent) = &handle.spec.parent {
+                nesting::check_parent(&containers, parent)?;
             }
             containers.insert(id.clone(), handle.clone());
         }
@@ -326,6 +347,7 @@ fn kind_name(kind: ContainerizerKind) -> &'static str {
     match kind {
         ContainerizerKind::Docker => "docker",
         ContainerizerKind::Process => "process",
+        ContainerizerKind::Group => "group",
     }
 }
 

@@ -54,6 +54,9 @@ impl Containerizer {
                 .is_ok_and(|it| it.require_running().is_ok())
         };
         inner.secrets.retain(is_running);
+        inner.release_unused_networks().await;
+        // A container that ends meanwhile releases its volumes itself.
+        inner.volume_plugins.retain(is_running).await;
         if let Some(process) = &inner.process {
             for id in process.list_cgroups() {
                 if !expected_set.contains(&id) {
@@ -147,6 +150,15 @@ impl ContainerizerInner {
                     }
                 }
             }
+            (ContainerizerKind::Group, _, _) => (progress.started_ms != 0).then(|| {
+                let started = StartedContainer {
+                    pid: 0,
+                    ip_addresses: Vec::new(),
+                    inspect: None,
+                    started_ms: progress.started_ms,
+                };
+                Ok((started, RunningContainer::Group))
+            }),
             // This agent cannot reattach to it. Keep its files for a later run that has this
             // containerizer.
             (kind, _, _) => {
@@ -165,6 +177,7 @@ impl ContainerizerInner {
             }
             Some(Err(mut termination)) => {
                 termination.last_output = read_last_output(&handle.spec).await;
+                let _ = handle.exit.set(termination.exit);
                 self.trim_launch_record(&container_dir, &handle);
                 *lock(&handle.phase) = ContainerPhase::Ended;
                 let _ = handle.ended.send_replace(true);
@@ -172,6 +185,7 @@ impl ContainerizerInner {
                 RecoveredState::Exited(termination)
             }
             Some(Ok((started, running))) => {
+                let started = self.with_addresses(&handle.spec, started);
                 self.trim_launch_record(&container_dir, &handle);
                 *lock(&handle.phase) = ContainerPhase::Running(started.clone());
                 lock(&self.containers).insert(id.clone(), handle.clone());
@@ -216,6 +230,7 @@ impl ContainerizerInner {
                 kill_orphans && self.docker.is_some()
             }
             ContainerizerKind::Process => self.process.is_some(),
+            ContainerizerKind::Group => true,
         }
     }
 
@@ -289,6 +304,10 @@ impl ContainerizerInner {
         for id in container_ids {
             // A container that was launched since recovery began is not an orphan.
             if expected.contains(&id) || lock(&self.containers).contains_key(&id) {
+                continue;
+            }
+            let network_owner = id.strip_suffix(docker::PAUSE_SUFFIX);
+            if network_owner.is_some_and(|it| self.networks.addresses(it).is_some()) {
                 continue;
             }
             tracing::info!(container = id, "removing orphaned Docker container");

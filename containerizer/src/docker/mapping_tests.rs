@@ -49,6 +49,9 @@ fn spec() -> ContainerSpec {
             (OWNER_LABEL.into(), "thief".into()),
         ],
         last_output: 0,
+        parent: None,
+        has_image_members: false,
+        open_stdin: false,
     }
 }
 

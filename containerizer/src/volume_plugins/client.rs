@@ -12,6 +12,12 @@ use std::{
 /// Timeout of one call. Creating or attaching a cloud disk can take minutes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// How long a call keeps the next one waiting. rclone deadlocks under concurrent mounts, so calls
+/// take turns. A slow one, such as the attachment of a cloud disk, lets the others pass.
+const MAX_TURN: Duration = Duration::from_secs(3);
+
+static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 
 /// Why a call failed.
@@ -105,7 +111,14 @@ impl Plugin {
         let request = self.client.post(format!("{}/{method}", self.base_url));
         let request = request.header("accept", MEDIA_TYPE);
         let request = request.header("content-type", MEDIA_TYPE);
-        let response = request.body(body.to_string()).send().await;
+        let turn = TURN.lock().await;
+        let mut response = std::pin::pin!(request.body(body.to_string()).send());
+        let early = tokio::time::timeout(MAX_TURN, &mut response).await;
+        drop(turn);
+        let response = match early {
+            Ok(response) => response,
+            Err(_) => response.await,
+        };
         let response = response.map_err(unavailable)?;
         let is_success = response.status().is_success();
         let text = response.text().await.map_err(unavailable)?;

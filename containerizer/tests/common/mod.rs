@@ -162,6 +162,9 @@ impl TestEnv {
             check: None,
             labels: Vec::new(),
             last_output: 0,
+            parent: None,
+            has_image_members: false,
+            open_stdin: false,
         }
     }
 

@@ -10,7 +10,7 @@ use std::{
     fs,
     path::Path,
     process::Command,
-    sync::mpsc::{self, RecvTimeoutError},
+    sync::mpsc,
     time::Duration,
 };
 use tepui_sim::random::SimRng;
@@ -45,20 +45,20 @@ fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
         let work_dir = cluster.agents[0].work_dir.clone();
         let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "crashes")?;
         let (statuses, crashes) = std::thread::scope(|scope| {
-            let (stop, stopped) = mpsc::sync_channel::<()>(0);
+            // Launches trigger the crashes, so that a slow host still makes progress between them.
+            let (trigger, triggers) = mpsc::sync_channel::<()>(1);
             let (cluster, flags) = (&mut cluster, &flags);
             let killer = scope.spawn(move || {
                 let mut random = SimRng::new(u64::from(std::process::id()), "crashes");
-                let mut uptime = || Duration::from_millis(random.below(1500));
                 let mut crashes = 0;
-                while stopped.recv_timeout(uptime()) == Err(RecvTimeoutError::Timeout) {
+                for () in triggers {
+                    std::thread::park_timeout(Duration::from_millis(random.below(600)));
                     cluster.restart_agent(0, flags)?;
                     crashes += 1;
                 }
                 anyhow::Ok(crashes)
             });
-            let statuses = run_groups(&mut scheduler, &plugin);
-            drop(stop);
+            let statuses = run_groups(&mut scheduler, &plugin, trigger);
             (statuses, killer.join().expect("the killer does not panic"))
         });
         let (statuses, crashes) = (statuses?, crashes?);
@@ -90,6 +90,7 @@ fn agent_crashes_leak_no_process_namespace_address_or_mount() -> Result<()> {
 fn run_groups(
     scheduler: &mut TestScheduler,
     plugin: &RclonePlugin,
+    crash: mpsc::SyncSender<()>,
 ) -> Result<BTreeMap<String, Value>> {
     let mut waiting: BTreeSet<usize> = (0..GROUPS).collect();
     let mut ended = BTreeMap::new();
@@ -99,7 +100,12 @@ fn run_groups(
         for offer in event["offers"]["offers"].as_array().into_iter().flatten() {
             let fits = scheduler::scalar_amount(offer, "cpus") > 0.29;
             match fits.then(|| waiting.pop_first()).flatten() {
-                Some(number) => launch(scheduler, offer, number, plugin)?,
+                Some(number) => {
+                    launch(scheduler, offer, number, plugin)?;
+                    if number % 3 == 0 {
+                        let _ = crash.try_send(());
+                    }
+                }
                 None => scheduler.decline(offer, 0.05)?,
             }
         }
