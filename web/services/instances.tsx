@@ -88,7 +88,10 @@ const columns: Choice<Instance>[] = [
   },
 ];
 
-const podColumns = columns.toSpliced(2, 0, { name: 'containers', title: 'Containers', isWide: true, width: 260, show: (it) => <ContainerLinks of={it} /> });
+const containers: Choice<Instance> = { name: 'containers', title: 'Containers', isWide: true, width: 290, show: (it) => <ContainerLinks of={it} /> };
+
+/** The containers take the place of the health, which they include, and push out the ports and the age if there is no room. */
+const podColumns = columns.map((it) => (it.name === 'health' ? containers : ['ports', 'since'].includes(it.name) ? { ...it, isSpare: true } : it));
 
 export function Instances({ app }: { app: Whole }) {
   const names = portNames(app);

@@ -41,3 +41,15 @@ test('an account lets somebody in until he logs out', async () => {
   await dialog.waitFor();
   assert.deepEqual(page.wrong, []);
 });
+
+test('the terminal asks for an account, and its WebSocket uses the session', async () => {
+  const [address] = cluster.masters;
+  const page = await open(browser, address);
+  await page.goto(`http://${address}/ui/shell/framework/task`);
+  const dialog = page.getByRole('dialog', { name: 'Log in' });
+  await dialog.getByLabel('Username').fill('ops');
+  await dialog.getByLabel('Password').fill('hidden words');
+  await dialog.getByRole('button', { name: 'Log in' }).click();
+  await page.getByRole('status').getByText('Task not found').waitFor();
+  assert.deepEqual(page.wrong, []);
+});

@@ -50,12 +50,13 @@ test('a shell in a task: vi, Ctrl-C, resize, paste, exit status and reconnect', 
   const type = (text) => page.keyboard.type(text);
 
   const file = join(cluster.folder, 'note');
-  await type(`vi ${file}\n`);
+  await type(`vi ${file}; echo left $?\n`);
   await shows(page, /^~\s*$/);
   await type('ihello from vi');
   await page.keyboard.press('Escape');
   await type(':wq\n');
-  await until('the saved file', () => readFileSync(file, 'utf8') === 'hello from vi\n');
+  await shows(page, 'left 0');
+  assert.equal(readFileSync(file, 'utf8'), 'hello from vi\n');
 
   await type("sh -c 'echo waits $((1+1)); exec sleep 1000'\n");
   await shows(page, 'waits 2');

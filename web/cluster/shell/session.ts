@@ -52,7 +52,8 @@ export class Session {
     let hasOpened = false;
     const open = (): void => {
       hasOpened = true;
-      const env = { TERM: 'xterm-256color' };
+      // The whole path of a sandbox would make bash's prompt longer than a line.
+      const env = { TERM: 'xterm-256color', PROMPT_DIRTRIM: '1' };
       this.send(JSON.stringify({ framework_id: framework, task_id: task, command: SHELL, stdin: true, tty: this.size, env }));
     };
     // A browser does not reveal the status of a refused handshake.
