@@ -1,5 +1,7 @@
-//! Checks that no Marathon leader loses a change that was acknowledged to a client.
+//! Checks that no Marathon leader loses a change that was acknowledged to a client, or counts a pod
+//! instance as up too early.
 
+use super::launch_once::LaunchOnceChecker;
 use std::collections::BTreeMap;
 use tepui_marathon_machine::{Version, state::SchedulerView};
 
@@ -32,4 +34,24 @@ impl ServiceChecker {
             false => Ok(()),
         }
     }
+}
+
+/// Checks that a pod instance counts as up, and so may replace another in an upgrade, only after all
+/// its containers have started.
+pub fn check_up_instances(
+    view: &SchedulerView,
+    launches: &LaunchOnceChecker,
+) -> Result<(), String> {
+    let instances = view.state.instances.values().flat_map(|it| it.values());
+    for instance in instances.filter(|it| it.is_up()) {
+        for container in instance.app.pod.iter().flat_map(|it| &it.containers) {
+            let task = instance
+                .id
+                .container_task_id(&container.name, instance.incarnation);
+            if launches.get(&task).is_none() {
+                return Err(format!("{} is up, but {task} has not started", instance.id));
+            }
+        }
+    }
+    Ok(())
 }

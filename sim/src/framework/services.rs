@@ -5,6 +5,7 @@ mod users;
 
 use super::leader::{ConvergenceContext, SimulatedScheduler, TrackedTask};
 use crate::{
+    checkers::services::check_up_instances,
     core::SimContext,
     random::SimRng,
     workload::{FrameworkSpec, WorkloadKind},
@@ -66,7 +67,10 @@ impl SimulatedScheduler for MarathonScheduler {
         }
     }
 
-    fn observe_view(_: &mut SimContext, _: usize, _: &SchedulerView) {}
+    fn observe_view(core: &mut SimContext, _: usize, view: &SchedulerView) {
+        let verdict = check_up_instances(view, &core.checkers.launches);
+        core.report_if_err(Self::CHECKER, verdict);
+    }
 
     fn validate_recovery(
         core: &SimContext,
@@ -102,7 +106,7 @@ impl SimulatedScheduler for MarathonScheduler {
         let with_task = instances(view).filter(|it| it.condition.has_task());
         let located = with_task.filter_map(|it| Some((it, it.location.as_ref()?)));
         let tasks = located.flat_map(|(it, location)| {
-            live_task_ids(it).into_iter().map(|task_id| TrackedTask {
+            it.live_task_ids().map(|task_id| TrackedTask {
                 name: without_incarnation(&task_id).to_owned(),
                 task_id,
                 agent_id: location.agent_id.clone(),
@@ -145,23 +149,6 @@ fn instances(view: &SchedulerView) -> impl Iterator<Item = &Instance> {
     all.map(|it| &**it)
 }
 
-/// Returns the task of an app's instance, or the tasks of a pod instance that have not terminated.
-fn live_task_ids(instance: &Instance) -> Vec<String> {
-    if instance.containers.is_empty() {
-        return vec![instance.task_id()];
-    }
-    let live = instance
-        .containers
-        .iter()
-        .filter(|it| it.condition.has_task());
-    live.map(|it| {
-        instance
-            .id
-            .container_task_id(&it.name, instance.incarnation)
-    })
-    .collect()
-}
-
 /// Returns the part of a task ID that names the instance and its container.
 fn without_incarnation(task_id: &str) -> &str {
     task_id.rsplit_once('.').map_or(task_id, |(name, _)| name)
@@ -170,8 +157,12 @@ fn without_incarnation(task_id: &str) -> &str {
 /// Checks that the next leader would recover the same state.
 fn unconverged_records(view: &SchedulerView, next: &SchedulerView) -> Option<String> {
     let known = |view: &SchedulerView| -> BTreeMap<String, _> {
-        let all =
-            instances(view).map(|it| (it.task_id(), (it.goal, it.is_up(), live_task_ids(it))));
+        let all = instances(view).map(|it| {
+            (
+                it.task_id(),
+                (it.goal, it.is_up(), it.live_task_ids().collect::<Vec<_>>()),
+            )
+        });
         all.collect()
     };
     let (current, recovered) = (known(view), known(next));

@@ -2,6 +2,7 @@
 
 use super::{UnreservedResources, agent_index_of, register_task, task_info};
 use crate::{
+    clock::SECOND,
     core::SimContext,
     framework::FrameworkStore,
     random::SimRng,
@@ -13,9 +14,9 @@ use tepui_model::{
     wire::{self, executor_info::Type, offer::operation},
 };
 
-/// Number of consecutive tasks that share an executor ID. Depending on timing, such a task joins a
-/// running executor, meets one that is exiting, or starts a new one.
-const TASKS_PER_EXECUTOR_ID: u64 = 8;
+/// How long launches use the same executor ID. Depending on timing, a task joins a running executor,
+/// meets one that is exiting, or starts a new one.
+const EXECUTOR_ID_PERIOD: u64 = 3 * SECOND;
 
 /// Launches a task on a custom executor, or a group on a custom or the default executor, if it fits
 /// into `free`. Returns the operation and the IDs of its tasks.
@@ -37,7 +38,7 @@ pub(super) fn draw_launch(
         .collect();
     let prefix = if is_default { "default" } else { "custom" };
     let executor = ExecutorPlan {
-        id: format!("{prefix}{framework}-{}", first / TASKS_PER_EXECUTOR_ID),
+        id: format!("{prefix}{framework}-{}", core.now / EXECUTOR_ID_PERIOD),
         is_default,
         launched_together: ids.clone(),
     };

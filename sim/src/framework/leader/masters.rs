@@ -67,6 +67,13 @@ impl SimFramework {
                 .as_mut()
                 .and_then(|it| it.pending_calls.pop_front())
         {
+            // A call may have waited for a commit while the framework got a new ID. The master's HTTP
+            // layer, which is not simulated, rejects an UPDATE_FRAMEWORK with the old one.
+            let update = call.update_framework.as_ref();
+            let id = update.and_then(|it| it.framework_info.id.as_ref());
+            if id.is_some_and(|it| self.store.id.as_ref() != Some(&it.value)) {
+                continue;
+            }
             let context = self.record_call(core, &call);
             self.send_call(core, call, context);
         }
