@@ -37,7 +37,8 @@ async function terminalAddress(page) {
 }
 
 test('a shell in a task: vi, Ctrl-C, resize, paste, exit status and reconnect', async () => {
-  void cluster.tepui('run', '--name=sleeper', '--', 'sleep', '1000');
+  // With its own home directory, the shell does not run this machine's .bashrc.
+  void cluster.tepui('run', '--name=sleeper', `--env=HOME=${cluster.folder}`, '--', 'sleep', '1000');
   const task = await running('name=sleeper');
   const page = await open(browser, master);
   const scripts = [];
@@ -109,7 +110,7 @@ test('a shell in a task: vi, Ctrl-C, resize, paste, exit status and reconnect', 
 
 test('a pod, from its creation to its deletion', async () => {
   const container = (name) => ({ name, exec: { command: { shell: `echo this is ${name} | tee ${name}.txt; exec sleep 1000` } }, resources: { cpus: 0.1, mem: 16 } });
-  const pod = { id: '/shop/duo', containers: [{ ...container('web'), endpoints: [{ name: 'http', hostPort: 0 }] }, container('sidecar')] };
+  const pod = { id: '/shop/duo', environment: { HOME: cluster.folder }, containers: [{ ...container('web'), endpoints: [{ name: 'http', hostPort: 0 }] }, container('sidecar')] };
   const page = await open(browser, cluster.services[0]);
   const text = (words) => page.getByText(words).first().waitFor();
   const confirm = (verb) => page.getByRole('dialog').getByRole('button', { name: verb, exact: true }).click();
