@@ -6,7 +6,7 @@
 pub(crate) mod target;
 pub(crate) mod terminal;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use futures_util::{SinkExt, Stream, StreamExt, stream};
 use serde_json::{Value, json};
@@ -159,11 +159,9 @@ impl Session {
     }
 
     async fn receive(&mut self) -> Result<Message> {
-        self.0
-            .next()
-            .await
-            .context(CONNECTION_LOST)?
-            .context(CONNECTION_LOST)
+        let message = self.0.next().await.context(CONNECTION_LOST)?;
+        // The error's message includes its source.
+        message.map_err(|error| anyhow!("{CONNECTION_LOST}: {error}"))
     }
 
     /// Copies the streams until the command has exited and its output is written. Returning earlier

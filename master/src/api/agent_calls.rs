@@ -68,8 +68,8 @@ impl AgentCaller<'_> {
             .await?;
         if head.status == 401 {
             // A challenge would be useless: passwords are never sent on to an agent.
-            let reason = "the agent requires authentication: use an account that is in \
-                          --http_credentials of both the masters and the agent\n";
+            let reason = "the agent requires authentication: use an account that is in both the \
+                          masters' --credentials and the agent's --http_credentials\n";
             return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
         }
         Ok(agent_proxy::client_response(

@@ -435,15 +435,19 @@ fn build_container(options: &RunOptions) -> Option<v1::ContainerInfo> {
         volume
     });
     container.volumes = volumes.collect();
-    container.tty_info = options
-        .tty
-        .then(terminal::dimensions)
-        .map(|(rows, columns)| {
-            let (rows, columns) = (rows.into(), columns.into());
-            v1::TtyInfo {
-                window_size: Some(v1::tty_info::WindowSize { rows, columns }),
-            }
-        });
+    container.tty_info = options.tty.then(|| {
+        let (rows, columns) = terminal::dimensions();
+        let size = v1::tty_info::WindowSize {
+            rows: rows.into(),
+            columns: columns.into(),
+        };
+        // On an old Docker engine, an agent accepts an initial size only for a task with input.
+        // Attaching sets the size too.
+        let is_accepted = options.interactive || options.image.is_none();
+        v1::TtyInfo {
+            window_size: is_accepted.then_some(size),
+        }
+    });
     Some(container)
 }
 
