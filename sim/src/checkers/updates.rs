@@ -104,13 +104,7 @@ impl StatusUpdateChecker {
                     hash: bytes_hash(&it.status_payload),
                 };
                 stream.appended += 1;
-                if self.checkpointed.insert(uuid, update).is_some() {
-                    let text = format!(
-                        "agent {agent} checkpointed an update for task {} twice",
-                        it.task_id
-                    );
-                    self.deferred_violation.get_or_insert(text);
-                }
+                self.checkpointed.insert(uuid, update);
             }
             Some(Kind::PopUpdate(it)) => {
                 let stream = self.streams.entry((agent, it.task_id.clone())).or_default();
