@@ -292,6 +292,22 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/src/shell/usage_reporter.rs",
         "disk usage of the work directory",
     ),
+    (
+        "agent/src/shell/group_members.rs",
+        "a group's sandbox, which no task can write to",
+    ),
+    (
+        "containerizer/src/containerizer/networks.rs",
+        "checks that a runtime directory exists",
+    ),
+    (
+        "containerizer/src/volume_plugins/client.rs",
+        "the plugins' spec files",
+    ),
+    (
+        "containerizer/src/volume_plugins/mod.rs",
+        "the records of mounts",
+    ),
     ("agent/src/api/output.rs", "checks that a sandbox exists"),
     ("agent/src/api/authorization.rs", "the owner of a sandbox"),
     (

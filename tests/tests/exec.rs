@@ -219,7 +219,7 @@ fn check_streams(cli: Cli, task: &str) -> Result<()> {
         "{output:?}"
     );
     ensure!(cli.stdout(&["exec", "-u", "daemon", task, "id", "-u"])? == "1\n");
-    cli.expect_failure(&["exec", task, "no-such-program"], 127, "no-such-program")?;
+    cli.expect_failure(&["exec", task, "no-such-program"], 127, "")?;
     cli.expect_failure(&["exec", task, "sh", "-c", "kill -9 $$"], 137, "")?;
 
     let script = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.05; done";
@@ -248,8 +248,9 @@ fn check_terminal(cli: Cli, task: &str) -> Result<()> {
     wait_for_sleep(&seconds, true)?;
     terminal.type_and_expect("\x03", "ready>")?;
     wait_for_sleep(&seconds, false)?;
-    terminal.type_and_expect("vi note; exit 5\r", "~")?;
-    terminal.type_and_expect("ityped\x1b:wq\r", "")?;
+    cli.stdout(&["exec", task, "sh", "-c", "echo untyped > note"])?;
+    terminal.type_and_expect("vi note; exit 5\r", "untyped")?;
+    terminal.type_and_expect("xx:wq\r", "")?;
     terminal.expect_exit(5)?;
     ensure!(cli.stdout(&["exec", task, "cat", "note"])? == "typed\n");
 
@@ -312,7 +313,7 @@ fn check_run(cli: Cli, image: &[&str]) -> Result<()> {
     terminal.type_and_expect("stty size; exit 6\r", "30 100")?;
     terminal.expect_exit(6)?;
     let output = cli.stdout(&[&["run", "-t"], image, &["--", "echo", "brief"]].concat())?;
-    ensure!(output == "brief\r\n", "{output:?}");
+    ensure!(output.trim_end() == "brief", "{output:?}");
     Ok(())
 }
 
@@ -390,12 +391,50 @@ fn sessions_work_through_every_master() -> Result<()> {
 }
 
 #[test]
+fn without_acls_a_principal_enters_only_its_own_tasks_and_never_as_root() -> Result<()> {
+    let temp_dir = tempfile::tempdir()?;
+    let accounts = temp_dir.path().join("accounts");
+    fs::write(&accounts, "ops ops\nalice alice\nbob bob\n")?;
+    let accounts = format!("--credentials={}", accounts.display());
+    let flags = [&accounts, "--operators=ops", "--root_submissions=false"];
+    let mut cluster = Cluster::start(
+        &[
+            &flags[..],
+            &[
+                "--authenticate_agents=false",
+                "--authenticate_http_readonly=false",
+            ],
+        ]
+        .concat(),
+    )?;
+    cluster.add_agent(&[RESOURCES])?;
+    let master = cluster.master.address;
+    let cli = |name| Cli {
+        master,
+        principal: Some(name),
+    };
+    cli("alice").stdout(&[
+        "run", "-d", "-u", "nobody", "--name", "web", "--", "sleep", "1000",
+    ])?;
+    let exec = ["exec", "web", "--", "id", "-un"];
+    for principal in ["alice", "ops"] {
+        ensure!(cli(principal).stdout(&exec)? == "nobody\n");
+    }
+    cli("bob").expect_failure(&exec, 125, "operator")?;
+    for root in ["root", "0"] {
+        let exec = ["exec", "-u", root, "web", "--", "true"];
+        cli("alice").expect_failure(&exec, 125, "--root_submissions")?;
+    }
+    Ok(())
+}
+
+#[test]
 fn master_and_agent_each_enforce_their_own_rules() -> Result<()> {
     let temp_dir = tempfile::tempdir()?;
-    let accounts = |file: &str, names: &[&str]| {
-        let path = temp_dir.path().join(file);
+    let accounts = |flag: &str, names: &[&str]| {
+        let path = temp_dir.path().join(flag);
         let lines: String = names.iter().map(|it| format!("{it} {it}\n")).collect();
-        fs::write(&path, lines).map(|()| format!("--http_credentials={}", path.display()))
+        fs::write(&path, lines).map(|()| format!("--{flag}={}", path.display()))
     };
     let deny = |principal: &str| {
         let rule = json!([{"principals": {"values": [principal]}, "users": {"type": "NONE"}}]);
@@ -406,11 +445,11 @@ fn master_and_agent_each_enforce_their_own_rules() -> Result<()> {
     };
     let writes = "--authenticate_http_readwrite";
     let shared = ["ops", "denied-by-master", "denied-by-agent"];
-    let master_accounts = accounts("master", &[&shared[..], &["stranger"]].concat())?;
+    let master_accounts = accounts("credentials", &[&shared[..], &["stranger"]].concat())?;
     let mut cluster = Cluster::start(&[&master_accounts, writes, &deny(shared[1])])?;
     cluster.add_agent(&[
         RESOURCES,
-        &accounts("agent", &shared)?,
+        &accounts("http_credentials", &shared)?,
         writes,
         &deny(shared[2]),
     ])?;

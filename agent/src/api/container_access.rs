@@ -135,7 +135,7 @@ impl Caller {
             // The masters have allowed the framework only the executor's user.
             if plan.gains_rights && !owner(app, id).await?.is_some_and(|it| is_root(&it)) {
                 let reason = "an executor that does not run as root cannot launch a container \
-                     with another user, an image or the host's PID namespace\n";
+                     with another user, an image, an external volume or the host's PID namespace\n";
                 audit::record(&self.client, what, Err(reason.trim_end()));
                 return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
             }

@@ -175,16 +175,18 @@ impl ContainerCall {
     }
 }
 
-/// Returns the command line for the audit log. The environment is left out: it may hold secrets.
-fn command_line(command: Option<&wire::CommandInfo>) -> String {
+/// Returns the user and the program for the audit log. Arguments and variables may hold secrets.
+fn describe_command(command: Option<&wire::CommandInfo>) -> String {
     let Some(command) = command else {
         return String::new();
     };
-    let arguments = command.arguments.iter().skip(1).map(String::as_str);
-    let arguments = arguments.filter(|_| !command.shell());
-    let words: Vec<&str> = [command.value()].into_iter().chain(arguments).collect();
+    let program = if command.shell() {
+        "sh"
+    } else {
+        command.value()
+    };
     let user = command.user.as_ref().map(|it| format!(" as '{it}'"));
-    format!("{}: {}", user.unwrap_or_default(), words.join(" "))
+    format!("{}: {program}", user.unwrap_or_default())
 }
 
 /// Authorizes and executes a call. `input` is the rest of a streaming request.
@@ -203,7 +205,7 @@ pub(super) async fn execute(
     let (id, nested, client) = (&call.id, &app.nested, &caller.client);
     let mut what = format!("{} {}", call.kind.as_str_name(), nested.audit_name(id));
     match &call.operation {
-        Operation::Launch(launch) => what += &command_line(launch.command.as_ref()),
+        Operation::Launch(launch) => what += &describe_command(launch.command.as_ref()),
         Operation::Kill(signal) => what += &format!(" with signal {signal}"),
         _ => {}
     }

@@ -277,7 +277,14 @@ impl NestedContainers {
             .container
             .as_ref()
             .and_then(|it| it.linux_info.as_ref());
-        let needs_root = has_image || linux.is_some_and(|it| it.share_pid_namespace());
+        // A volume plugin runs as root.
+        let volumes = spec.container.iter().flat_map(|it| &it.volumes);
+        let mut sources = volumes.filter_map(|it| it.source.as_ref());
+        let mut variables = spec.command.environment.iter().flat_map(|it| &it.variables);
+        let needs_root = has_image
+            || linux.is_some_and(|it| it.share_pid_namespace())
+            || sources.any(|it| it.docker_volume.is_some())
+            || variables.any(|it| it.name.starts_with("DVDI_VOLUME_"));
         let mut users = vec![Some(spec.user.clone().unwrap_or_default())];
         users.extend(needs_root.then(|| Some("root".to_owned())));
         Ok(LaunchPlan {

@@ -14,7 +14,7 @@ use crate::shell::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -231,13 +231,15 @@ impl ContainerManager {
         }
         if !spec.volumes.is_empty() {
             // Disk operations can be slow or hang.
-            let dirs: Vec<PathBuf> = spec.volumes.iter().map(|it| it.0.clone()).collect();
+            let dirs = spec.volumes.clone();
+            let is_member = spec.parent.is_some();
             let volumes = self.volumes.clone();
             let prepare_volumes = move || {
                 let mut dirs = dirs.iter();
-                dirs.try_for_each(|it| {
-                    volumes.wait_until_wiped(it)?;
-                    chown_volume(it, owner.as_ref())
+                dirs.try_for_each(|(dir, _, read_only)| {
+                    volumes.wait_until_wiped(dir)?;
+                    // A reader in a group must not take the volume from the task that writes it.
+                    chown_volume(dir, owner.as_ref().filter(|_| !(is_member && *read_only)))
                 })
             };
             let result = tokio::task::spawn_blocking(prepare_volumes).await;

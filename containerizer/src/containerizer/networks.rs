@@ -8,11 +8,11 @@ use crate::{
     sandbox,
     spec::{ContainerSpec, ContainerizerKind},
 };
-use futures_util::{StreamExt, stream};
-use std::borrow::Cow;
+use futures_util::future::join_all;
+use std::{borrow::Cow, time::Duration};
 
-/// Maximum number of networks that recovery releases concurrently.
-const MAX_CONCURRENT_RELEASES: usize = 16;
+/// How long recovery waits for the networks that it releases. Slower ones are released afterwards.
+const RECOVERY_WAIT: Duration = Duration::from_secs(10);
 
 impl ContainerizerInner {
     /// Returns the container whose network `spec` uses: itself or an ancestor. `None` means the
@@ -132,10 +132,8 @@ impl ContainerizerInner {
             Err(_) => !self.runtime_dirs.find(id).path().exists(),
         });
         let release = |id: String| async move { self.networks.release(&id).await };
-        let owners = stream::iter(owners);
-        owners
-            .for_each_concurrent(MAX_CONCURRENT_RELEASES, release)
-            .await;
+        let releases = join_all(owners.into_iter().map(release));
+        let _ = tokio::time::timeout(RECOVERY_WAIT, releases).await;
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
     runtime::{ContainerDir, TRASH_SUFFIX, now_ms, validate_id},
     spec::ContainerizerKind,
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 
 /// Maximum number of containers recovered concurrently. More would only queue in the Docker engine.
@@ -255,6 +255,10 @@ impl ContainerizerInner {
                 // A process that is blocked on a failed disk cannot be killed.
                 let _ = tokio::time::timeout(ORPHAN_KILL_TIMEOUT, shim.wait()).await;
             }
+            // Only start these releases. After a reboot every container is an orphan, and a plugin
+            // that hangs would delay recovery once for each.
+            self.networks.release(&id).now_or_never();
+            self.volume_plugins.release(&id).now_or_never();
             if let Err(error) = self.delete_container(&handle).await {
                 // The next recovery retries.
                 tracing::warn!(container = id, %error, "failed to remove orphaned container");

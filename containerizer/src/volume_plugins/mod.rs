@@ -32,8 +32,9 @@ const RECOVERY_WAIT: Duration = Duration::from_secs(10);
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(60)];
 
 /// Number of times that a plugin may refuse to unmount a volume. Its error does not say whether the
-/// volume is busy or was never mounted.
-const MAX_REFUSALS: u32 = 8;
+/// volume is busy or was never mounted. The attempts outlast a mount that was in progress when the
+/// agent crashed.
+const MAX_REFUSALS: u32 = 14;
 
 /// The stored record of one mount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

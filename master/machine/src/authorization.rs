@@ -18,7 +18,7 @@ use tepui_model::wire::resource::disk_info::source::Type as Disk;
 use crate::input::OperatorRequest;
 use crate::machine::Machine;
 use crate::output::AuditDenial;
-use crate::tasks::privileged::find_privileged_setting;
+use crate::tasks::privileged::find_privileged_task_setting;
 
 /// An ACL action to authorize, and the object that it applies to, if any.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -232,11 +232,9 @@ impl Machine {
         let Some(framework) = self.framework_infos.get(framework_id) else {
             return Ok(());
         };
-        let executor_container = task.executor.as_ref().or(executor);
-        let executor_container = executor_container.and_then(|it| it.wire.container.as_ref());
-        let mut containers = task.wire.container.iter().chain(executor_container);
+        let executor_info = task.executor.as_ref().or(executor).map(|it| &*it.wire);
         if !self.config.root_submissions
-            && let Some(setting) = containers.find_map(find_privileged_setting)
+            && let Some(setting) = find_privileged_task_setting(&task.wire, executor_info)
         {
             return Err(format!(
                 "Task '{}' would gain root privileges on the agent host through {setting}, but \

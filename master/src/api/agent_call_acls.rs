@@ -2,21 +2,27 @@
 //! so a call whose result it would filter requires permission for all objects here.
 
 use crate::api::context::AppContext;
+use http::StatusCode;
+use prost::Message;
 use tepui_master_machine::model::{
     AgentId,
     wire::{
-        CommandInfo, ContainerId,
+        CommandInfo, ContainerId, ContainerInfo, ExecutorInfo, TaskInfo,
         agent::{Call, call::Type},
+        container_info,
     },
 };
-use tepui_master_query::view::authorization::{user_of_command, user_of_framework, user_of_task};
+use tepui_master_query::view::authorization::{
+    principal_of_framework, user_of_command, user_of_framework, user_of_task,
+};
 use tepui_service::{
     auth::{
         acls::Action::{self, *},
-        users::effective_user,
+        users::{effective_user, is_root},
     },
     http::api_error::ApiError,
     security::access::{Authenticator, ClientIdentity, authorize, authorize_all, deny},
+    security::audit,
 };
 use tepui_state::{ClusterState, TaskRecord};
 
@@ -28,6 +34,90 @@ enum AclObject<'a> {
     Named(&'a str),
     /// The user of the task that encloses this container.
     ContainerUser(&'a ContainerId),
+    /// The default user of commands in this container. In Docker, only the agent knows it.
+    CommandUser(&'a ContainerId),
+}
+
+/// The parts of a call that launches a container.
+struct Launch<'a> {
+    id: &'a ContainerId,
+    command: Option<&'a CommandInfo>,
+    container: Option<&'a ContainerInfo>,
+}
+
+#[allow(deprecated)]
+fn launch_of(call: &Call) -> Option<Launch<'_>> {
+    let (id, command, container) = match call.r#type() {
+        Type::LaunchNestedContainer => {
+            let it = call.launch_nested_container.as_ref()?;
+            (&it.container_id, &it.command, &it.container)
+        }
+        Type::LaunchNestedContainerSession => {
+            let it = call.launch_nested_container_session.as_ref()?;
+            (&it.container_id, &it.command, &it.container)
+        }
+        Type::LaunchContainer => {
+            let it = call.launch_container.as_ref()?;
+            (&it.container_id, &it.command, &it.container)
+        }
+        _ => return None,
+    };
+    Some(Launch {
+        id,
+        command: command.as_ref(),
+        container: container.as_ref(),
+    })
+}
+
+impl<'a> Launch<'a> {
+    fn user(&self) -> Option<&'a str> {
+        self.command?.user.as_deref().filter(|it| !it.is_empty())
+    }
+
+    /// Returns whether the launch asks for root, or for anything but a command and a terminal in its
+    /// parent, which could amount to the same.
+    fn can_be_root(&self) -> bool {
+        let plain = |it: &ContainerInfo| ContainerInfo {
+            r#type: container_info::Type::Mesos as i32,
+            tty_info: it.tty_info,
+            ..Default::default()
+        };
+        let environment = self.command.and_then(|it| it.environment.as_ref());
+        let mut variables = environment.iter().flat_map(|it| &it.variables);
+        // Docker accepts `USER:GROUP`.
+        self.user().is_some_and(|it| it.split(':').any(is_root))
+            || self.id.parent.is_none()
+            || self.container.is_some_and(|it| *it != plain(it))
+            || variables.any(|it| it.name.starts_with("DVDI_VOLUME_"))
+    }
+
+    fn permissions(&self, [as_user, under]: [Action; 2]) -> Vec<(Action, AclObject<'a>)> {
+        let user = self
+            .user()
+            .map_or(AclObject::CommandUser(self.id), AclObject::Named);
+        let mut required = vec![(as_user, user), (under, AclObject::ContainerUser(self.id))];
+        let name = self.user().and_then(|it| Some(it.split_once(':')?.0));
+        let others = name
+            .into_iter()
+            .chain(self.can_be_root().then_some(effective_user("")));
+        required.extend(others.map(|it| (as_user, AclObject::Named(it))));
+        required
+    }
+}
+
+/// Returns whether an action starts, controls or stops a process.
+fn changes_container(action: Action) -> bool {
+    matches!(
+        action,
+        LaunchNestedContainersUnderParentWithUser
+            | LaunchNestedContainerSessionsUnderParentWithUser
+            | AttachContainersInput
+            | KillNestedContainers
+            | RemoveNestedContainers
+            | LaunchStandaloneContainers
+            | KillStandaloneContainers
+            | RemoveStandaloneContainers
+    )
 }
 
 /// Checks that the master's ACLs permit a call to `agent`.
@@ -40,11 +130,20 @@ pub(super) async fn authorize_call(
     agent: &AgentId,
     call: &Call,
 ) -> Result<(), ApiError> {
-    if app.rules().allows_all_reads() {
+    let kind = call.r#type().as_str_name();
+    let operation = || format!("{kind} on agent {agent}");
+    if !app.settings.machine.root_submissions && launch_of(call).is_some_and(|it| it.can_be_root())
+    {
+        let reason = "--root_submissions is off, so a command cannot ask for root, a container of \
+                      its own or an external volume";
+        audit::record(client, operation(), Err(reason));
+        return Err(ApiError::new(StatusCode::FORBIDDEN, format!("{reason}\n")));
+    }
+    let has_acls = !app.rules().allows_all_reads();
+    if !has_acls && client.principal.is_none() {
         return Ok(());
     }
     let view = app.snapshot().await?;
-    let kind = call.r#type().as_str_name();
     let required = required_permissions(call).ok_or_else(|| {
         ApiError::bad_request(format!(
             "Expecting '{}' to be present",
@@ -52,16 +151,39 @@ pub(super) async fn authorize_call(
         ))
     })?;
     for (action, object) in required {
+        let state = view.state();
+        let task = |id| enclosing_task(state, agent, id);
+        // Without ACLs, a client may change only the containers that it could kill anyway.
+        if !has_acls && changes_container(action) {
+            let owner = match object {
+                AclObject::ContainerUser(id) | AclObject::CommandUser(id) => task(id),
+                AclObject::Named(_) => continue,
+                // A task's own container has no parent, like a standalone one.
+                AclObject::All if action == KillStandaloneContainers => {
+                    let kill = call.kill_container.as_ref();
+                    kill.and_then(|it| task(&it.container_id))
+                }
+                AclObject::All => None,
+            };
+            let owner = owner.and_then(|it| state.framework(&it.framework_id));
+            let owner = owner.and_then(|it| principal_of_framework(it));
+            let decision = authorize(app, client, TeardownFrameworks, owner.as_deref());
+            decision.map_err(|it| deny(client, operation(), &it))?;
+        }
         let object = match object {
             AclObject::All => None,
             AclObject::Named(name) => Some(name.to_owned()),
-            AclObject::ContainerUser(id) => container_user(view.state(), agent, id),
+            AclObject::ContainerUser(id) => task(id).and_then(|it| task_user(state, it)),
+            AclObject::CommandUser(id) => {
+                let task = task(id).filter(|it| !is_docker_type(state, it));
+                task.and_then(|it| task_user(state, it))
+            }
         };
         let decision = match object {
             Some(object) => authorize(app, client, action, Some(&object)),
             None => authorize_all(app, client, action),
         };
-        decision.map_err(|it| deny(client, format_args!("{kind} on agent {agent}"), &it))?;
+        decision.map_err(|it| deny(client, operation(), &it))?;
     }
     Ok(())
 }
@@ -80,13 +202,6 @@ fn required_permissions<'a>(call: &'a Call) -> Option<Vec<(Action, AclObject<'a>
         Some(_) => on(nested, id),
         None => all(&[standalone]),
     };
-    let launch =
-        |[as_user, under]: [Action; 2], id: &'a ContainerId, command: &'a Option<CommandInfo>| {
-            let parent = AclObject::ContainerUser(id);
-            let user = command.as_ref().and_then(|it| it.user.as_deref());
-            let user = user.map_or(parent, |it| AclObject::Named(effective_user(it)));
-            vec![(as_user, user), (under, parent)]
-        };
     let nested = [
         LaunchNestedContainersAsUser,
         LaunchNestedContainersUnderParentWithUser,
@@ -109,22 +224,15 @@ fn required_permissions<'a>(call: &'a Call) -> Option<Vec<(Action, AclObject<'a>
         | Type::RemoveResourceProviderConfig => all(&[ModifyResourceProviderConfigs]),
         Type::MarkResourceProviderGone => all(&[MarkResourceProvidersGone]),
         Type::PruneImages => all(&[PruneImages]),
-        Type::LaunchNestedContainer => {
-            let it = call.launch_nested_container.as_ref()?;
-            launch(nested, &it.container_id, &it.command)
-        }
-        Type::LaunchContainer => match call.launch_container.as_ref()? {
-            it if it.container_id.parent.is_some() => launch(nested, &it.container_id, &it.command),
+        Type::LaunchNestedContainer => launch_of(call)?.permissions(nested),
+        Type::LaunchContainer => match launch_of(call)? {
+            it if it.id.parent.is_some() => it.permissions(nested),
             _ => all(&[LaunchStandaloneContainers]),
         },
-        Type::LaunchNestedContainerSession => {
-            let it = call.launch_nested_container_session.as_ref()?;
-            let actions = [
-                LaunchNestedContainerSessionsAsUser,
-                LaunchNestedContainerSessionsUnderParentWithUser,
-            ];
-            launch(actions, &it.container_id, &it.command)
-        }
+        Type::LaunchNestedContainerSession => launch_of(call)?.permissions([
+            LaunchNestedContainerSessionsAsUser,
+            LaunchNestedContainerSessionsUnderParentWithUser,
+        ]),
         Type::AttachContainerInput => match &call.attach_container_input.as_ref()?.container_id {
             Some(id) => on(AttachContainersInput, id),
             None => all(&[AttachContainersInput]),
@@ -175,26 +283,51 @@ pub(super) fn task_container(task: &TaskRecord) -> ContainerId {
     }
 }
 
-/// Returns the user of the task whose container is or encloses `id`, or `None` if it is unknown.
-fn container_user(state: &ClusterState, agent: &AgentId, id: &ContainerId) -> Option<String> {
+/// Returns the task whose container is or encloses `id`.
+fn enclosing_task<'a>(
+    state: &'a ClusterState,
+    agent: &'a AgentId,
+    id: &ContainerId,
+) -> Option<&'a TaskRecord> {
     let ancestors = || std::iter::successors(Some(id), |it| it.parent.as_deref());
-    let mut tasks = state.tasks_of_agent(agent).map(|(_, _, task)| task);
-    let task = tasks.find(|task| {
+    let mut tasks = state
+        .tasks_of_agent(agent)
+        .map(|(_, _, task)| -> &TaskRecord { task });
+    tasks.find(|task| {
         let container = task_container(task);
         ancestors().any(|it| *it == container)
-    })?;
-    task_user(state, task)
+    })
 }
 
-/// Returns the user that a task runs as, or `None` if its framework is unknown.
-pub(super) fn task_user(state: &ClusterState, task: &TaskRecord) -> Option<String> {
-    let (framework, agent) = (&task.framework_id, &task.agent_id);
-    let executor_user = || {
-        let executor = state.executor(framework, agent, &task.executor_id().into())?;
-        user_of_command(&executor.executor_info_payload)
+/// Returns the encoded `ExecutorInfo` of the custom executor in whose container a task runs.
+fn custom_executor<'a>(state: &'a ClusterState, task: &TaskRecord) -> Option<&'a [u8]> {
+    let executor = state.executor(
+        &task.framework_id,
+        &task.agent_id,
+        &task.executor_id().into(),
+    )?;
+    (executor.container_id == task.container_id()).then_some(&executor.executor_info_payload)
+}
+
+/// Returns whether the container that a task runs in is of type DOCKER.
+fn is_docker_type(state: &ClusterState, task: &TaskRecord) -> bool {
+    let container = match custom_executor(state, task) {
+        Some(info) => ExecutorInfo::decode(info).unwrap_or_default().container,
+        None => {
+            TaskInfo::decode(task.info_payload())
+                .unwrap_or_default()
+                .container
+        }
     };
-    let user = user_of_task(task.info_payload())
-        .or_else(executor_user)
-        .or_else(|| Some(user_of_framework(state.framework(framework)?)))?;
+    container.is_some_and(|it| it.r#type() == container_info::Type::Docker)
+}
+
+/// Returns the user of the container that a task runs in, or `None` if its framework is unknown.
+pub(super) fn task_user(state: &ClusterState, task: &TaskRecord) -> Option<String> {
+    let user = match custom_executor(state, task) {
+        Some(executor) => user_of_command(executor),
+        None => user_of_task(task.info_payload()),
+    };
+    let user = user.or_else(|| Some(user_of_framework(state.framework(&task.framework_id)?)))?;
     Some(effective_user(&user).to_owned())
 }

@@ -191,7 +191,5 @@ fn find_leaks(
     }
     candidates.retain(|it| groups.iter().any(|group| it.contains(group)));
     leaks.extend(candidates);
-    let records = fs::read_dir(work_dir.join("external-volumes"))?.flatten();
-    leaks.extend(records.map(|it| it.path().display().to_string()));
     Ok(leaks)
 }

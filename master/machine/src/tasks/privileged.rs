@@ -82,7 +82,7 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
 ///
 /// A container without an image has no root user of its own and is confined to the rights of the
 /// task's user, so fewer settings matter for it.
-pub(crate) fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
+fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
     let ContainerInfo {
         r#type: _,
         volumes,
@@ -104,7 +104,16 @@ pub(crate) fn find_privileged_setting(container: &ContainerInfo) -> Option<Strin
         let shares = linux_info
             .as_ref()
             .is_some_and(LinuxInfo::share_pid_namespace);
-        return shares.then(|| "linux_info.share_pid_namespace".to_owned());
+        // A volume plugin runs as root, whatever the task's user.
+        let uses_plugin = |it: &&Volume| {
+            it.source
+                .as_ref()
+                .is_some_and(|it| it.docker_volume.is_some())
+        };
+        let plugin_mount = || volumes.iter().filter(uses_plugin).find_map(find_host_mount);
+        return shares
+            .then(|| "linux_info.share_pid_namespace".to_owned())
+            .or_else(plugin_mount);
     }
     docker
         .as_ref()
@@ -112,6 +121,37 @@ pub(crate) fn find_privileged_setting(container: &ContainerInfo) -> Option<Strin
         .or_else(|| linux_info.as_ref().and_then(find_privileged_linux_setting))
         .or_else(|| network_infos.iter().find_map(find_container_network))
         .or_else(|| volumes.iter().find_map(find_host_mount))
+}
+
+/// Like [`find_privileged_setting`], for a task together with its executor.
+pub(crate) fn find_privileged_task_setting(
+    task: &wire::TaskInfo,
+    executor: Option<&wire::ExecutorInfo>,
+) -> Option<String> {
+    let executor_container = executor.and_then(|it| it.container.as_ref());
+    let mut containers = task.container.iter().chain(executor_container);
+    // A task of a group can mount the volumes of its executor.
+    let image = task
+        .container
+        .as_ref()
+        .and_then(|it| it.mesos.as_ref()?.image.as_ref());
+    let inherited = executor_container.filter(|_| image.is_some());
+    let mut commands = task
+        .command
+        .iter()
+        .chain(executor.and_then(|it| it.command.as_ref()));
+    containers
+        .find_map(find_privileged_setting)
+        .or_else(|| inherited?.volumes.iter().find_map(find_host_mount))
+        .or_else(|| commands.find_map(find_volume_variable))
+}
+
+/// Finds a variable that gives a volume plugin a path, which the plugin may mount.
+fn find_volume_variable(command: &wire::CommandInfo) -> Option<String> {
+    let mut variables = command.environment.iter().flat_map(|it| &it.variables);
+    let found =
+        variables.find(|it| it.name.starts_with("DVDI_VOLUME_OPTS") && it.value().contains('/'))?;
+    Some(format!("the variable '{}'", truncate_name(&found.name)))
 }
 
 /// Finds an rlimit that lets the container raise its scheduling priority above other processes on
@@ -253,6 +293,59 @@ fn truncate_name(value: &str) -> impl std::fmt::Display {
 mod tests {
     use super::*;
     use tepui_model::wire::{Image, Parameter, capability_info::Capability};
+
+    #[test]
+    fn plugins_and_the_volumes_of_a_groups_executor_can_mount_the_host() {
+        let find = |task: &ContainerInfo, executor: &ContainerInfo| {
+            let task = wire::TaskInfo {
+                container: Some(task.clone()),
+                ..Default::default()
+            };
+            let executor = wire::ExecutorInfo {
+                container: Some(executor.clone()),
+                ..Default::default()
+            };
+            find_privileged_task_setting(&task, Some(&executor))
+        };
+        let plain = &ContainerInfo {
+            r#type: Type::Mesos as i32,
+            ..Default::default()
+        };
+        let (image, host, plugin) = &mut (plain.clone(), plain.clone(), plain.clone());
+        image.mesos.get_or_insert_default().image = Some(Image::default());
+        host.volumes.push(Volume::default());
+        host.volumes[0].host_path = Some("/".into());
+        plugin.volumes.push(Volume::default());
+        plugin.volumes[0]
+            .source
+            .get_or_insert_default()
+            .docker_volume = Some(DockerVolume {
+            driver: Some("rclone".into()),
+            name: "v".into(),
+            driver_options: Some(wire::Parameters {
+                parameter: vec![Parameter {
+                    key: "remote".into(),
+                    value: "/etc".into(),
+                }],
+            }),
+        });
+        assert_eq!(find(plain, host), None);
+        assert_eq!(find(image, host).as_deref(), Some("the volume '/'"));
+        assert_eq!(find(plugin, plain).as_deref(), Some("the volume 'v'"));
+        assert_eq!(find(plain, plugin).as_deref(), Some("the volume 'v'"));
+        let mut command = wire::CommandInfo::default();
+        let variable = wire::environment::Variable {
+            name: "DVDI_VOLUME_OPTS2".into(),
+            value: Some("remote=/etc".into()),
+            ..Default::default()
+        };
+        command
+            .environment
+            .get_or_insert_default()
+            .variables
+            .push(variable);
+        assert!(find_volume_variable(&command).is_some());
+    }
 
     /// Returns the privileged setting of a Docker container after applying `change`, or an empty
     /// string if there is none.

@@ -147,6 +147,8 @@ impl Approver {
 mod field {
     /// `FrameworkInfo.user`.
     pub(super) const FRAMEWORK_USER: u32 = 1;
+    /// `FrameworkInfo.principal`.
+    pub(super) const FRAMEWORK_PRINCIPAL: u32 = 8;
     /// `TaskInfo.executor`.
     pub(super) const EXECUTOR: u32 = 5;
     /// `command` of `TaskInfo` and of `ExecutorInfo`.
@@ -183,6 +185,11 @@ pub fn user_of_command(info: &[u8]) -> Option<String> {
 /// Returns the framework's user, which is the default for its tasks.
 pub fn user_of_framework(record: &log::Framework) -> String {
     string_field(&record.info_payload, field::FRAMEWORK_USER).unwrap_or_default()
+}
+
+/// Returns the framework's principal.
+pub fn principal_of_framework(record: &log::Framework) -> Option<String> {
+    string_field(&record.info_payload, field::FRAMEWORK_PRINCIPAL)
 }
 
 /// A view filtered by the permissions of one client.
