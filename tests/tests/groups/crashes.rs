@@ -98,7 +98,10 @@ fn run_groups(
         let is_progress = |it: &Value| it["type"] != "HEARTBEAT";
         let event = scheduler.wait_for_event("progress", DEFAULT_TIMEOUT, is_progress)?;
         for offer in event["offers"]["offers"].as_array().into_iter().flatten() {
-            let fits = scheduler::scalar_amount(offer, "cpus") > 0.29;
+            let needs = [("cpus", 0.29), ("mem", 96.0), ("disk", 10.0)];
+            let fits = needs
+                .iter()
+                .all(|it| scheduler::scalar_amount(offer, it.0) >= it.1);
             match fits.then(|| waiting.pop_first()).flatten() {
                 Some(number) => {
                     launch(scheduler, offer, number, plugin)?;
