@@ -9,10 +9,7 @@ use crate::{
     spec::{ContainerSpec, ContainerizerKind},
 };
 use futures_util::future::join_all;
-use std::{borrow::Cow, time::Duration};
-
-/// How long recovery waits for the networks that it releases. Slower ones are released afterwards.
-const RECOVERY_WAIT: Duration = Duration::from_secs(10);
+use std::borrow::Cow;
 
 impl ContainerizerInner {
     /// Returns the container whose network `spec` uses: itself or an ancestor. `None` means the
@@ -132,8 +129,7 @@ impl ContainerizerInner {
             Err(_) => !self.runtime_dirs.find(id).path().exists(),
         });
         let release = |id: String| async move { self.networks.release(&id).await };
-        let releases = join_all(owners.into_iter().map(release));
-        let _ = tokio::time::timeout(RECOVERY_WAIT, releases).await;
+        join_all(owners.into_iter().map(release)).await;
     }
 }
 

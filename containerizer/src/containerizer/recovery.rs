@@ -14,11 +14,16 @@ use crate::{
     runtime::{ContainerDir, TRASH_SUFFIX, now_ms, validate_id},
     spec::ContainerizerKind,
 };
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{StreamExt, future::join, stream};
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
+use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of containers recovered concurrently. More would only queue in the Docker engine.
 const MAX_CONCURRENT_RECOVERIES: usize = 16;
+
+/// How long recovery waits, in total, for plugins to release networks and volumes. No task can be
+/// launched or killed meanwhile. Slower releases continue in the background.
+const RELEASE_WAIT: Duration = Duration::from_secs(10);
 
 impl Containerizer {
     /// Recovers the containers of a previous run of this agent. Reattaches to those in `expected`,
@@ -40,11 +45,12 @@ impl Containerizer {
             .buffered(MAX_CONCURRENT_RECOVERIES)
             .collect()
             .await;
+        let release_deadline = Instant::now() + RELEASE_WAIT;
         for id in inner.runtime_dirs.list()? {
             if id.ends_with(TRASH_SUFFIX) {
                 inner.trash.enqueue(id);
             } else if validate_id(&id).is_ok() && !expected_set.contains(&id) {
-                inner.clone().remove_orphan(id).await;
+                inner.clone().remove_orphan(id, release_deadline).await;
             }
         }
         inner.kill_orphaned_processes().await;
@@ -54,9 +60,13 @@ impl Containerizer {
                 .is_ok_and(|it| it.require_running().is_ok())
         };
         inner.secrets.retain(is_running);
-        inner.release_unused_networks().await;
-        // A container that ends meanwhile releases its volumes itself.
-        inner.volume_plugins.retain(is_running).await;
+        // A container that ends meanwhile releases its network and volumes itself.
+        let volumes = inner.volume_plugins.retain(is_running);
+        let _ = timeout_at(
+            release_deadline,
+            join(inner.release_unused_networks(), volumes),
+        )
+        .await;
         if let Some(process) = &inner.process {
             for id in process.list_cgroups() {
                 if !expected_set.contains(&id) {
@@ -235,7 +245,7 @@ impl ContainerizerInner {
     }
 
     /// Kills and removes a container that the agent does not expect.
-    async fn remove_orphan(self: Arc<Self>, id: String) {
+    async fn remove_orphan(self: Arc<Self>, id: String, release_deadline: Instant) {
         tracing::info!(container = id, "removing orphaned container");
         let container_dir = self.runtime_dirs.find(&id);
         // A trashed directory holds the spec of a different ID, and a container with that ID may be
@@ -255,10 +265,8 @@ impl ContainerizerInner {
                 // A process that is blocked on a failed disk cannot be killed.
                 let _ = tokio::time::timeout(ORPHAN_KILL_TIMEOUT, shim.wait()).await;
             }
-            // Only start these releases. After a reboot every container is an orphan, and a plugin
-            // that hangs would delay recovery once for each.
-            self.networks.release(&id).now_or_never();
-            self.volume_plugins.release(&id).now_or_never();
+            let releases = join(self.networks.release(&id), self.volume_plugins.release(&id));
+            let _ = timeout_at(release_deadline, releases).await;
             if let Err(error) = self.delete_container(&handle).await {
                 // The next recovery retries.
                 tracing::warn!(container = id, %error, "failed to remove orphaned container");

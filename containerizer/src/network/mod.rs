@@ -83,7 +83,7 @@ pub(crate) struct JoinedNetwork {
 pub(crate) struct Networks {
     config: NetworkConfig,
     pause: Option<PauseContainers>,
-    /// By the ID of the owning container. Whoever removes an entry releases the network.
+    /// By the ID of the owning container. The caller that removes an entry releases the network.
     entries: Mutex<BTreeMap<String, NetworkEntry>>,
 }
 

@@ -24,10 +24,6 @@ use std::{
 /// How long the end of a container waits for its volumes. Slower ones are released afterwards.
 const RELEASE_WAIT: Duration = Duration::from_secs(60);
 
-/// How long recovery waits for the volumes that it releases. No task can be launched or killed
-/// meanwhile.
-const RECOVERY_WAIT: Duration = Duration::from_secs(10);
-
 /// Delay between attempts to release a volume: the first, and the maximum.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(60)];
 
@@ -159,8 +155,7 @@ impl VolumePlugins {
     pub async fn retain(&self, is_running: impl Fn(&str) -> bool) {
         let mut ended: Vec<String> = lock(&self.mounts).keys().cloned().collect();
         ended.retain(|it| !is_running(it));
-        let releases = futures_util::future::join_all(ended.iter().map(|it| self.release(it)));
-        let _ = tokio::time::timeout(RECOVERY_WAIT, releases).await;
+        futures_util::future::join_all(ended.iter().map(|it| self.release(it))).await;
     }
 }
 
