@@ -261,8 +261,12 @@ impl Cluster {
     pub fn restart_agent(&mut self, index: usize, flags: &[&str]) -> Result<()> {
         let old = &mut self.agents[index];
         old.kill()?;
-        let (work_dir, port) = (old.work_dir.clone(), old.address.port());
-        let agent = start_agent(&work_dir, self.master.address, port, flags)?;
+        let (work_dir, old_address) = (old.work_dir.clone(), old.address);
+        // Otherwise the old process could be mistaken for the new one.
+        wait_for("the agent to disconnect", http::DEFAULT_TIMEOUT, || {
+            Ok((!self.is_agent_active(old_address)?).then_some(()))
+        })?;
+        let agent = start_agent(&work_dir, self.master.address, old_address.port(), flags)?;
         let address = agent.address;
         self.agents[index] = agent;
         self.wait_for_agent(address)
@@ -296,15 +300,16 @@ impl Cluster {
     /// # Errors
     /// On timeout.
     pub fn wait_for_agent(&self, address: SocketAddr) -> Result<()> {
-        let pid = format!("slave(1)@{address}");
         wait_for("the agent", http::DEFAULT_TIMEOUT, || {
-            let state = http::get(self.master.address, "/slaves")?;
-            let agents = state["slaves"].as_array().context("slaves")?;
-            let found = agents
-                .iter()
-                .any(|agent| agent["pid"] == pid && agent["active"] == true);
-            Ok(found.then_some(()))
+            Ok(self.is_agent_active(address)?.then_some(()))
         })
+    }
+
+    fn is_agent_active(&self, address: SocketAddr) -> Result<bool> {
+        let pid = format!("slave(1)@{address}");
+        let state = http::get(self.master.address, "/slaves")?;
+        let mut agents = state["slaves"].as_array().context("slaves")?.iter();
+        Ok(agents.any(|agent| agent["pid"] == pid && agent["active"] == true))
     }
 }
 

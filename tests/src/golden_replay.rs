@@ -12,7 +12,13 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+/// How long a read may differ from the recording before that counts as a finding.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `--work_dir` of the recorded agent.
 const RECORDED_WORK_DIR: &str = "/var/lib/mesos/a";
@@ -122,8 +128,19 @@ impl<'a> GoldenReplay<'a> {
                 "agent" => self.cluster.agents[0].address,
                 _ => self.cluster.master.address,
             };
-            let response = golden::replay(&live, address)?;
-            let findings = golden::check(&live, response.as_ref(), &self.differences);
+            // An earlier call may be accepted before it takes effect, so a read is repeated.
+            let call_type = live.request["json"]["type"].as_str();
+            let is_read = live.request["method"] == "GET"
+                || call_type.is_some_and(|it| it.starts_with("GET_"));
+            let deadline = Instant::now() + SETTLE_TIMEOUT;
+            let findings = loop {
+                let response = golden::replay(&live, address)?;
+                let findings = golden::check(&live, response.as_ref(), &self.differences);
+                if findings.is_empty() || !is_read || Instant::now() > deadline {
+                    break findings;
+                }
+                std::thread::park_timeout(Duration::from_millis(10));
+            };
             self.findings.extend(findings);
         }
         Ok(())

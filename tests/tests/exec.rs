@@ -396,17 +396,15 @@ fn without_acls_a_principal_enters_only_its_own_tasks_and_never_as_root() -> Res
     let accounts = temp_dir.path().join("accounts");
     fs::write(&accounts, "ops ops\nalice alice\nbob bob\n")?;
     let accounts = format!("--credentials={}", accounts.display());
-    let flags = [&accounts, "--operators=ops", "--root_submissions=false"];
-    let mut cluster = Cluster::start(
-        &[
-            &flags[..],
-            &[
-                "--authenticate_agents=false",
-                "--authenticate_http_readonly=false",
-            ],
-        ]
-        .concat(),
-    )?;
+    let mut cluster = Cluster::start(&[
+        &accounts,
+        "--operators=ops",
+        "--root_submissions=false",
+        "--authenticate_http_readwrite",
+        "--authenticate_http_frameworks",
+        "--authenticate_http_readonly=false",
+        "--authenticate_agents=false",
+    ])?;
     cluster.add_agent(&[RESOURCES])?;
     let master = cluster.master.address;
     let cli = |name| Cli {

@@ -484,6 +484,7 @@ impl ContainerizerInner {
                     .await
                     .map_err(|error| ContainerizerError::Engine(error.to_string()))?;
                 engine.unregister(id);
+                docker::kill_relay(&handle.container_dir);
             }
             (ContainerizerKind::Process, _, Some(launcher)) => {
                 launcher

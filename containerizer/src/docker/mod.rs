@@ -30,6 +30,7 @@ mod volumes;
 pub(crate) use engine::EngineError;
 pub(crate) use launch::StartError;
 pub(crate) use pause::{PAUSE_SUFFIX, PauseContainers};
+pub(crate) use relay::kill as kill_relay;
 pub(crate) use supervise::{AttachedContainer, RecoveredDockerContainer, StopRequest};
 pub(crate) use unified::{MESOS_BRIDGE_NETWORK, is_unified, to_docker_spec};
 

@@ -7,10 +7,11 @@
 use super::create_request::AttachedStreams;
 use crate::{
     config::LogLimits,
-    process::{self, SpecWriter},
+    process::{self, SpecWriter, protocol::ProcessIdentity},
     runtime::{ContainerDir, write_atomic},
     spec::ContainerSpec,
 };
+use rustix::process::Signal;
 use std::{path::Path, process::Stdio, time::Duration};
 use tokio::{
     io::AsyncReadExt,
@@ -115,4 +116,13 @@ impl OutputRelay {
 /// the exit event.
 pub(super) fn request_drain(container_dir: &ContainerDir) {
     let _ = std::fs::write(container_dir.file("drain"), "");
+}
+
+/// Kills the relay, if any, of a container that has been removed. The engine never closes the
+/// stream of a container that was not started.
+pub(crate) fn kill(container_dir: &ContainerDir) {
+    let state = std::fs::read_to_string(container_dir.file("relay.state")).unwrap_or_default();
+    if let Some(relay) = ProcessIdentity::parse(state.trim_end()) {
+        process::signal_process(relay, Signal::KILL);
+    }
 }

@@ -178,7 +178,7 @@ fn commands_run_in_a_task() -> Result<()> {
 
     let audit = cluster.agents[0].output();
     for expected in [
-        "of task 'web': cat; exit 3",
+        ".cat' of task 'web': sh\"",
         ".cat' of task 'web': exited with status 3",
     ] {
         ensure!(audit.contains(expected), "{expected}: {audit}");
