@@ -254,7 +254,11 @@ pub(super) fn apply_network(
 }
 
 /// Applies `--default_container_dns`. As in Mesos, any DNS parameter of the task replaces all of it.
-pub(super) fn apply_default_dns(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerConfig) {
+pub(super) fn apply_default_dns(
+    host: &mut HostConfig,
+    spec: &ContainerSpec,
+    config: &DockerConfig,
+) {
     if host.dns.is_some() || host.dns_search.is_some() || host.dns_options.is_some() {
         return;
     }
