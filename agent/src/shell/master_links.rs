@@ -206,7 +206,8 @@ impl MasterLinks {
                 )
             }
         }
-        let mut client = self.connect(address).await.map_err(Status::unavailable)?;
+        let channel = self.connect(address).await.map_err(Status::unavailable)?;
+        let mut client = AgentLinkClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
         let attached = timeout(
             CONNECT_TIMEOUT,
             client.attach(self.authorized_request(outgoing)),
@@ -220,7 +221,7 @@ impl MasterLinks {
     ///
     /// # Errors
     /// Returns the reason why the connection failed.
-    pub(super) async fn connect(&self, address: &str) -> Result<AgentLinkClient<Channel>, String> {
+    pub(super) async fn connect(&self, address: &str) -> Result<Channel, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| format!("invalid address {address:?}: {error}"))?
             .connect_timeout(CONNECT_TIMEOUT)
@@ -230,9 +231,7 @@ impl MasterLinks {
             .keep_alive_while_idle(true);
         let connecting = tepui_tls::grpc::connect(endpoint, self.tls.as_ref());
         match timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Ok(channel)) => {
-                Ok(AgentLinkClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES))
-            }
+            Ok(Ok(channel)) => Ok(channel),
             Ok(Err(error)) => Err(tepui_errors::chain(&error)),
             Err(_) => Err("connection timed out".to_owned()),
         }

@@ -18,9 +18,10 @@ use std::{
 use tepui_service::{
     auth::Principal,
     http::respond,
-    links::TOKEN_METADATA,
+    links::{POST_PREFIX, TOKEN_METADATA},
     proto::tepui::agent::v1::{
-        AnswerHead, AnswerPart, Fetch, Header, RequestPart, agent_link_client::AgentLinkClient,
+        AnswerHead, AnswerPart, Fetch, Header, RequestPart,
+        agent_exchange_client::AgentExchangeClient, agent_link_client::AgentLinkClient,
         answer_part::Kind,
     },
     security::access::ForwardedPrincipal,
@@ -44,7 +45,7 @@ pub(crate) struct ReverseProxy {
     router: OnceLock<Router>,
     /// Idle connections by master. Each carries one response at a time, because a slow client would
     /// fill the HTTP/2 flow-control window for all others.
-    idle_connections: Mutex<BTreeMap<String, Vec<AgentLinkClient<Channel>>>>,
+    idle_connections: Mutex<BTreeMap<String, Vec<Channel>>>,
     permits: Arc<Semaphore>,
 }
 
@@ -68,7 +69,7 @@ impl ReverseProxy {
     /// Handles one request forwarded by `master`, in a new tokio task.
     pub(super) fn handle_fetch(&self, links: &Arc<MasterLinks>, master: &str, fetch: Fetch) {
         let (links, master) = (links.clone(), master.to_owned());
-        if !fetch.post_path.is_empty() {
+        if fetch.path.starts_with(POST_PREFIX) {
             tokio::spawn(async move {
                 if let Err(status) = serve_post(&links, &master, fetch).await {
                     tracing::debug!(master, error = status.message(), "a proxied request failed");
@@ -93,20 +94,14 @@ impl ReverseProxy {
         });
     }
 
-    fn lock_idle_connections(
-        &self,
-    ) -> MutexGuard<'_, BTreeMap<String, Vec<AgentLinkClient<Channel>>>> {
+    fn lock_idle_connections(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Channel>>> {
         // The map never holds partial entries, so a poisoned lock is safe to use.
         self.idle_connections
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn take_connection(
-        &self,
-        links: &MasterLinks,
-        master: &str,
-    ) -> Result<AgentLinkClient<Channel>, String> {
+    async fn take_connection(&self, links: &MasterLinks, master: &str) -> Result<Channel, String> {
         let idle = self
             .lock_idle_connections()
             .get_mut(master)
@@ -118,7 +113,7 @@ impl ReverseProxy {
     }
 
     /// Returns a connection to the pool after its response was fully delivered.
-    fn return_connection(&self, master: &str, connection: AgentLinkClient<Channel>) {
+    fn return_connection(&self, master: &str, connection: Channel) {
         let mut pool = self.lock_idle_connections();
         let idle = pool.entry(master.to_owned()).or_default();
         if idle.len() < MAX_IDLE_CONNECTIONS {
@@ -130,7 +125,7 @@ impl ReverseProxy {
 /// Serves a POST request. When the master ends the call, the handler and its response are dropped.
 async fn serve_post(links: &MasterLinks, master: &str, fetch: Fetch) -> Result<(), Status> {
     let proxy = &links.reverse_proxy;
-    let mut connection = proxy
+    let connection = proxy
         .take_connection(links, master)
         .await
         .map_err(Status::unavailable)?;
@@ -142,7 +137,8 @@ async fn serve_post(links: &MasterLinks, master: &str, fetch: Fetch) -> Result<(
         .parse()
         .map_err(|_| Status::invalid_argument("invalid token"))?;
     request.metadata_mut().insert(TOKEN_METADATA, token);
-    let mut parts = connection.exchange(request).await?.into_inner();
+    let mut client = AgentExchangeClient::new(connection.clone());
+    let mut parts = client.exchange(request).await?.into_inner();
     let receive = async {
         while let Some(part) = parts.message().await? {
             // The handler need not read the whole body.
@@ -183,9 +179,9 @@ fn request_body(parts: mpsc::Receiver<RequestPart>) -> Body {
 }
 
 async fn call_router(router: Router, fetch: Fetch, body: Body) -> Response<Body> {
-    let mut request = match fetch.post_path.as_str() {
-        "" => Request::get(&fetch.path),
-        path => Request::post(path),
+    let mut request = match fetch.path.strip_prefix(POST_PREFIX) {
+        Some(path) => Request::post(path),
+        None => Request::get(&fetch.path),
     };
     for Header { name, value } in &fetch.headers {
         request = request.header(name, value);
@@ -205,9 +201,12 @@ async fn send_response(
     token: String,
     response: Response<Body>,
 ) -> Result<(), String> {
-    let mut connection = links.reverse_proxy.take_connection(links, master).await?;
+    let connection = links.reverse_proxy.take_connection(links, master).await?;
     let request = links.authorized_request(response_parts(token, response));
-    match connection.answer(request).await {
+    match AgentLinkClient::new(connection.clone())
+        .answer(request)
+        .await
+    {
         Ok(_) => links.reverse_proxy.return_connection(master, connection),
         Err(status) => return Err(status.message().to_owned()),
     }

@@ -34,17 +34,6 @@ struct FakeLinkService {
 
 #[tonic::async_trait]
 impl AgentLink for FakeLinkService {
-    type ExchangeStream = tokio_stream::Empty<Result<link::RequestPart, Status>>;
-
-    async fn exchange(
-        &self,
-        _: Request<Streaming<link::AnswerPart>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
-        Err(Status::unimplemented(
-            "the fake master forwards no requests",
-        ))
-    }
-
     type AttachStream = ReceiverStream<Result<MasterMessage, Status>>;
 
     async fn attach(

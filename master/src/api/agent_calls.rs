@@ -52,8 +52,9 @@ impl AgentCaller<'_> {
             name: (*name).to_owned(),
             value: (*value).to_owned(),
         });
+        let query = query.map(|it| format!("?{it}")).unwrap_or_default();
         let fetch = Fetch {
-            post_path: query.map_or("/api/v1".to_owned(), |it| format!("/api/v1?{it}")),
+            path: format!("{}/api/v1{query}", tepui_service::links::POST_PREFIX),
             principal: self
                 .principal
                 .as_ref()

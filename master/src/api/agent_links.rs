@@ -280,16 +280,6 @@ impl tower::Service<http::Request<tonic::body::Body>> for AgentLinkService {
                     Ok(grpc.client_streaming(answer, request).await.map(Body::new))
                 });
             }
-            "/tepui.agent.v1.AgentLink/Exchange" => {
-                let app = self.app.clone();
-                let exchange =
-                    tower::service_fn(move |it| std::future::ready(handle_exchange(&app, it)));
-                return Box::pin(async move {
-                    let codec = SmallBuffers::default();
-                    let mut grpc = Grpc::new(codec).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                    Ok(grpc.streaming(exchange, request).await.map(Body::new))
-                });
-            }
             _ => Err(Status::unimplemented("unknown method")),
         };
         let response = attached.unwrap_or_else(Status::into_http);
@@ -352,6 +342,37 @@ impl AgentLinkService {
             Ok(()) => Ok(Response::new(Answered {})),
             Err(_) => Err(Status::cancelled("the client stopped reading the response")),
         }
+    }
+}
+
+/// The gRPC service that carries forwarded POST requests.
+#[derive(Debug, Clone)]
+pub(crate) struct AgentExchangeService(pub(crate) Arc<AppContext>);
+
+impl NamedService for AgentExchangeService {
+    const NAME: &'static str = "tepui.agent.v1.AgentExchange";
+}
+
+impl tower::Service<http::Request<tonic::body::Body>> for AgentExchangeService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
+        let app = self.0.clone();
+        let exchange = tower::service_fn(move |it| std::future::ready(handle_exchange(&app, it)));
+        Box::pin(async move {
+            if !request.uri().path().ends_with("/Exchange") {
+                return Ok(Status::unimplemented("unknown method").into_http());
+            }
+            let codec = SmallBuffers::default();
+            let mut grpc = Grpc::new(codec).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            Ok(grpc.streaming(exchange, request).await.map(Body::new))
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The gRPC services: scheduler, operator, state, agent link, health and reflection.
 
 use crate::api::{
-    agent_links::AgentLinkService,
+    agent_links::{AgentExchangeService, AgentLinkService},
     context::{AppContext, LeaderLocation},
     operator, operator_stream,
     scheduler_grpc::SchedulerService,
@@ -66,6 +66,7 @@ pub(crate) fn router(app: &Arc<AppContext>) -> anyhow::Result<Router> {
         .add_service(with_authentication(app, Realm::Frameworks, state_service))
         // Agent link streams authenticate themselves, before they read their first message.
         .add_service(AgentLinkService::new(app.clone()))
+        .add_service(AgentExchangeService(app.clone()))
         .add_service(health)
         .add_service(reflection);
     Ok(routes.routes().prepare().into_axum_router())

@@ -52,6 +52,9 @@ use tokio_rustls::rustls;
 
 /// Path of the gRPC call that opens an agent link.
 pub const ATTACH_PATH: &str = "/tepui.agent.v1.AgentLink/Attach";
+/// Prefix of `Fetch.path` in a POST request.
+pub const POST_PREFIX: &str = "POST ";
+
 /// Metadata key of the token that matches an `Exchange` call to its request.
 pub const TOKEN_METADATA: &str = "tepui-token";
 /// The protocol name in the `Upgrade` header.
