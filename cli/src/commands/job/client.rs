@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use std::{fmt::Write as _, time::Duration};
 use tepui_operator_api::{list, text};
 
-const CHRONOS: SchedulerProfile = SchedulerProfile {
+pub(crate) const CHRONOS: SchedulerProfile = SchedulerProfile {
     workload: "jobs",
     binary: "tepui-chronos",
     address_flag: "--jobs",

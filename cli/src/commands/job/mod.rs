@@ -4,7 +4,7 @@
 
 mod apply;
 mod calendar;
-mod client;
+pub(crate) mod client;
 mod create;
 pub(crate) mod demo;
 mod display;

@@ -16,7 +16,7 @@ use tepui_operator_api::{list, text};
 /// an instance with its `containers`.
 const PODS_PATH: &str = "/tepui/v1/pods";
 
-const MARATHON_PROFILE: SchedulerProfile = SchedulerProfile {
+pub(crate) const MARATHON_PROFILE: SchedulerProfile = SchedulerProfile {
     workload: "services",
     binary: "tepui-marathon",
     address_flag: "--services",
