@@ -7,7 +7,7 @@ case ${1:-} in
 ansible) versions=$ansible ;;
 lint) versions="$ansible ansible-lint==26.11.0" ;;
 salt) versions="salt==3006.29" ;;
-tosca) versions="tosca-parser==2.15.0" ;;
+tosca) versions="tosca-parser==2.15.0 openstack-heat==27.0.1" ;;
 *)
     echo "usage: $0 ansible|lint|salt|tosca" >&2
     exit 2
