@@ -1,0 +1,24 @@
+---
+# master or slave. Required.
+mesos_install_mode: ""
+mesos_hostname: "{{ tepui_address }}"
+# If empty, logs go only to the journal.
+mesos_log_dir: ""
+
+mesos_cluster_name: tepui
+mesos_master_work_dir: /var/lib/tepui/master
+mesos_master_offer_timeout: 30secs
+mesos_authenticate_http: true
+# A second operator, which exists only if it has a password.
+mesos_username: admin
+mesos_password: ""
+# Further flags, as {NAME: VALUE}. They take precedence, and null removes a flag.
+mesos_master_flags: {}
+
+mesos_slave_port: 5051
+mesos_slave_work_dir: /var/lib/tepui/agent
+mesos_containerizers: docker,mesos
+mesos_executor_registration_timeout: 10mins
+# The accounts of the agent's own port, as {NAME: SECRET}. `tepui exec` needs the name here, and `tepui logs` the secret too.
+mesos_slave_accounts: "{{ mesos_operators }}"
+mesos_slave_flags: {}
