@@ -1,39 +1,17 @@
 #!/bin/sh
-# Puts what was built into place: `scripts/install.sh` below $DESTDIR$PREFIX (`make install`; with
-# `--check` it only says whether that can be done), `scripts/install.sh --pack` into
-# target/dist/*.tar.gz, together with the libraries that a bare Debian lacks (`make dist`).
-# PROFILE names the build that is taken, release unless told.
+# Puts what was built below $DESTDIR$PREFIX (`make install`). With --check, it only says whether it can write there.
+# It takes tepui and tepui-shim from the directory BUILT, or else from the build of PROFILE (release).
 set -eu
 cd "$(dirname "$0")/.."
 prefix=${PREFIX:-/usr/local}
 case $prefix in /*) ;; *) prefix=$(pwd)/$prefix ;; esac
 root=${DESTDIR:-}$prefix
 case ${PROFILE:-release} in dev) folder=debug ;; *) folder=${PROFILE:-release} ;; esac
-target=${CARGO_TARGET_DIR:-target}
-built=$target/$folder
+built=${BUILT:-${CARGO_TARGET_DIR:-target}/$folder}
 
 stop() {
     echo "install: $*" >&2
     exit 1
-}
-
-# lay_out ROOT: binaries, completions, manual pages, units
-lay_out() {
-    for binary in tepui tepui-master tepui-agent tepui-shim tepui-marathon tepui-chronos; do
-        install -D -m 755 "$built/$binary" "$1/bin/$binary"
-        strip "$1/bin/$binary"
-    done
-    mkdir -p "$1/share/bash-completion/completions" "$1/share/zsh/site-functions" "$1/share/fish/vendor_completions.d"
-    "$built/tepui" completions bash >"$1/share/bash-completion/completions/tepui"
-    "$built/tepui" completions zsh >"$1/share/zsh/site-functions/_tepui"
-    "$built/tepui" completions fish >"$1/share/fish/vendor_completions.d/tepui.fish"
-    mkdir -p "$1/share/man/man1"
-    "$built/tepui" manual "$1/share/man/man1"
-    mkdir -p "$1/lib/systemd/system"
-    for unit in tepui-master tepui-agent tepui-marathon tepui-chronos tepui-dns tepui-consul tepui-lb; do
-        sed "s|@PREFIX@|$prefix|" "packaging/$unit.service" >"$1/lib/systemd/system/$unit.service"
-    done
-    install -D -m 644 LICENSE "$1/share/doc/tepui/LICENSE"
 }
 
 # Who builds need not be who may write there, and root often has no cargo: sudo does the copying.
@@ -44,52 +22,46 @@ sudo_helps() {
     [ "$(id -u)" != 0 ] && command -v sudo >/dev/null 2>&1 && { [ -t 0 ] || sudo -n true 2>/dev/null; }
 }
 
-if [ "${1:-}" != --pack ]; then
-    writable || sudo_helps || stop "cannot write to $root; choose another directory: make install PREFIX=\$HOME/.local"
-    [ "${1:-}" != --check ] || exit 0
-    if ! writable; then
-        echo "install: using sudo to copy into $root"
-        exec sudo env "PATH=$PATH" "PREFIX=$prefix" "DESTDIR=${DESTDIR:-}" "PROFILE=${PROFILE:-release}" \
-            "CARGO_TARGET_DIR=$target" scripts/install.sh
-    fi
-    lay_out "$root"
-    echo "installed in $root: bin/tepui, tepui-master, tepui-agent, tepui-shim, tepui-marathon, tepui-chronos; completions; manual pages; systemd units"
-    case ":$PATH:${DESTDIR:+:$prefix/bin:}" in
-    *":$prefix/bin:"*) ;;
-    *) echo "$prefix/bin is not in your PATH; add it with: export PATH=$prefix/bin:\$PATH" ;;
-    esac
-    exit 0
+# configure MODE SOURCE TARGET: installs a file of packaging/ that names the prefix.
+configure() {
+    sed "s|@PREFIX@|$prefix|" "packaging/$2" | install -D -m "$1" /dev/stdin "$root/$3"
+}
+
+umask 022
+writable || sudo_helps || stop "cannot write to $root; choose another directory: make install PREFIX=\$HOME/.local"
+[ "${1:-}" != --check ] || exit 0
+if ! writable; then
+    echo "install: using sudo to copy into $root"
+    exec sudo env "PATH=$PATH" "PREFIX=$prefix" "DESTDIR=${DESTDIR:-}" "BUILT=$built" scripts/install.sh
 fi
 
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
-name=tepui-$version-linux-$(uname -m)
-root=$target/dist/$name
-rm -rf "$root"
-prefix=/usr/local lay_out "$root"
-scripts/jvm.sh >/dev/null
-for jar in "$target"/jvm/*.jar; do
-    install -D -m 644 "$jar" "$root/share/java/$(basename "$jar")"
+# Each name is replaced by a rename, so a running agent always finds a complete shim.
+for binary in tepui tepui-shim; do
+    [ -f "$built/$binary" ] || stop "$built/$binary is missing; run make install or make dist"
+    install -D -s -m 755 "$built/$binary" "$root/bin/.$binary.new"
+    mv -f "$root/bin/.$binary.new" "$root/bin/$binary"
 done
-libraries=$root/lib/tepui
-mkdir -p "$libraries"
-for binary in "$root"/bin/*; do
-    # Lines such as "libz.so.1 => /lib/x86_64-linux-gnu/libz.so.1 (0x...)".
-    ldd "$binary" | sed -n 's/.*=> \(\/[^ ]*\) .*/\1/p'
-done | sort -u | while read -r library; do
-    case $(basename "$library") in
-    # These belong to the machine: its kernel and its glibc.
-    libc.so* | libm.so* | libpthread.so* | libdl.so* | librt.so* | ld-linux*) ;;
-    *) install -m 644 "$(readlink -f "$library")" "$libraries/$(basename "$library")" ;;
-    esac
+for server in master agent marathon chronos; do
+    ln -sf tepui "$root/bin/.tepui-$server.new"
+    mv -f "$root/bin/.tepui-$server.new" "$root/bin/tepui-$server"
 done
-# Each finds the others where it lies itself.
-for library in "$libraries"/*; do
-    patchelf --set-rpath "\$ORIGIN" "$library"
+
+share=$root/share
+mkdir -p "$share/bash-completion/completions" "$share/zsh/site-functions" "$share/fish/vendor_completions.d" "$share/man/man1"
+"$built/tepui" completions bash >"$share/bash-completion/completions/tepui"
+"$built/tepui" completions zsh >"$share/zsh/site-functions/_tepui"
+"$built/tepui" completions fish >"$share/fish/vendor_completions.d/tepui.fish"
+"$built/tepui" manual "$share/man/man1"
+install -D -m 644 LICENSE "$share/doc/tepui/LICENSE"
+
+for unit in packaging/*.service; do
+    configure 644 "${unit#*/}" "lib/systemd/system/${unit#*/}"
 done
-for binary in tepui tepui-master tepui-agent; do
-    patchelf --set-rpath "\$ORIGIN/../lib/tepui" "$root/bin/$binary"
-done
-glibc=$(cat "$root"/bin/* "$libraries"/* | grep -aoE 'GLIBC_2\.[0-9]+' | sort -uV | tail -n 1)
-sed "s|@VERSION@|$version|; s|@MACHINE@|$(uname -m)|; s|@GLIBC@|${glibc#GLIBC_}|; s|@NAME@|$name|" packaging/README >"$root/README"
-tar -C "$target/dist" --owner=0 --group=0 -czf "$target/dist/$name.tar.gz" "$name"
-echo "$target/dist/$name.tar.gz ($(du -m "$target/dist/$name.tar.gz" | cut -f 1) MB)"
+configure 644 sysusers.conf lib/sysusers.d/tepui.conf
+configure 755 create-users lib/tepui/create-users
+
+echo "installed in $root: bin/tepui, tepui-master, tepui-agent, tepui-shim, tepui-marathon, tepui-chronos; completions; manual pages; systemd units"
+case ":$PATH:${DESTDIR:+:$prefix/bin:}" in
+*":$prefix/bin:"*) ;;
+*) echo "$prefix/bin is not in your PATH; add it with: export PATH=$prefix/bin:\$PATH" ;;
+esac
