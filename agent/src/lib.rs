@@ -88,21 +88,41 @@ const FLAGS_DIR: &str = "/etc/tepui-agent";
 /// # Errors
 /// Fails if a flag is invalid, or if the work directory, the port or the containerizers are
 /// unusable. The message gives the remedy.
-pub async fn start(flags: &[String]) -> Result<AgentHandle> {
-    let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
-    let mut errors = StartupErrors::default();
-    let settings = AgentSettings::from_flags(parsed, &mut errors);
-    errors.finish()?;
-    start_with_settings(settings).await?.context(
+pub fn start(flags: &[String]) -> futures_util::future::LocalBoxFuture<'_, Result<AgentHandle>> {
+    Box::pin(async move {
+        let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
+        let mut errors = StartupErrors::default();
+        let settings = AgentSettings::from_flags(parsed, &mut errors);
+        errors.finish()?;
+        start_with_settings(settings).await?.context(
         "--recover=cleanup only kills the tasks of the previous run; it does not start an agent",
     )
+    })
 }
 
 /// Entry point of the binary. Reads flags from the command line, the environment and
 /// `/etc/tepui-agent`, and runs the agent until it is signaled or has to exit.
+pub fn main(arguments: Vec<String>) -> ExitCode {
+    // Use half as many worker threads as CPUs: the agent is mostly idle, the CPUs are for its
+    // tasks, and every extra thread costs wakeups.
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let worker_threads = Some(cpus.div_ceil(2));
+    startup::block_on(FLAG_TABLE.binary, worker_threads, run_with(arguments))
+}
+
+/// Like [`main`], on the caller's runtime and with the arguments of this process.
 pub async fn run() -> ExitCode {
+    let arguments = std::env::args_os().skip(1);
+    run_with(
+        arguments
+            .map(|it| it.to_string_lossy().into_owned())
+            .collect(),
+    )
+    .await
+}
+
+async fn run_with(arguments: Vec<String>) -> ExitCode {
     let to_string = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
-    let arguments = std::env::args_os().skip(1).map(to_string);
     let environment = std::env::vars_os().map(|(name, value)| (to_string(name), to_string(value)));
     tepui_safe_fs::set_private_umask();
     let parsed = match FLAG_TABLE.parse(arguments, environment, Some(Path::new(FLAGS_DIR))) {
@@ -162,6 +182,7 @@ async fn serve(settings: AgentSettings) -> Result<ExitCode> {
         )),
         false => startup::print_line(&format!("tepui-agent at {scheme}://{address}")),
     }
+    tepui_systemd::notify_ready();
     let mut leaving = false;
     loop {
         tokio::select! {

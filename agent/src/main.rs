@@ -1,23 +1,13 @@
-//! The `tepui-agent` binary.
-
-use std::{process::ExitCode, thread::available_parallelism};
+//! The stand-alone `tepui-agent` binary. Packages link this name to `tepui` instead.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> ExitCode {
-    // Use half as many worker threads as CPUs: the agent is mostly idle, the CPUs are for its
-    // tasks, and every extra thread costs wakeups.
-    let processors = available_parallelism().map_or(1, usize::from);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(processors.div_ceil(2))
-        .enable_all()
-        .build();
-    match runtime {
-        Ok(runtime) => runtime.block_on(tepui_agent::run()),
-        Err(error) => {
-            eprintln!("tepui-agent: cannot start: {error}");
-            ExitCode::FAILURE
-        }
-    }
+fn main() -> std::process::ExitCode {
+    let arguments = std::env::args_os().skip(1);
+    tepui_agent::main(
+        arguments
+            .map(|it| it.to_string_lossy().into_owned())
+            .collect(),
+    )
 }

@@ -196,6 +196,8 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, String> {
         }
         error.exit()
     };
+    // Nomad's `server members` starts with the name of a Tepui command.
+    let index = index - usize::from(words[..index].last().is_some_and(|it| it == "server"));
     let (global_args, foreign_args) = words.split_at(index);
     // An unknown subcommand of a Tepui command is an ordinary usage error.
     let root = Cli::command();

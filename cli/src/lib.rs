@@ -13,8 +13,9 @@
 //!
 //! # Invariants
 //!
-//! - Commands use only the public HTTP and gRPC APIs. Only `local` starts masters and agents, and
-//!   it also talks to them over their sockets. `master restore` and `master recover` operate on the
+//! - Commands use only the public HTTP and gRPC APIs. Only `server` and `local` start masters and
+//!   agents, and `local` also talks to them over their sockets.
+//!   `master restore` and `master recover` operate on the
 //!   work directory of a stopped master.
 //! - The exit status is 0 on success and 1 on failure, with the reason on stderr. `exit_code`
 //!   defines the more specific statuses. `run` exits with the status of its task.
@@ -127,6 +128,8 @@ enum Command {
     Master(commands::master::MasterCommandOptions),
     /// Read and write variables in the frameworks' replicated state store
     State(commands::state::StateOptions),
+    /// Run a master, an agent, or the scheduler of services or of jobs
+    Server(commands::server::ServerOptions),
     /// Run a DNS server for the cluster's services (replaces mesos-dns)
     Dns(Box<DaemonOptions<tepui_dns::Options>>),
     /// Keep Consul in step with the cluster's services (replaces mesos-consul and marathon-consul)
@@ -161,7 +164,11 @@ enum Command {
 
 /// Parses the command line, runs the command and prints any error.
 pub fn main() -> ExitCode {
-    let cli = match aliases::parse(std::env::args_os().collect()) {
+    let words: Vec<_> = std::env::args_os().collect();
+    if let Some(status) = commands::server::run_if_named(&words) {
+        return status;
+    }
+    let cli = match aliases::parse(words) {
         Ok(cli) => cli,
         Err(message) => {
             eprintln!("tepui: {message}");
@@ -170,6 +177,7 @@ pub fn main() -> ExitCode {
     };
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if let Command::Dns(_) | Command::Consul(_) | Command::Lb(_) = cli.command {
+        tepui_service::observability::system::disable_transparent_huge_pages();
         builder.worker_threads(daemon::WORKER_THREADS);
     }
     let runtime = match builder.enable_all().build() {
@@ -202,6 +210,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Master(options) if options.is_offline() => {
             commands::master::run(&global.without_cluster()?, options).await
         }
+        Command::Server(options) => commands::server::run(options),
         Command::Dns(options) => daemon::run_dns(global, *options).await,
         Command::Consul(options) => daemon::run(global, *options, tepui_consul::run).await,
         Command::Lb(options) => daemon::run(global, *options, tepui_lb::run).await,
@@ -253,6 +262,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Master(options) => commands::master::run(context, options).await,
         Command::State(options) => commands::state::run(context, options).await,
         Command::Local(_)
+        | Command::Server(_)
         | Command::Dns(_)
         | Command::Consul(_)
         | Command::Lb(_)

@@ -1,9 +1,8 @@
-//! Entry point of the `tepui` command-line client.
+//! Entry point of `tepui`: the command-line client, and every server.
 
-use std::process::ExitCode;
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-// glibc's allocator keeps freed memory of many threads to itself; `tepui local` runs a
-// whole cluster in this process.
-fn main() -> ExitCode {
+fn main() -> std::process::ExitCode {
     tepui_cli::main()
 }

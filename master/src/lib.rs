@@ -181,12 +181,14 @@ impl MasterHandle {
 ///
 /// # Errors
 /// A flag is invalid, the address is in use, or the store cannot be opened.
-pub async fn start(flags: &[String]) -> Result<MasterHandle> {
-    let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
-    let mut errors = StartupErrors::default();
-    let settings = MasterSettings::from_flags(parsed, &mut errors);
-    errors.finish()?;
-    start_with_settings(settings).await
+pub fn start(flags: &[String]) -> startup::Starting<'_, Result<MasterHandle>> {
+    Box::pin(async move {
+        let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
+        let mut errors = StartupErrors::default();
+        let settings = MasterSettings::from_flags(parsed, &mut errors);
+        errors.finish()?;
+        start_with_settings(settings).await
+    })
 }
 
 /// Returns the `host:port` of the leading master, as published in ZooKeeper at the `zk://` URL.
@@ -654,10 +656,25 @@ async fn read_whitelist(path: &Path) -> std::io::Result<Vec<String>> {
 
 /// Runs the `tepui-master` binary until SIGINT or SIGTERM, with flags from the command line, the
 /// environment and the configuration directory.
+pub fn main(arguments: Vec<String>) -> ExitCode {
+    system::disable_transparent_huge_pages();
+    startup::block_on(FLAG_TABLE.binary, None, run_with(arguments))
+}
+
+/// Like [`main`], on the caller's runtime and with the arguments of this process.
 pub async fn run() -> ExitCode {
+    let arguments = std::env::args_os().skip(1);
+    run_with(
+        arguments
+            .map(|it| it.to_string_lossy().into_owned())
+            .collect(),
+    )
+    .await
+}
+
+async fn run_with(arguments: Vec<String>) -> ExitCode {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    let arguments = std::env::args_os().skip(1).map(text);
     tepui_safe_fs::set_private_umask();
     let parsed = match FLAG_TABLE.parse(arguments, environment, Some(Path::new(CONFIG_DIR))) {
         Ok(parsed) => parsed,
@@ -702,6 +719,7 @@ async fn serve(settings: MasterSettings) -> Result<()> {
         )),
         false => startup::print_line(&format!("tepui-master listens on {scheme}://{address}")),
     }
+    tepui_systemd::notify_ready();
     let mut signal = std::pin::pin!(wait_for_shutdown_signal());
     let outcome = tokio::select! {
         signal_result = &mut signal => signal_result.map(|()| None),

@@ -1,10 +1,13 @@
-//! The `tepui-master` binary.
+//! The stand-alone `tepui-master` binary. Packages link this name to `tepui` instead.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[tokio::main]
-async fn main() -> std::process::ExitCode {
-    tepui_service::observability::system::disable_transparent_huge_pages();
-    tepui_master::run().await
+fn main() -> std::process::ExitCode {
+    let arguments = std::env::args_os().skip(1);
+    tepui_master::main(
+        arguments
+            .map(|it| it.to_string_lossy().into_owned())
+            .collect(),
+    )
 }

@@ -100,6 +100,30 @@ pub fn check_port(flag: &str, address: SocketAddr, errors: &mut StartupErrors) {
     errors.check(bound.map(drop).map_err(|it| format!("--{flag}: {it}")));
 }
 
+/// Runs a server to completion on a runtime of its own, with one worker thread for each CPU unless
+/// `worker_threads` is set.
+pub fn block_on(
+    binary: &str,
+    worker_threads: Option<usize>,
+    server: impl Future<Output = ExitCode>,
+) -> ExitCode {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if let Some(count) = worker_threads {
+        builder.worker_threads(count);
+    }
+    match builder.enable_all().build() {
+        Ok(runtime) => runtime.block_on(server),
+        Err(error) => {
+            eprintln!("{binary}: cannot start: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// A server that is starting. It is boxed so that its code is compiled once, in the server's crate,
+/// and not again in every crate that awaits it.
+pub type Starting<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 /// Prints a line to standard output, ignoring errors such as a closed pipe.
 pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");

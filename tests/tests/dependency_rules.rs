@@ -17,6 +17,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-errors", &[]),
     ("tepui-safe-fs", &[]),
     ("tepui-text-file", &[]),
+    ("tepui-systemd", &[]),
     // A dev-dependency only.
     ("tepui-format-test", &[]),
     ("tepui-proto", &[]),
@@ -211,7 +212,7 @@ const DISCOVERY_CRATES: &[&str] = &[
 ];
 
 /// Crates that any other crate may depend on.
-const COMMON_CRATES: &[&str] = &["tepui-text-file"];
+const COMMON_CRATES: &[&str] = &["tepui-text-file", "tepui-systemd"];
 
 /// Crates that may depend on any other crate.
 const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-tests"];
@@ -325,6 +326,8 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("containerizer/src/trash.rs", "the runtime directory"),
     ("containerizer/src/cgroups/devices.rs", "cgroups, devices"),
     ("containerizer/src/cgroups/mod.rs", "cgroups"),
+    ("containerizer/src/cgroups/protection.rs", "cgroups"),
+    ("containerizer/src/cgroups/slice.rs", "cgroups"),
     ("containerizer/src/cgroups/v1.rs", "cgroups"),
     ("containerizer/src/cgroups/v2.rs", "cgroups"),
     ("containerizer/src/checks/mod.rs", "kernel interfaces"),

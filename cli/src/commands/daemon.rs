@@ -101,6 +101,7 @@ async fn find_masters(global: GlobalOptions) -> Result<Context> {
                     error = format!("{error:#}"),
                     "cannot find a master; retrying"
                 );
+                tepui_systemd::notify_ready();
             }
             context => return context,
         }

@@ -22,6 +22,7 @@ pub(crate) mod quota;
 pub(crate) mod role;
 pub(crate) mod run;
 pub(crate) mod secret;
+pub(crate) mod server;
 pub(crate) mod service;
 pub(crate) mod state;
 pub(crate) mod status;

@@ -74,6 +74,7 @@ async fn bridge(options: Options, mut tables: Tables, cluster: Option<Cluster>) 
     const ENDED: &str = "the watch of the endpoint table has ended";
     let http = Http::new(&options)?;
     tracing::info!(consul = %http.url, formats = ?options.formats, "starting the Consul bridge");
+    tepui_systemd::notify_ready();
     // One slot for each of the two timers, which wait until their event is taken.
     let (sender, mut events) = mpsc::channel(2);
     let mut timers = JoinSet::new();

@@ -161,6 +161,7 @@ impl Server {
         }
         let (wanted, hosts) = (watch::Sender::default(), watch::Sender::default());
         tasks.spawn(hosts::resolve(wanted.subscribe(), hosts.clone()));
+        tepui_systemd::notify_ready();
         let result = tokio::select! {
             () = shutdown => Ok(()),
             result = follow(tables, wanted, hosts.subscribe(), shared) => result,

@@ -61,7 +61,7 @@ pub struct KeepalivedOptions {
 /// An address with its prefix length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VirtualIp {
-    address: IpAddr,
+    pub(crate) address: IpAddr,
     prefix: u8,
 }
 
@@ -339,6 +339,7 @@ pub async fn run(
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<()> {
     let Some(vip) = options.vip else {
+        tepui_systemd::notify_ready();
         shutdown.await;
         return Ok(());
     };
@@ -351,6 +352,7 @@ pub async fn run(
     if options.vip_config_only {
         write_config(&file, &config).await?;
         tracing::info!(file = %file.display(), "wrote keepalived's configuration");
+        tepui_systemd::notify_ready();
         shutdown.await;
         return Ok(());
     }
@@ -371,6 +373,7 @@ pub async fn run(
         );
     }
     write_config(&file, &config).await?;
+    tepui_systemd::notify_ready();
     supervise(&program, &work_dir, &instance, shutdown).await
 }
 

@@ -21,6 +21,7 @@ use config::ChronosConfig;
 use std::process::ExitCode;
 use tepui_chronos_machine::ChronosScheduler;
 use tepui_framework_runtime::process::{self, RunningScheduler};
+use tepui_service::startup;
 
 /// A handle to a Chronos scheduler running in this process.
 pub type ChronosHandle = RunningScheduler<ChronosScheduler>;
@@ -29,13 +30,22 @@ pub type ChronosHandle = RunningScheduler<ChronosScheduler>;
 ///
 /// # Errors
 /// The flags are invalid, or the listen address is in use.
-pub async fn start(flags: &[String]) -> anyhow::Result<ChronosHandle> {
-    process::start::<ChronosConfig>(flags).await
+pub fn start(flags: &[String]) -> startup::Starting<'_, anyhow::Result<ChronosHandle>> {
+    Box::pin(process::start::<ChronosConfig>(flags))
 }
 
 /// Runs the binary with flags from the command line and the environment, until a signal stops it.
+pub fn main(arguments: Vec<String>) -> ExitCode {
+    startup::block_on("tepui-chronos", None, run_with(arguments))
+}
+
+/// Like [`main`], on the caller's runtime and with the arguments of this process.
 pub async fn run() -> ExitCode {
-    let mut arguments = process::arguments().peekable();
+    run_with(process::arguments().collect()).await
+}
+
+async fn run_with(arguments: Vec<String>) -> ExitCode {
+    let mut arguments = arguments.into_iter().peekable();
     match arguments.next_if(|it| it == "import") {
         Some(_) => import::run(arguments).await,
         None => process::run::<ChronosConfig>(arguments).await,

@@ -1,9 +1,13 @@
-//! The `tepui-chronos` binary.
+//! The stand-alone `tepui-chronos` binary. Packages link this name to `tepui` instead.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[tokio::main]
-async fn main() -> std::process::ExitCode {
-    tepui_chronos::run().await
+fn main() -> std::process::ExitCode {
+    let arguments = std::env::args_os().skip(1);
+    tepui_chronos::main(
+        arguments
+            .map(|it| it.to_string_lossy().into_owned())
+            .collect(),
+    )
 }

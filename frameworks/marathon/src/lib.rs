@@ -22,6 +22,7 @@ use config::MarathonConfig;
 use std::process::ExitCode;
 use tepui_framework_runtime::process::{self, RunningScheduler};
 use tepui_marathon_machine::MarathonScheduler;
+use tepui_service::startup;
 
 /// Placement constraints, for clients that predict where a service can run.
 pub use tepui_framework_runtime::machine::constraint;
@@ -33,14 +34,23 @@ pub type MarathonHandle = RunningScheduler<MarathonScheduler>;
 ///
 /// # Errors
 /// Fails if a flag is invalid or the listen address is in use.
-pub async fn start(flags: &[String]) -> anyhow::Result<MarathonHandle> {
-    process::start::<MarathonConfig>(flags).await
+pub fn start(flags: &[String]) -> startup::Starting<'_, anyhow::Result<MarathonHandle>> {
+    Box::pin(process::start::<MarathonConfig>(flags))
 }
 
 /// Entry point of the binary. Reads flags from the command line and the environment, and runs until
 /// it receives a signal.
+pub fn main(arguments: Vec<String>) -> ExitCode {
+    startup::block_on("tepui-marathon", None, run_with(arguments))
+}
+
+/// Like [`main`], on the caller's runtime and with the arguments of this process.
 pub async fn run() -> ExitCode {
-    let mut arguments = process::arguments().peekable();
+    run_with(process::arguments().collect()).await
+}
+
+async fn run_with(arguments: Vec<String>) -> ExitCode {
+    let mut arguments = arguments.into_iter().peekable();
     match arguments.next_if(|argument| argument == "import") {
         Some(_) => import::run(arguments).await,
         None => process::run::<MarathonConfig>(arguments).await,

@@ -1,9 +1,13 @@
-//! The `tepui-marathon` binary.
+//! The stand-alone `tepui-marathon` binary. Packages link this name to `tepui` instead.
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[tokio::main]
-async fn main() -> std::process::ExitCode {
-    tepui_marathon::run().await
+fn main() -> std::process::ExitCode {
+    let arguments = std::env::args_os().skip(1);
+    tepui_marathon::main(
+        arguments
+            .map(|it| it.to_string_lossy().into_owned())
+            .collect(),
+    )
 }

@@ -117,6 +117,7 @@ impl ProcessConfig {
                 return vec![leader];
             }
             tracing::info!(%url, "waiting for a master to be published in ZooKeeper");
+            tepui_systemd::notify_ready();
             detector.changed().await;
         }
     }

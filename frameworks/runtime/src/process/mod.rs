@@ -241,6 +241,7 @@ async fn serve<P: SchedulerProgram>(program: P) -> Result<()> {
         ),
         false => format!("{binary} listens on {scheme}://{address}"),
     });
+    tepui_systemd::notify_ready();
     let signal_result = wait_for_shutdown_signal().await;
     tracing::info!("stopping");
     running.shutdown().await;

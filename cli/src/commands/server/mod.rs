@@ -1,0 +1,96 @@
+//! `tepui server`, and the multi-call names `tepui-master`, `tepui-agent`, `tepui-marathon` and
+//! `tepui-chronos`.
+//!
+//! Servers parse their own Mesos-style flags, so they are dispatched before clap sees the command
+//! line. The clap definitions here supply help, completions and man pages.
+
+use std::{ffi::OsString, path::Path, process::ExitCode};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ServerOptions {
+    #[command(subcommand)]
+    pub(crate) command: ServerCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum ServerCommand {
+    /// Run a master (the same as tepui-master)
+    Master(ServerFlags),
+    /// Run an agent (the same as tepui-agent)
+    Agent(ServerFlags),
+    /// Run the scheduler of services (the same as tepui-marathon)
+    Marathon(ServerFlags),
+    /// Run the scheduler of jobs (the same as tepui-chronos)
+    Chronos(ServerFlags),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ServerFlags {
+    /// Flags of the server; its --help lists them
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    flags: Vec<String>,
+}
+
+/// The entry point of a server, which takes its flags.
+type ServerMain = fn(Vec<String>) -> ExitCode;
+
+const SERVERS: [(&str, ServerMain); 4] = [
+    ("master", tepui_master::main),
+    ("agent", tepui_agent::main),
+    ("marathon", tepui_marathon::main),
+    ("chronos", tepui_chronos::main),
+];
+
+/// Runs the server that the command line names, if it names one.
+pub(crate) fn run_if_named(words: &[OsString]) -> Option<ExitCode> {
+    let (name, flags) = split_server_name(words)?;
+    let (_, main) = SERVERS.iter().find(|(known, _)| *known == name)?;
+    let flags = flags.iter().map(|it| it.to_string_lossy().into_owned());
+    Some(main(flags.collect()))
+}
+
+/// Returns NAME and FLAGS of `tepui-NAME FLAGS` or `tepui server NAME FLAGS`.
+fn split_server_name(words: &[OsString]) -> Option<(&str, &[OsString])> {
+    let (program, arguments) = words.split_first()?;
+    let program = Path::new(program).file_name().and_then(|it| it.to_str());
+    let linked = program.and_then(|it| it.strip_prefix("tepui-"));
+    // A renamed copy, such as `tepui-0.1.0`, is still the client.
+    let linked = linked.filter(|name| SERVERS.iter().any(|(known, _)| known == name));
+    match (linked, arguments) {
+        (Some(name), flags) => Some((name, flags)),
+        (None, [command, name, flags @ ..]) if command == "server" => Some((name.to_str()?, flags)),
+        (None, _) => None,
+    }
+}
+
+/// Handles a `server` command that clap parsed, because client options preceded it.
+pub(crate) fn run(options: ServerOptions) -> anyhow::Result<ExitCode> {
+    let name = match options.command {
+        ServerCommand::Master(_) => "master",
+        ServerCommand::Agent(_) => "agent",
+        ServerCommand::Marathon(_) => "marathon",
+        ServerCommand::Chronos(_) => "chronos",
+    };
+    anyhow::bail!("a server's flags follow its name; run `tepui server {name} FLAGS`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(line: &str) -> Option<(String, usize)> {
+        let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        split_server_name(&words).map(|(name, flags)| (name.to_owned(), flags.len()))
+    }
+
+    #[test]
+    fn selects_a_server_by_program_name_or_subcommand() {
+        let agent = Some(("agent".to_owned(), 1));
+        assert_eq!(split("/usr/bin/tepui-agent --master=a"), agent);
+        assert_eq!(split("tepui server agent --master=a"), agent);
+        assert_eq!(split("./tepui-0.1.0 server agent --master=a"), agent);
+        assert_eq!(split("tepui agent list"), None);
+        assert_eq!(split("tepui-0.1.0 ps"), None);
+        assert_eq!(split("tepui server"), None);
+    }
+}
