@@ -73,12 +73,11 @@ impl GlobalOptions {
     pub(crate) fn without_cluster(self) -> Result<Context> {
         let secret = std::env::var("TEPUI_SECRET").ok();
         Ok(Context {
-            master: String::new(),
             credentials: self.access.account.credentials(secret)?,
             tls: self.access.tls.client_config()?,
             json: self.json,
             yes: self.yes,
-            confirm: false,
+            ..Context::default()
         })
     }
 
@@ -117,6 +116,8 @@ impl GlobalOptions {
             json: self.json,
             yes: self.yes,
             confirm: saved.confirm,
+            services: saved.services,
+            jobs: saved.jobs,
         })
     }
 }
@@ -171,6 +172,9 @@ pub struct Context {
     pub(crate) yes: bool,
     /// Whether every change to the cluster requires confirmation.
     pub(crate) confirm: bool,
+    /// This and the next field are the schedulers' addresses in the saved context.
+    pub(crate) services: Option<String>,
+    pub(crate) jobs: Option<String>,
 }
 
 impl Context {

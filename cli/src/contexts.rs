@@ -32,6 +32,9 @@ const SECRET_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct SavedContext {
     /// Master addresses, in the format of `--master`.
     pub(crate) masters: String,
+    /// This and the next field are the defaults of `--services` and `--jobs`.
+    pub(crate) services: Option<String>,
+    pub(crate) jobs: Option<String>,
     /// Principal to authenticate as.
     pub(crate) principal: Option<String>,
     /// Shell command that prints the principal's secret.
@@ -211,6 +214,8 @@ pub(crate) fn insert_context(
         }
     };
     let path_string = |it: &Option<PathBuf>| it.as_ref().map(|it| it.display().to_string());
+    set_optional("services", saved.services.clone());
+    set_optional("jobs", saved.jobs.clone());
     set_optional("principal", saved.principal.clone());
     set_optional("secret_command", saved.secret_command.clone());
     set_optional("ca_file", path_string(&saved.ca_file));

@@ -23,6 +23,8 @@ pub(crate) struct SchedulerProfile {
     pub(crate) binary: &'static str,
     /// The CLI flag that sets the scheduler's address.
     pub(crate) address_flag: &'static str,
+    /// Returns the scheduler's address in the saved context.
+    pub(crate) saved_address: fn(&Context) -> Option<&str>,
     /// Address used if the masters know no such framework.
     pub(crate) default_address: &'static str,
     /// The scheduler's default framework name.
@@ -41,16 +43,18 @@ pub(crate) struct SchedulerClient {
 }
 
 impl SchedulerClient {
-    /// Creates a client for `address` or, by default, for the web UI URL that the framework
-    /// advertises.
+    /// Creates a client for `address`, which may be a comma-separated list. The default is that of
+    /// the saved context, or else the web UI URL that the framework advertises.
     pub(crate) async fn connect(
         context: &Context,
         profile: &'static SchedulerProfile,
         address: Option<&str>,
     ) -> Result<SchedulerClient> {
-        if let Some(address) = address {
-            let host = strip_url(address).to_owned();
-            let api = context.api_for(vec![host.clone()])?;
+        if let Some(address) = address.or((profile.saved_address)(context)) {
+            let hosts = address.split(',').map(|it| strip_url(it.trim()).to_owned());
+            let hosts: Vec<String> = hosts.collect();
+            let host = hosts.join(",");
+            let api = context.api_for(hosts)?;
             return Ok(SchedulerClient {
                 api,
                 host,
@@ -246,6 +250,28 @@ pub(crate) fn describe_decline_reason(reason: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn saved_addresses_get_credentials_unless_a_flag_names_others() -> Result<()> {
+        const PROFILE: SchedulerProfile = SchedulerProfile {
+            workload: "jobs",
+            binary: "tepui-chronos",
+            address_flag: "--jobs",
+            saved_address: |context| context.jobs.as_deref(),
+            default_address: "127.0.0.1:4400",
+            framework_name: "chronos",
+            conflict_hint: None,
+        };
+        let context = Context {
+            jobs: Some("https://a:1/, b:2".to_owned()),
+            ..Context::default()
+        };
+        for (flag, expected) in [(None, "a:1,b:2"), (Some("c:3"), "c:3")] {
+            let client = SchedulerClient::connect(&context, &PROFILE, flag).await?;
+            assert_eq!((&*client.host, client.is_explicit), (expected, true));
+        }
+        Ok(())
+    }
 
     #[test]
     fn rejection_error_lists_invalid_fields() {

@@ -41,6 +41,12 @@ enum ContextCommand {
             value_name = "COMMAND"
         )]
         secret_command: Option<String>,
+        /// Addresses of the service scheduler, which then receives the context's credentials
+        #[arg(long, value_name = "HOST:PORT,...")]
+        services: Option<String>,
+        /// Addresses of the job scheduler, which then receives the context's credentials
+        #[arg(long, value_name = "HOST:PORT,...")]
+        jobs: Option<String>,
         /// Require confirmation for every change to this cluster
         #[arg(long)]
         confirm: bool,
@@ -94,6 +100,8 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
         ContextCommand::Add {
             name,
             secret_command,
+            services,
+            jobs,
             confirm,
         } => {
             let masters = global.master.clone().unwrap_or_default();
@@ -103,6 +111,8 @@ pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<Exit
             );
             let saved = SavedContext {
                 masters,
+                services,
+                jobs,
                 principal: global.access.account.principal.clone(),
                 secret_command,
                 ca_file: global.access.tls.ca.clone(),

@@ -22,6 +22,7 @@ const SERVICE_SCHEDULER: SchedulerProfile = SchedulerProfile {
     workload: "services",
     binary: "tepui-marathon",
     address_flag: "--services",
+    saved_address: |context| context.services.as_deref(),
     default_address: "127.0.0.1:8080",
     framework_name: "marathon",
     conflict_hint: None,

@@ -13,6 +13,7 @@ pub(crate) const CHRONOS: SchedulerProfile = SchedulerProfile {
     workload: "jobs",
     binary: "tepui-chronos",
     address_flag: "--jobs",
+    saved_address: |context| context.jobs.as_deref(),
     default_address: "127.0.0.1:4400",
     framework_name: "chronos",
     conflict_hint: None,

@@ -112,6 +112,8 @@ pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<Exit
     let context = Context {
         master: master.clone(),
         tls: None,
+        services: None,
+        jobs: None,
         ..context.clone()
     };
     let mut code = ExitCode::SUCCESS;

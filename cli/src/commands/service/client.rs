@@ -20,6 +20,7 @@ pub(crate) const MARATHON_PROFILE: SchedulerProfile = SchedulerProfile {
     workload: "services",
     binary: "tepui-marathon",
     address_flag: "--services",
+    saved_address: |context| context.services.as_deref(),
     default_address: "127.0.0.1:8080",
     framework_name: "marathon",
     conflict_hint: Some("use `tepui service apply` to update what exists"),
@@ -52,6 +53,7 @@ impl MarathonClient {
         let client = match std::env::var("TEPUI_SERVICES")
             .ok()
             .filter(|it| !it.is_empty())
+            .or_else(|| context.services.clone())
         {
             Some(address) => SchedulerClient::connect(context, &MARATHON_PROFILE, Some(&address))
                 .await
