@@ -73,3 +73,6 @@ tepui_certificate_names: []
 tepui_certificate_days: 825
 # A host that trusts another CA is refused, because that usually means that tepui_secrets_dir is not the cluster's.
 tepui_replace_ca: false
+
+# Further arguments of `docker run` for each component, such as {agent: [--volume=/data:/data]}.
+tepui_container_options: {}

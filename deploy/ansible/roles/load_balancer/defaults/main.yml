@@ -12,10 +12,10 @@ load_balancer_extra_config: ""
 marathon_lb_enable_mesos_lb: true
 marathon_lb_mesos_http_port: "{{ mesos_master_port }}"
 marathon_lb_enable_marathon_lb: true
-marathon_lb_marathon_servers: "{{ groups.marathon_servers | default([]) | map('extract', tepui_addresses) | list or tepui_masters }}"
+marathon_lb_marathon_servers: "{{ tepui_marathon_servers }}"
 marathon_lb_marathon_http_port: "{{ marathon_http_port }}"
 marathon_lb_marathon_https_port: "{{ marathon_https_port }}"
 marathon_lb_enable_chronos_lb: true
-marathon_lb_chronos_servers: "{{ groups.chronos_servers | default([]) | map('extract', tepui_addresses) | list or tepui_masters }}"
+marathon_lb_chronos_servers: "{{ tepui_chronos_servers }}"
 marathon_lb_chronos_http_port: "{{ chronos_http_port }}"
 marathon_lb_chronos_https_port: "{{ chronos_https_port }}"

@@ -1,0 +1,71 @@
+---
+- name: Prepare all hosts, and run Consul
+  hosts: mesos_masters:mesos_slaves:load_balancers
+  become: true
+  gather_facts: false
+  roles:
+    - role: tepui.cluster.common
+    - role: tepui.cluster.consul
+      when: service_discovery == 'consul'
+
+- name: Run the masters, the schedulers and DNS
+  hosts: mesos_masters
+  become: true
+  gather_facts: false
+  roles:
+    - role: tepui.cluster.mesos
+      mesos_install_mode: master
+    - role: tepui.cluster.marathon
+      when: tepui_address in tepui_marathon_servers
+    - role: tepui.cluster.chronos
+      when: tepui_address in tepui_chronos_servers
+    - role: tepui.cluster.dns
+  tasks:
+    - name: Wait for the schedulers
+      ansible.builtin.command: "{{ tepui_cli }} {{ item }} list --quiet"
+      loop: [service, job]
+      register: scheduler_list
+      until: scheduler_list is success
+      retries: 30
+      delay: 1
+      changed_when: false
+      run_once: true # noqa: run-once[task]
+
+- name: Run the agents
+  hosts: mesos_slaves
+  become: true
+  gather_facts: false
+  roles:
+    - role: tepui.cluster.mesos
+      mesos_install_mode: slave
+  tasks:
+    - name: Wait until the agent has registered
+      ansible.builtin.uri:
+        url: https://{{ tepui_address }}:{{ mesos_slave_port }}/metrics/snapshot
+        url_username: "{{ mesos_slave_accounts | first }}"
+        url_password: "{{ mesos_slave_accounts.values() | first }}"
+        force_basic_auth: true
+        ca_path: "{{ tepui_ca_file }}"
+        use_proxy: false
+      register: agent_metrics
+      until: agent_metrics.json['slave/registered'] | default(0) == 1
+      retries: 60
+      delay: 1
+
+- name: Run the balancers
+  hosts: load_balancers
+  become: true
+  gather_facts: false
+  roles:
+    - role: tepui.cluster.load_balancer
+    - role: tepui.cluster.keepalived
+      when: keepalived_virtual_ip is defined
+  tasks:
+    - name: Wait until the balancer routes
+      ansible.builtin.uri:
+        url: "{{ load_balancer_health_url }}"
+        use_proxy: false
+      register: balancer_health
+      until: balancer_health is success
+      retries: 60
+      delay: 1

@@ -1,0 +1,93 @@
+#!/bin/sh
+# Makes a systemd unit run its current program and configuration.
+#   run-unit.sh start|restart UNIT PROGRAM CONFIG URL ADDRESS
+# PROGRAM is a path or an image, CONFIG a file or directory, and ADDRESS this host's. URL responds with 200 when the unit is
+# ready. Prints "started" if it started or restarted the unit. `start` prints "outdated" instead of restarting it.
+set -eu
+mode=$1 unit=$2 program=$3 config=$4 url=$5 address=$6
+stamp=/var/lib/tepui-ansible/$unit
+export HOME=/root PATH="/usr/local/bin:$PATH"
+unset XDG_CONFIG_HOME
+
+fingerprint() {
+    systemctl cat "$unit" 2>/dev/null
+    case $program in
+    /*) stat -L -c '%s %Y %Z' "$program" ;;
+    *) docker image inspect --format '{{.Id}}' "$program" ;;
+    esac
+    # Tepui's servers reload their accounts and certificates by themselves.
+    find "/etc/default/$unit" ${config:+"$config" /etc/tepui/ca.pem} -type f \
+        ! -name accounts.json ! -path '/etc/tepui/*/*.pem' -exec sha256sum {} + 2>/dev/null | sort
+    [ "$unit" != consul ] || cat "$config"/*.pem
+}
+
+fail() {
+    echo "$1"
+    journalctl --unit "$unit" --lines 15 --no-pager --output cat
+    exit 1
+}
+
+# within SECONDS COMMAND...
+within() {
+    deadline=$(($(date +%s) + $1))
+    shift
+    until "$@"; do
+        [ "$(date +%s)" -lt "$deadline" ] || return 1
+        sleep 0.5
+    done
+}
+
+status() { curl --silent --noproxy '*' --max-time 5 --cacert /etc/tepui/ca.pem --output /dev/null --write-out '%{http_code}' "$url" || :; }
+is_ready() { [ -n "$url" ] && [ "$(status)" = 200 ]; }
+is_up() {
+    case $url:$program in
+    :/*) systemctl is-active --quiet "$unit" ;;
+    :*) [ "$(docker inspect --format '{{.State.Running}}' "$unit" 2>/dev/null)" = true ] ;;
+    *) [ "$(status)" != 000 ] ;;
+    esac
+}
+
+# The columns are ID, ROLE, STATE, BEHIND, ADDRESS and RAFT ADDRESS.
+has_leader() { masters=$(tepui master list 2>/dev/null </dev/null); }
+others_have_quorum() {
+    has_leader && echo "$masters" | awk -v own="$address:" '
+        $2 == "leader" || $2 == "voter" { voters++; if ($3 == "connected" && index($6, own) != 1) others++ }
+        END { exit !(voters < 3 || others > voters / 2) }'
+}
+has_caught_up() {
+    has_leader && echo "$masters" | awk -v own="$address:" '
+        index($6, own) == 1 && $3 == "connected" && $4 == 0 { found = 1 } END { exit !found }'
+}
+stops_master() {
+    [ "$unit" = tepui-master ] || { [ "$unit" = docker ] && docker inspect --type container tepui-master >/dev/null 2>&1; }
+}
+
+wanted=$(fingerprint | sha256sum)
+was_ready=false in_quorum=false
+if systemctl is-active --quiet "$unit"; then
+    if [ "$wanted" = "$(cat "$stamp" 2>/dev/null)" ] && systemctl is-enabled --quiet "$unit"; then
+        exit
+    elif [ "$mode" = start ]; then
+        echo outdated
+        exit
+    fi
+    ! is_ready || was_ready=true
+    # A cluster without a leader has no quorum to lose, and the restart may be what repairs it.
+    if stops_master && within 10 has_leader; then
+        in_quorum=true
+        within 30 others_have_quorum || {
+            printf 'Restarting %s would cost the masters their quorum. Repair or remove the others first:\n%s\n' "$unit" "$masters"
+            exit 1
+        }
+    fi
+fi
+
+systemctl enable --quiet "$unit"
+systemctl daemon-reload
+systemctl restart "$unit" || fail "$unit does not start:"
+within 90 is_up || fail "$unit does not come up:"
+! $was_ready || within 90 is_ready || fail "$unit was ready before its restart, but $url now responds with $(status):"
+! $in_quorum || within 300 has_caught_up || fail "The master has not caught up with the leader:"
+mkdir -p "${stamp%/*}"
+(umask 077 && echo "$wanted" >"$stamp")
+echo started

@@ -1,0 +1,47 @@
+---
+tepui_in_container: "{{ tepui_install_method == 'container' }}"
+tepui_cli: "{{ '/usr/local/bin/tepui' if tepui_in_container | bool else '/usr/bin/tepui' }}"
+tepui_image_prefix: "{{ tepui_image_registry ~ '/' if tepui_image_registry else '' }}tepui"
+tepui_secrets_path: "{{ tepui_secrets_dir | expanduser | realpath }}"
+tepui_generated: "{{ tepui_secrets_path | replace('%', '%%') }}/%s.secret length=32 chars=ascii_letters,digits"
+tepui_ipv4_pattern: "^[0-9]+([.][0-9]+){3}$"
+# Docker leaves the loopback address out of the resolv.conf of a container, which then uses the bridge.
+tepui_resolver_addresses: "{{ ['127.0.0.1', tepui_host.bridge] | select | list }}"
+tepui_ca_file: /etc/tepui/ca.pem
+tepui_ca_text: "{{ tepui_ca_certificate | trim }}\n"
+
+tepui_master_list: "{{ tepui_masters | product([mesos_master_port]) | map('join', ':') | join(',') }}"
+tepui_marathon_servers: "{{ groups.marathon_servers | default([]) | map('extract', tepui_addresses) | list or tepui_masters }}"
+tepui_marathon_port: "{{ marathon_https_port if marathon_enable_ssl | bool else marathon_http_port }}"
+tepui_chronos_servers: "{{ groups.chronos_servers | default([]) | map('extract', tepui_addresses) | list or tepui_masters }}"
+tepui_chronos_port: "{{ chronos_https_port if chronos_enable_ssl | bool else chronos_http_port }}"
+# The virtual IP, as a list that may be empty. It is often set for the balancers' group only.
+tepui_virtual_ips: >-
+  {{ ([keepalived_virtual_ip] if keepalived_virtual_ip is defined else
+      groups.load_balancers | default([]) | map('extract', hostvars, 'keepalived_virtual_ip') | select('defined'))
+     | map('regex_replace', '/.*', '') | unique | list }}
+
+# A role describes its component to component.yml with these variables:
+#   component               master, agent, marathon, chronos, dns, consul or lb
+#   component_required      {VARIABLE: VALUE} for the secrets that must not be empty
+#   component_flags         {NAME: VALUE}
+#   component_files         {NAME: TEXT}, written to component_dir
+#   component_accounts      {NAME: SECRET}, written to accounts.json
+#   component_names         what its certificate names besides the host
+#   component_directories   the directories that it writes to
+#   component_url           responds with 200 when it is ready
+component_unit: tepui-{{ component }}
+component_dir: /etc/tepui/{{ component }}
+component_image: "{{ tepui_image_prefix }}/{{ component }}:{{ tepui_image_tag }}"
+component_owner: "{{ 'root' if component == 'agent' else '65532' if tepui_in_container | bool else component_unit }}"
+# The others are commands of the client, which read only their connection settings from the environment.
+component_is_server: "{{ component in ['master', 'agent', 'marathon', 'chronos'] }}"
+component_set_flags: "{{ component_flags | dict2items | rejectattr('value', 'none') | items2dict }}"
+component_tls_flags:
+  tls_cert_file: "{{ component_dir }}/tls-cert.pem"
+  tls_key_file: "{{ component_dir }}/tls-key.pem"
+  tls_ca_file: "{{ tepui_ca_file }}"
+
+unit_arguments: >-
+  {{ [unit_name, unit_program, unit_config | default(''), unit_url | default(''), tepui_address if tepui_addresses is defined else '']
+     | map('quote') | join(' ') }}

@@ -1,0 +1,36 @@
+---
+- name: Run the agent
+  ansible.builtin.include_role:
+    name: tepui.cluster.common
+    tasks_from: component
+  vars:
+    component: agent
+    component_required:
+      tepui_agent_secret: "{{ tepui_agent_secret }}"
+      tepui_operator_secret or mesos_slave_accounts: "{{ mesos_slave_accounts }}"
+    component_accounts: "{{ mesos_slave_accounts }}"
+    component_files: {credential.json: "{{ {'principal': 'agent', 'secret': tepui_agent_secret | string} | to_json }}"}
+    component_names: ["{{ mesos_hostname }}"]
+    component_directories: "{{ [mesos_slave_work_dir, mesos_log_dir] | select | list }}"
+    component_url: https://{{ tepui_address }}:{{ mesos_slave_port }}/health
+    component_flags: >-
+      {{ agent_flags | combine(mesos_shared_flags, mesos_log_flags, component_tls_flags,
+         resolver_flags if tepui_manage_resolver | bool and tepui_host.bridge and not docker_dns | default('') else {}, mesos_slave_flags) }}
+    agent_flags:
+      master: "{{ tepui_master_list }}"
+      port: "{{ mesos_slave_port }}"
+      work_dir: "{{ mesos_slave_work_dir }}"
+      containerizers: "{{ mesos_containerizers }}"
+      executor_registration_timeout: "{{ mesos_executor_registration_timeout }}"
+      credential: "{{ component_dir }}/credential.json"
+      http_credentials: "{{ component_dir }}/accounts.json"
+    # Tasks get no other name server, because musl asks all of them at once and takes the first answer.
+    resolver: {nameservers: ["{{ tepui_host.bridge }}"]}
+    resolver_flags:
+      default_container_dns:
+        mesos:
+          - {network_mode: CNI, dns: "{{ resolver }}"}
+        docker:
+          - {network_mode: HOST, dns: "{{ resolver }}"}
+          - {network_mode: BRIDGE, dns: "{{ resolver }}"}
+          - {network_mode: USER, dns: "{{ resolver }}"}

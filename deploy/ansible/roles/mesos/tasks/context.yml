@@ -1,0 +1,31 @@
+---
+- name: Create the client's configuration directory
+  ansible.builtin.file:
+    path: "{{ context_dir }}"
+    state: directory
+    mode: "0700"
+
+- name: Write the client's configuration
+  ansible.builtin.copy:
+    content: "{{ files[item] }}"
+    dest: "{{ context_dir }}/{{ item }}"
+    mode: "0600"
+    # The user may have added contexts.
+    backup: "{{ item == 'config.toml' }}"
+  loop: [ca.pem, operator.secret, config.toml]
+  no_log: true
+  vars:
+    files:
+      ca.pem: "{{ tepui_ca_text }}"
+      operator.secret: "{{ tepui_operator_secret }}\n"
+      config.toml: |
+        # Managed by Ansible.
+        current = {{ mesos_cluster_name | string | to_json }}
+
+        [context.{{ mesos_cluster_name | string | to_json }}]
+        masters = "{{ tepui_master_list }}"
+        services = "{{ tepui_marathon_servers | product([tepui_marathon_port]) | map('join', ':') | join(',') }}"
+        jobs = "{{ tepui_chronos_servers | product([tepui_chronos_port]) | map('join', ':') | join(',') }}"
+        principal = {{ tepui_operator_name | to_json }}
+        secret_command = {{ ('cat ' ~ (context_dir ~ '/operator.secret') | quote) | to_json }}
+        ca_file = {{ (context_dir ~ '/ca.pem') | to_json }}
