@@ -15,6 +15,8 @@ description: |-
 changelog: changelog.yaml
 contents:
   - { src: usr, dst: /usr, type: tree }
+  - { src: man1/*, dst: /usr/share/man/man1/, packager: deb }
+  - { src: man1/*, dst: /usr/share/man/man1/, type: doc, packager: rpm }
   - { src: copyright, dst: /usr/share/doc/tepui/copyright, packager: deb }
   - { src: LICENSE, dst: /usr/share/licenses/tepui/LICENSE, type: license, packager: rpm }
 scripts:

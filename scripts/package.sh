@@ -51,8 +51,8 @@ mv "$work/usr/local" "$out/$name"
 
 lay_out /usr
 gzip -9n "$work"/usr/share/man/man1/*
-mv "$work/usr/share/doc/tepui/LICENSE" "$work"
-rm -r "$work/usr/share/doc"
+mv "$work/usr/share/doc/tepui/LICENSE" "$work/usr/share/man/man1" "$work"
+rm -r "$work/usr/share/doc" "$work/usr/share/man"
 # A package creates the users when it is installed.
 rm "$work/usr/lib/systemd/system/tepui-users.service"
 sed -i 's/ tepui-users.service//' "$work"/usr/lib/systemd/system/*
@@ -72,6 +72,8 @@ archiving=$!
 "$nfpm" package --packager deb --target "$deb" >/dev/null
 "$nfpm" package --packager rpm --target "$rpm" >/dev/null
 wait "$archiving"
+# rpmlint looks for this file beside the package.
+cp "$checkout/packaging/tepui.rpmlintrc" "$out"
 sha256sum "$name.tar.gz" "$deb" "$rpm" >SHA256SUMS
 for file in "$name.tar.gz" "$deb" "$rpm" SHA256SUMS; do
     mv "$file" "$out"

@@ -1,0 +1,69 @@
+#!/bin/sh
+# Tests the archive, the deb and the rpm of `make dist`: their contents here, and their use on a host with systemd.
+# Run as root. DIST names their directory, and OLD one with the binaries of the release that ran everything as root.
+set -eu
+cd "$(dirname "$0")/../../.."
+dist=$(realpath "${DIST:-${CARGO_TARGET_DIR:-target}/dist}")
+release=343276d
+host=packages-$$
+work=$(mktemp -d)
+trap 'tests/deploy/hosts.sh down "$host"; rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM
+
+stop() {
+    echo "packages: $*" >&2
+    exit 1
+}
+
+# listed SUFFIX: prints the path of the latest build's file of that kind.
+listed() {
+    echo "$dist/$(sed -n "s/^[0-9a-f]*  \(.*\.$1\)$/\1/p" "$dist/SHA256SUMS")"
+}
+
+echo "==> checksums and linters"
+command -v lintian >/dev/null && command -v rpmlint >/dev/null || scripts/packages.sh lintian rpmlint rpm
+(cd "$dist" && sha256sum --check --quiet SHA256SUMS)
+lintian --allow-root --fail-on error --display-level '>=error' "$(listed deb)"
+rpmlint "$(listed rpm)" >"$work/rpmlint" || stop "$(grep ' E: ' "$work/rpmlint")"
+[ "$(rpm -qp --qf '%{PAYLOADCOMPRESSOR}' "$(listed rpm)")" = gzip ] || stop "CentOS 7 may be unable to unpack the rpm"
+
+echo "==> size and libraries"
+files=$work/files
+mkdir -p "$files/archive" "$files/rpm" "$files/old" "$files/glibc"
+cp "$(listed tar.gz)" "$files/tepui.tar.gz"
+cp "$(listed deb)" "$files/tepui.deb"
+tar -C "$files/archive" --strip-components=1 -xzf "$files/tepui.tar.gz"
+dpkg-deb --extract "$files/tepui.deb" "$files/deb"
+rpm --root "$files/rpm" --install --nodeps --noscripts "$(listed rpm)" 2>"$work/rpm" || stop "$(cat "$work/rpm")"
+for tree in archive deb/usr rpm/usr; do
+    bytes=$(du -sb "$files/$tree" | cut -f 1)
+    echo "$tree: $bytes bytes"
+    [ "$bytes" -le 80000000 ] || stop "$tree takes more than 80 MB"
+    [ -s "$files/$tree/share/java/tepui-mesos-driver.jar" ] || stop "$tree lacks the JVM driver"
+    objdump -p "$files/$tree/bin/tepui" "$files/$tree/bin/tepui-shim" >"$work/headers"
+    newest=$(sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' "$work/headers" | sort -V | tail -n 1)
+    printf '%s\n' "$newest" 2.17 | sort -VC || stop "$tree needs glibc $newest"
+    ! grep -E 'RPATH|RUNPATH|NEEDED' "$work/headers" | grep -vE ' (lib(c|m|dl|rt|pthread|util)\.so|ld-linux)' ||
+        stop "$tree needs more than glibc"
+done
+for library in 'ld-linux*' libc.so.6 libm.so.6 libdl.so.2 librt.so.1 libpthread.so.0 libutil.so.1 'libnss_files.so.2'; do
+    # shellcheck disable=SC2086 # A pattern.
+    cp -L "$(scripts/portable-toolchain.sh)"/*/sysroot/lib64/$library "$files/glibc"
+done
+
+old=${OLD:-$(scripts/build-release.sh $release)}
+for program in tepui tepui-master tepui-agent tepui-shim tepui-marathon tepui-chronos; do
+    install -D -s "$old/$program" "$files/old/bin/$program"
+done
+mkdir -p "$files/old/lib/systemd/system"
+for unit in tepui-master tepui-agent tepui-marathon tepui-chronos; do
+    git show "$release:packaging/$unit.service" | sed 's|@PREFIX@|/usr/local|' >"$files/old/lib/systemd/system/$unit.service"
+done
+ldd "$old/tepui" | sed -nE 's/.*lib(rocksdb|snappy|gflags).* => ([^ ]*) .*/\2/p' | xargs cp -L -t "$files/old/lib"
+
+tests/deploy/hosts.sh image
+tests/deploy/hosts.sh up "$host" "$host" >/dev/null
+cp tests/deploy/packages/on-host.sh "$files"
+docker cp "$files" "$host:/opt/test"
+docker exec "$host" /opt/test/on-host.sh
+echo "packages: all checks passed"
