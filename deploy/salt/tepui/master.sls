@@ -1,0 +1,32 @@
+# A master.
+{%- from 'tepui/map.jinja' import tepui, address, refuse, check_secret, masters_at with context %}
+{%- from 'tepui/daemon.jinja' import daemon, credentials with context %}
+
+{%- if address not in tepui.masters %}
+  {%- do refuse('tepui:masters', 'add the address of this master, ' ~ address) %}
+{%- endif %}
+{%- set flags = {'ip': address, 'work_dir': '/var/lib/tepui/master'} %}
+{%- set files = {} %}
+{%- set ports = [(tepui.master.get('port', 5050), 'tcp')] %}
+
+{%- if tepui.operators %}
+  {%- for name, secret in tepui.secrets.items() %}{% do check_secret('tepui:secrets:' ~ name, secret) %}{% endfor %}
+  {%- do flags.update({'operators': tepui.operators | sort | join(',')}) %}
+  {%- do files.update({'credentials': credentials(dict(tepui.operators, **tepui.secrets))}) %}
+{%- endif %}
+
+{%- for part, pem in tepui.peer_tls.items() %}{% do files.update({'peer_tls_' ~ part ~ '_file': pem}) %}{% endfor %}
+{%- if tepui.cluster_key is not none or (tepui.masters | length > 1 and not tepui.peer_tls) %}
+  {%- do check_secret('tepui:cluster_key', tepui.cluster_key) %}
+  {%- do files.update({'cluster_key_file': tepui.cluster_key}) %}
+{%- endif %}
+{%- if tepui.cluster_key or tepui.peer_tls %}
+  {%- set raft_port = tepui.master.get('raft_port', 5052) %}
+  {%- do ports.append((raft_port, 'tcp')) %}
+  {%- if 'join' not in tepui.master %}{% do flags.update({'peers': masters_at(raft_port)}) %}{% endif %}
+{%- endif %}
+
+include:
+  - tepui.package
+
+{{ daemon('master', flags, files, ports) }}

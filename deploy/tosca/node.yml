@@ -1,0 +1,68 @@
+---
+# Sets up one host of a cluster with the roles of tepui.cluster. The TOSCA types and the Heat template both run it.
+# Most inputs are variables of the roles. The others are node_role, enable_chronos, enable_consul_sd, role_variables and
+# master_secret.
+- name: Set up a Tepui host
+  hosts: localhost
+  connection: local
+  become: true
+  vars:
+    node_roles:
+      master: [mesos, marathon, chronos, dns]
+      agent: [mesos]
+      balancer: [load_balancer, keepalived]
+    node_role_is_off:
+      consul: "{{ not enable_consul_sd | bool }}"
+      chronos: "{{ not enable_chronos | default(true) | bool }}"
+      keepalived: "{{ not keepalived_virtual_ip | default('') }}"
+  tasks:
+    # Not every orchestrator applies the constraints of a template.
+    - name: Check the secrets
+      ansible.builtin.assert:
+        that: lookup('vars', item) | string | length >= 32
+        fail_msg: "{{ item }} is shorter than 32 characters. Create it with `openssl rand -hex 32`."
+        quiet: true
+      loop: [master_secret, tepui_agent_secret, tepui_lb_secret, tepui_gossip_secret]
+      when: node_role == 'master'
+
+    - name: Find this host's address on the route to the masters
+      ansible.builtin.command:
+        argv: [ip, -json, route, get, "{{ mesos_masters_list[0] }}"]
+      register: node_route
+      changed_when: false
+
+    - name: Use the given secrets, since the hosts share no controller
+      ansible.builtin.set_fact:
+        tepui_secrets_dir: ""
+        tepui_address: "{{ (node_route.stdout | from_json)[0].prefsrc }}"
+        tepui_manage_docker: "{{ node_role == 'agent' or role_variables.tepui_install_method | default('') == 'container' }}"
+        mesos_install_mode: "{{ 'master' if node_role == 'master' else 'slave' }}"
+        service_discovery: "{{ 'consul' if enable_consul_sd | bool else '' }}"
+
+    - name: Derive the secrets that only masters know
+      ansible.builtin.set_fact:
+        "tepui_{{ item }}": "{{ (item ~ ':' ~ master_secret) | hash('sha256') }}"
+      loop: [cluster_key, operator_secret, marathon_secret, chronos_secret, dns_secret, consul_secret]
+      when: node_role == 'master'
+      no_log: true
+
+    # An agent needs an operator's name for `tepui exec`. Only the masters check the password.
+    - name: Give the agent's port an account without the operator's password
+      ansible.builtin.set_fact:
+        mesos_slave_accounts: "{{ {mesos_username: ('port:' ~ tepui_agent_secret) | hash('sha256')} }}"
+      when: node_role == 'agent'
+      no_log: true
+
+    - name: Set further variables of the roles
+      ansible.builtin.set_fact:
+        "{{ item.key }}": "{{ item.value }}"
+      loop: "{{ role_variables | dict2items }}"
+      no_log: true
+
+    - name: Apply the roles
+      ansible.builtin.include_role:
+        name: tepui.cluster.{{ node_next_role }}
+      loop: "{{ ['consul'] + node_roles[node_role] }}"
+      loop_control:
+        loop_var: node_next_role
+      when: not node_role_is_off[node_next_role] | default(false) | bool
