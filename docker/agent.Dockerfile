@@ -1,9 +1,9 @@
-# An agent that runs tasks on the host's Docker engine: mount the engine's socket and
-# give the work folder the same path inside and outside, because the engine mounts
-# sandboxes by the host's path. The build context is laid out by scripts/images.sh.
-FROM scratch
-COPY . /
-ENV PATH=/usr/bin:/bin
+# Runs as root, and starts tasks on the host's Docker engine. README.md lists the mounts and capabilities.
+FROM tepui/cli:latest
+ENV TEPUI_ELSE_WORK_DIR=/var/lib/tepui-agent
 VOLUME /var/lib/tepui-agent
 EXPOSE 5051
-ENTRYPOINT ["/usr/bin/tepui-agent", "--work_dir=/var/lib/tepui-agent"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/usr/libexec/tepui/healthcheck", "agent"]
+ENTRYPOINT ["/usr/libexec/tepui/entrypoint", "agent"]
+LABEL org.opencontainers.image.title="tepui-agent" \
+      org.opencontainers.image.description="The Tepui agent, a replacement for the Mesos agent"
