@@ -12,7 +12,7 @@ endif
 # The binaries that ship.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-discovery test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
+.PHONY: run test test-discovery test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -29,6 +29,12 @@ test-discovery: ## Test DNS, Consul, HAProxy and the virtual IP against the real
 	@scripts/setup.sh discovery
 	@scripts/docker.sh
 	@scripts/test-discovery.sh
+
+test-cgroup2: ## Test process and Docker tasks in a guest with systemd and cgroup v2; requires root and make dist
+	@tests/deploy/cgroup2/run.sh
+
+test-zabbix: ## Test the Zabbix templates and `tepui probe` with a real Zabbix server; requires root and make dist
+	@tests/deploy/zabbix/run.sh
 
 # FROM=COMMIT selects a release from tests/releases/releases.txt (default: the newest).
 test-upgrade: ## Test a rolling upgrade under load, from the previous release to the working tree
