@@ -13,12 +13,6 @@ description: |-
   with Apache Mesos, Marathon and Chronos. This package contains the master, the
   agent, both schedulers, service discovery and the command-line client.
 changelog: changelog.yaml
-contents:
-  - { src: usr, dst: /usr, type: tree }
-  - { src: man1/*, dst: /usr/share/man/man1/, packager: deb }
-  - { src: man1/*, dst: /usr/share/man/man1/, type: doc, packager: rpm }
-  - { src: copyright, dst: /usr/share/doc/tepui/copyright, packager: deb }
-  - { src: LICENSE, dst: /usr/share/licenses/tepui/LICENSE, type: license, packager: rpm }
 scripts:
   postinstall: postinstall
   preremove: preremove
@@ -36,3 +30,8 @@ rpm:
   buildhost: tepui
   # CentOS 7 cannot read zstd.
   compression: gzip
+# The script appends the manual pages.
+contents:
+  - { src: usr, dst: /usr, type: tree }
+  - { src: copyright, dst: /usr/share/doc/tepui/copyright, packager: deb }
+  - { src: LICENSE, dst: /usr/share/licenses/tepui/LICENSE, type: license, packager: rpm }

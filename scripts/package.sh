@@ -58,6 +58,12 @@ rm "$work/usr/lib/systemd/system/tepui-users.service"
 sed -i 's/ tepui-users.service//' "$work"/usr/lib/systemd/system/*
 cp packaging/copyright packaging/postinstall packaging/preremove packaging/postremove "$work"
 fill nfpm.yaml >"$work/nfpm.yaml"
+# An rpm marks each page as documentation, a type that nfpm leaves out of a deb.
+for page in "$work"/man1/*; do
+    page=man1/${page##*/}
+    echo "  - { src: $page, dst: /usr/share/man/$page, packager: deb }"
+    echo "  - { src: $page, dst: /usr/share/man/$page, packager: rpm, type: doc }"
+done >>"$work/nfpm.yaml"
 cat >"$work/changelog.yaml" <<END
 - semver: $version-$revision
   date: $(date -u -d "@${SOURCE_DATE_EPOCH:-$(date +%s)}" +%FT%TZ)
