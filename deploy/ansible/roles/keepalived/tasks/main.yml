@@ -1,11 +1,10 @@
 ---
 - name: Check the settings of the virtual IP
-  ansible.builtin.assert:
-    that: not problems
-    fail_msg: "{{ problems }}"
-    quiet: true
+  ansible.builtin.fail:
+    msg: "{{ problem | trim }}"
+  when: problem is truthy
   vars:
-    problems: >-
+    problem: >-
       {% if keepalived_virtual_ip | default('') is not match('^[0-9]+([.][0-9]+){3}(/[0-9]+)?$') %}
       Set keepalived_virtual_ip to an unused IPv4 address in the balancers' subnet.
       {% elif load_balancer_health_url is not defined %}
@@ -37,6 +36,9 @@
       - --vip_router_id={{ keepalived_router_id }}
       - "{{ '--vip_interface=' ~ keepalived_interface if keepalived_interface else '' }}"
       - "{{ '--vip_peers=' ~ load_balancers_list | join(',') if keepalived_unicast | bool else '' }}"
+
+- name: Hand the address over without failed requests
+  ansible.builtin.import_tasks: handover.yml
 
 - name: Run the balancer with it
   ansible.builtin.include_role:

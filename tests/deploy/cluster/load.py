@@ -1,0 +1,53 @@
+"""Requests a page at a bounded rate and without retries, and counts the failures."""
+
+import http.client
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+INTERVAL_SECONDS = 0.02
+TIMEOUT_SECONDS = 10
+
+
+@dataclass
+class Requests:
+    durations: list[float] = field(default_factory=list)
+    failures: list[str] = field(default_factory=list)
+
+
+@contextmanager
+def requesting(address: str, port: int, page: bytes) -> Iterator[Requests]:
+    """Runs two clients during a `with` block: one connects for each request, and one keeps its connection."""
+    requests, stopping = Requests(), threading.Event()
+
+    def client(mode: str) -> None:
+        connection = http.client.HTTPConnection(address, port, timeout=TIMEOUT_SECONDS)
+        while not stopping.wait(INTERVAL_SECONDS):
+            began = time.monotonic()
+            try:
+                connection.request("GET", "/", headers={"Connection": mode})
+                response = connection.getresponse()
+                body = response.read()
+                if (response.status, body) != (200, page):
+                    raise http.client.HTTPException(response.status, body[:80])
+            except (OSError, http.client.HTTPException) as error:
+                requests.failures.append(f"{time.strftime('%T')} {mode}: {error!r}")
+                connection.close()
+            requests.durations.append(time.monotonic() - began)
+        connection.close()
+
+    threads = [threading.Thread(target=client, args=[mode]) for mode in ["close", "keep-alive"]]
+    for thread in threads:
+        thread.start()
+    try:
+        yield requests
+    finally:
+        stopping.set()
+        for thread in threads:
+            thread.join()
+        failed, slowest = len(requests.failures), max(requests.durations, default=0)
+        print(f"    {failed} of {len(requests.durations)} requests failed; the slowest took {slowest:.1f} s")
+        for failure in requests.failures[:10]:
+            print(f"      {failure}")
