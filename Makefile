@@ -12,7 +12,7 @@ endif
 # The binaries that ship.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-deploy test-discovery test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
+.PHONY: run test test-deploy test-ansible test-discovery test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -34,6 +34,10 @@ test-discovery: ## Test DNS, Consul, HAProxy and the virtual IP against the real
 test-deploy: ## Follow docs/deploy.md on bare test hosts: install, fail over, upgrade; requires root and make dist
 	@scripts/docker.sh
 	@tests/deploy/run.sh $(STAGES)
+
+test-ansible: ## Test the Ansible roles with an INDIGO-style playbook and in containers; requires root and make dist
+	@scripts/docker.sh
+	@tests/deploy/ansible/run.sh
 
 test-cgroup2: ## Test process and Docker tasks in a guest with systemd and cgroup v2; requires root and make dist
 	@tests/deploy/cgroup2/run.sh

@@ -3,12 +3,11 @@
   ansible.builtin.import_tasks: addresses.yml
 
 - name: Check the settings
-  ansible.builtin.assert:
-    that: not problems
-    fail_msg: "{{ problems }}"
-    quiet: true
+  ansible.builtin.fail:
+    msg: "{{ problem | trim }}"
+  when: problem is truthy
   vars:
-    problems: >-
+    problem: >-
       {% if tepui_install_method not in ['package', 'container'] %}
       tepui_install_method must be package or container.
       {% elif ansible_facts.os_family not in ['Debian', 'RedHat'] %}
@@ -58,12 +57,11 @@
     tepui_host: "{{ tepui_inspection.stdout | regex_search('[{].*[}]') | from_json }}"
 
 - name: Check that the host fits this cluster
-  ansible.builtin.assert:
-    that: not problems
-    fail_msg: "{{ problems }}"
-    quiet: true
+  ansible.builtin.fail:
+    msg: "{{ problem | trim }}"
+  when: problem is truthy
   vars:
-    problems: >-
+    problem: >-
       {% if not tepui_ca_certificate %}
       Set tepui_secrets_dir, or give tepui_ca_certificate, tepui_ca_key and this host's secrets.
       {% elif tepui_host.ca not in ['', tepui_ca_text | hash('sha256')] and not tepui_replace_ca | bool %}
@@ -87,7 +85,8 @@
     mode: "0644"
 
 - name: Install Tepui
-  ansible.builtin.include_tasks: "{{ 'install_images.yml' if tepui_in_container | bool else 'install_package.yml' }}"
+  ansible.builtin.include_tasks:
+    file: "{{ 'install_images.yml' if tepui_in_container | bool else 'install_package.yml' }}"
   when: tepui_image_archive | length > 0 if tepui_in_container | bool else tepui_package | length > 0
 
 - name: Set up the resolver

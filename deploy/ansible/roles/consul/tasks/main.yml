@@ -1,11 +1,10 @@
 ---
 - name: Check the settings of Consul
-  ansible.builtin.assert:
-    that: not problems
-    fail_msg: "{{ problems }}"
-    quiet: true
+  ansible.builtin.fail:
+    msg: "{{ problem | trim }}"
+  when: problem is truthy
   vars:
-    problems: >-
+    problem: >-
       {% if consul_mode not in ['server', 'agent'] %}
       consul_mode must be server or agent.
       {% elif not tepui_gossip_secret %}

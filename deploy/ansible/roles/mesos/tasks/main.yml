@@ -1,12 +1,11 @@
 ---
 - name: Check the settings of the master or agent
-  ansible.builtin.assert:
-    that: not problems
-    fail_msg: "{{ problems }}"
-    quiet: true
+  ansible.builtin.fail:
+    msg: "{{ problem | trim }}"
+  when: problem is truthy
   vars:
     names: "{{ mesos_component_accounts | list + tepui_accounts | list + [tepui_operator_name] + ([mesos_username] if mesos_password else []) }}"
-    problems: >-
+    problem: >-
       {% if mesos_install_mode not in ['master', 'slave', 'agent'] %}
       Set mesos_install_mode to master or slave.
       {% elif mesos_install_mode == 'master' and tepui_address not in tepui_masters %}
@@ -19,4 +18,5 @@
       {% endif %}
 
 - name: Set up the {{ mesos_install_mode }}
-  ansible.builtin.include_tasks: "{{ 'master.yml' if mesos_install_mode == 'master' else 'agent.yml' }}"
+  ansible.builtin.include_tasks:
+    file: "{{ 'master.yml' if mesos_install_mode == 'master' else 'agent.yml' }}"

@@ -1,0 +1,15 @@
+#!/bin/sh
+# Applies the roles to test hosts: with a playbook for the indigo-dc roles, and in containers. Needs root and `make dist`.
+# Usage: [CONSUL=PROGRAM] tests/deploy/ansible/run.sh [Indigo] [Containers]
+set -eu
+cd "$(dirname "$0")/../../.."
+[ -f target/dist/SHA256SUMS ] || { echo "test-ansible: target/dist has no packages; run: make dist" >&2; exit 1; }
+if [ -z "${CONSUL:-}" ] && ! CONSUL=$(command -v consul); then
+    CONSUL=$PWD/target/consul/bin/consul
+    [ -x "$CONSUL" ] || micromamba create -qy -p "$PWD/target/consul" -c conda-forge consul
+fi
+export CONSUL
+scripts/test-image.sh
+tests/deploy/hosts.sh image
+tools=$(scripts/deploy-tools.sh ansible)
+PATH=$tools:$PATH exec python3 -B -u tests/deploy/ansible/test_roles.py -v "$@"
