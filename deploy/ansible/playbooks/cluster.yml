@@ -22,7 +22,7 @@
     - role: tepui.cluster.dns
   tasks:
     - name: Wait for the schedulers
-      ansible.builtin.command: "{{ tepui_cli }} {{ item }} list --quiet"
+      ansible.builtin.command: "{{ tepui_cli }} {{ item }} list"
       loop: [service, job]
       register: scheduler_list
       until: scheduler_list is success
