@@ -12,7 +12,7 @@ endif
 # The binaries that ship.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-deploy test-ansible test-discovery test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
+.PHONY: run test test-deploy test-ansible test-discovery test-images test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
@@ -41,6 +41,9 @@ test-ansible: ## Test the Ansible roles with an INDIGO-style playbook and in con
 
 test-cgroup2: ## Test process and Docker tasks in a guest with systemd and cgroup v2; requires root and make dist
 	@tests/deploy/cgroup2/run.sh
+
+test-images: ## Test the container images and the Compose cluster; requires root and make dist
+	@tests/deploy/images/run.sh
 
 test-zabbix: ## Test the Zabbix templates and `tepui probe` with a real Zabbix server; requires root and make dist
 	@tests/deploy/zabbix/run.sh

@@ -90,11 +90,11 @@ choose_master_user() {
     done
     [ ! -e "$state.credentials" ] || chown 65532 "$state.credentials"
     if [ -e "$work_dir/replica" ] && ! $drop test -w "$work_dir/replica"; then
-        reason="it cannot write to $work_dir/replica"
+        reason="cannot write to $work_dir/replica"
     elif reason=$(TEPUI_CHECK=true $drop tepui-master "$@" 2>&1) || ! TEPUI_CHECK=true tepui-master "$@" >/dev/null 2>&1; then
         return
     fi
-    say "running as root. To run as user 65532, give it the work directory and these files: $reason"
+    say "running as root until user 65532 has access to the data and the secrets: $reason"
     drop=
 }
 
@@ -134,14 +134,15 @@ configure_scheduler() {
         unset MARATHON_HTTPS_PORT CHRONOS_HTTPS_PORT
     fi
     # A scheduler that has an address in the cluster is meant to be reached from other hosts.
-    case ${LIBPROCESS_IP:-} in '' | 127.*) ;; *) export TEPUI_ELSE_HTTP_ADDRESS=0.0.0.0 ;; esac
+    case ${LIBPROCESS_IP:-} in '' | 127.* | ::1 | localhost) ;; *) export TEPUI_ELSE_HTTP_ADDRESS=0.0.0.0 ;; esac
 }
 
 drop=
 is_root() { [ "$(id -u)" = 0 ]; }
 case $component in
 master)
-    if [ -n "${SECRET:-}" ]; then
+    # The two switches would open the other endpoints of a master that has its own credentials file.
+    if [ -n "${SECRET:-}" ] && ! setting credentials "$@" >/dev/null; then
         printf '{"credentials": [%s]}' "$(credential)" | save credentials
         export TEPUI_ELSE_CREDENTIALS="$state.credentials" TEPUI_ELSE_AUTHENTICATE_AGENTS=true
         export TEPUI_ELSE_AUTHENTICATE_HTTP_FRAMEWORKS=true
@@ -165,7 +166,8 @@ agent)
 marathon | chronos)
     configure_scheduler "$@"
     if [ "$component" = marathon ]; then port=8080; else port=4400; fi
-    check_at "$(setting http_address "$@" || echo 127.0.0.1)" "$(setting http_port "$@" || echo "$port")" /ping
+    # Unlike /ping, this does not depend on a leader.
+    check_at "$(setting http_address "$@" || echo 127.0.0.1)" "$(setting http_port "$@" || echo "$port")" /ui/
     set -- "tepui-$component" "$@"
     ;;
 dns)

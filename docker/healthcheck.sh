@@ -14,9 +14,12 @@ if [ "$1" = consul ]; then
     *:*[0-9]) port=${address##*:} ;;
     *) case $url in https:*) port=443 ;; *) port=80 ;; esac ;;
     esac
-    peers=$(netstat -Wtnp 2>/dev/null | awk '$6 == "ESTABLISHED" && $7 ~ /\/tepui$/ { print $5 }')
-    echo "$peers" | grep -q ":$port\$" || { echo "not connected to Consul" && exit 1; }
-    echo "$peers" | grep -qv ":$port\$" || { echo "not connected to a master" && exit 1; }
+    sockets=$(for pid in $(pidof tepui); do stat -L -c ' %i ' "/proc/$pid/fd/"* 2>/dev/null || true; done | tr -d '\n')
+    # The columns of the socket table are the remote address, the state (01 is ESTABLISHED) and the inode.
+    peers=$(cat /proc/net/tcp* | awk -v own="$sockets" '$4 == "01" && index(own, " " $10 " ") { print $3 }')
+    consul=$(printf ':%04X$' "$port")
+    echo "$peers" | grep -q "$consul" || { echo "not connected to Consul" && exit 1; }
+    echo "$peers" | grep -qv "$consul" || { echo "not connected to a master" && exit 1; }
     exit 0
 fi
 

@@ -1,5 +1,5 @@
 //! Builds the container images from the local binaries and checks that the Docker Compose cluster
-//! survives the loss of a master.
+//! survives the loss of a master. `tests/deploy/images` has the slower tests of the images.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -58,6 +58,13 @@ fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
 
     let agent_list = compose.run(&["run", "--rm", "-T", "cli"])?;
     ensure!(agent_list.matches("active").count() == 3, "{agent_list}");
+
+    for component in ["master", "agent", "marathon", "chronos", "dns", "lb"] {
+        cluster::wait_for(component, http::DEFAULT_TIMEOUT, || {
+            compose.check_health(component).map(Some)
+        })
+        .with_context(|| compose.logs())?;
+    }
 
     // Keep a task running across the failover. Its framework is configured with every master.
     let runtime = tokio::runtime::Runtime::new()?;
@@ -166,6 +173,12 @@ impl Compose {
                 environment.push((format!("TEPUI_{name}_{number}"), port.to_string()));
             }
         }
+        let servers = ["MARATHON", "CHRONOS", "DNS", "DNS_API"];
+        let balancer = ["LB_HTTP", "LB_HTTPS", "LB_STATS", "LB_APPID"];
+        for name in servers.into_iter().chain(balancer) {
+            let port = cluster::free_port()?;
+            environment.push((format!("TEPUI_{name}_PORT"), port.to_string()));
+        }
         Ok(Compose {
             file: root.join("docker/compose.yaml"),
             project: format!("tepui-test-{}", std::process::id()),
@@ -196,6 +209,20 @@ impl Compose {
             .envs(self.environment.iter().cloned())
             .output()
             .context("docker-compose")
+    }
+
+    /// Runs the health check in a container of an image, without waiting for Docker's interval.
+    fn check_health(&self, component: &str) -> Result<()> {
+        let project = format!("--filter=label=com.docker.compose.project={}", self.project);
+        let title = format!("--filter=label=org.opencontainers.image.title=tepui-{component}");
+        let mut list = Command::new("docker");
+        let ids = list.args(["ps", "--quiet", &project, &title]).output()?;
+        let ids = String::from_utf8(ids.stdout)?;
+        let id = ids.lines().next().context("no container is running")?;
+        let check = ["exec", id, "/usr/libexec/tepui/healthcheck", component];
+        let output = Command::new("docker").args(check).output()?;
+        ensure!(output.stdout.ends_with(b": 200\n"), "{output:?}");
+        Ok(())
     }
 
     fn logs(&self) -> String {
