@@ -10,7 +10,9 @@ export HOME=/root PATH="/usr/local/bin:$PATH"
 unset XDG_CONFIG_HOME
 
 fingerprint() {
-    systemctl cat "$unit" 2>/dev/null
+    for dir in /etc /usr/lib /lib; do
+        cat "$dir/systemd/system/$unit.service" "$dir/systemd/system/$unit.service.d"/*.conf 2>/dev/null || :
+    done
     case $program in
     /*) stat -L -c '%s %Y %Z' "$program" ;;
     *) docker image inspect --format '{{.Id}}' "$program" ;;
@@ -82,7 +84,7 @@ if systemctl is-active --quiet "$unit"; then
     fi
 fi
 
-systemctl enable --quiet "$unit"
+systemctl enable --quiet --no-reload "$unit"
 systemctl daemon-reload
 systemctl restart "$unit" || fail "$unit does not start:"
 within 90 is_up || fail "$unit does not come up:"
