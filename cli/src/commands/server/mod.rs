@@ -4,6 +4,8 @@
 //! Servers parse their own Mesos-style flags, so they are dispatched before clap sees the command
 //! line. The clap definitions here supply help, completions and man pages.
 
+mod prepare;
+
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 #[derive(Debug, clap::Args)]
@@ -22,6 +24,9 @@ pub(crate) enum ServerCommand {
     Marathon(ServerFlags),
     /// Run the scheduler of jobs (the same as tepui-chronos)
     Chronos(ServerFlags),
+    /// Give the user of a systemd unit access to the server's files; the units run this as root
+    #[command(hide = true)]
+    Prepare(prepare::PrepareOptions),
 }
 
 #[derive(Debug, clap::Args)]
@@ -63,13 +68,16 @@ fn split_server_name(words: &[OsString]) -> Option<(&str, &[OsString])> {
     }
 }
 
-/// Handles a `server` command that clap parsed, because client options preceded it.
+/// Handles a `server` command that clap parsed: `prepare`, or a server after client options.
 pub(crate) fn run(options: ServerOptions) -> anyhow::Result<ExitCode> {
     let name = match options.command {
         ServerCommand::Master(_) => "master",
         ServerCommand::Agent(_) => "agent",
         ServerCommand::Marathon(_) => "marathon",
         ServerCommand::Chronos(_) => "chronos",
+        ServerCommand::Prepare(options) => {
+            return prepare::run(&options).map(|()| ExitCode::SUCCESS);
+        }
     };
     anyhow::bail!("a server's flags follow its name; run `tepui server {name} FLAGS`")
 }
