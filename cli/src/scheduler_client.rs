@@ -131,7 +131,13 @@ impl SchedulerClient {
         Ok(checked.text().await?)
     }
 
-    fn to_cli_error(&self, error: Error) -> anyhow::Error {
+    /// Returns the underlying client, whose errors have the HTTP status.
+    pub(crate) fn api(&self) -> &Api {
+        &self.api
+    }
+
+    /// Converts an error of [`Self::api`] into a readable error.
+    pub(crate) fn to_cli_error(&self, error: Error) -> anyhow::Error {
         let SchedulerProfile {
             workload,
             binary,

@@ -1,0 +1,256 @@
+//! The clear, create, run and delete cycle against a scheduler.
+
+use super::{
+    items::{STEPS, Step, UNAVAILABLE},
+    workload::{self, Kind, Progress, Workload},
+};
+use crate::{
+    Context,
+    commands::{job::client::CHRONOS, service::client::MARATHON_PROFILE},
+    exit_code::{self, FailureKind},
+    output,
+    scheduler_client::SchedulerClient,
+};
+use anyhow::{Result, anyhow};
+use futures_util::future::select_all;
+use serde_json::Value;
+use std::time::Duration;
+use tepui_operator_api::{Error, text};
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    time::{Instant, sleep, timeout},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum time to delete the app or job and to stop its task.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+// The statuses of steps. As in INDIGO's probes, every successful response counts as 200.
+const OK: u16 = 200;
+const UNAUTHORIZED: u16 = 401;
+const NOT_FOUND: u16 = 404;
+const NAME_IN_USE: u16 = 409;
+const TASK_FAILED: u16 = 500;
+const TIMED_OUT: u16 = 504;
+
+/// Why a step failed.
+struct Failure {
+    status: u16,
+    error: anyhow::Error,
+}
+
+impl Failure {
+    fn new(status: u16, error: anyhow::Error) -> Failure {
+        Failure { status, error }
+    }
+}
+
+/// Runs the steps up to the first that fails. Returns their outcomes, and the reason for a failure.
+pub(super) async fn run(
+    context: &Context,
+    address: Option<&str>,
+    workload: &Workload,
+    task_timeout: Duration,
+) -> (Vec<Step>, Result<()>) {
+    let mut steps = Vec::new();
+    let result = async {
+        let kinds = [
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+            SignalKind::hangup(),
+        ];
+        let mut signals = Vec::new();
+        for kind in kinds {
+            signals.push(signal(kind)?);
+        }
+        let profile = match workload.kind {
+            Kind::App => &MARATHON_PROFILE,
+            Kind::Job => &CHRONOS,
+        };
+        let client = SchedulerClient::connect(context, profile, address).await?;
+        let probe = Probe { client, workload };
+        record(&mut steps, unless_signaled(&mut signals, probe.remove())).await?;
+        // A signal does not cancel the request, which could then take effect after the cleanup.
+        let mut result = record(&mut steps, probe.create()).await;
+        if result.is_ok() {
+            let wait = unless_signaled(&mut signals, probe.wait_for_task(task_timeout));
+            result = record(&mut steps, wait).await;
+        }
+        if result.is_ok() {
+            return record(&mut steps, probe.remove()).await;
+        }
+        if let Err(failure) = probe.remove().await {
+            let reason = exit_code::format_error(&failure.error);
+            eprintln!("tepui: cannot clean up; the next probe tries again: {reason}");
+        }
+        result
+    };
+    let result = result.await;
+    (steps, result)
+}
+
+/// Runs the next step and appends its outcome.
+async fn record(
+    steps: &mut Vec<Step>,
+    step: impl Future<Output = Result<u16, Failure>>,
+) -> Result<()> {
+    let (name, start) = (STEPS[steps.len()], Instant::now());
+    let result = step.await;
+    steps.push(Step {
+        succeeded: result.is_ok(),
+        status: result.as_ref().map_or_else(|it| it.status, |it| *it),
+        duration: start.elapsed(),
+    });
+    let result = result.map_err(|it| it.error.context(format!("step {name}")));
+    result.map(drop)
+}
+
+async fn unless_signaled(
+    signals: &mut [Signal],
+    step: impl Future<Output = Result<u16, Failure>>,
+) -> Result<u16, Failure> {
+    tokio::select! {
+        biased;
+        _ = select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => {
+            Err(Failure::new(UNAVAILABLE, FailureKind::Interrupted.error("interrupted")))
+        }
+        result = step => result,
+    }
+}
+
+struct Probe<'a> {
+    client: SchedulerClient,
+    workload: &'a Workload,
+}
+
+impl Probe<'_> {
+    async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        query: &[(&str, &str)],
+        body: &Value,
+    ) -> Result<Value, Failure> {
+        let response = self.client.api().request(method, path, query, body).await;
+        response.map_err(|error| {
+            let status = match &error {
+                Error::Refused { status, .. } => status.as_u16(),
+                error if error.is_unauthorized() => UNAUTHORIZED,
+                _ => UNAVAILABLE,
+            };
+            Failure::new(status, self.client.to_cli_error(error))
+        })
+    }
+
+    async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
+        self.request("GET", path, query, &Value::Null).await
+    }
+
+    fn path(&self) -> String {
+        match self.workload.kind {
+            Kind::App => format!("/v2/apps/{}", self.workload.name),
+            Kind::Job => format!("/v1/scheduler/job/{}", self.workload.name),
+        }
+    }
+
+    /// Returns the stored definition with the workload's name.
+    async fn find(&self) -> Result<Option<Value>, Failure> {
+        let name = self.workload.name.as_str();
+        match self.workload.kind {
+            Kind::App => match self.get(&self.path(), &[]).await {
+                Err(failure) if failure.status == NOT_FOUND => Ok(None),
+                response => Ok(Some(response?["app"].clone())),
+            },
+            // A job's own path responds with 400 if it does not exist.
+            Kind::Job => {
+                let query = [("name", name)];
+                let jobs = self.get("/v1/scheduler/jobs/search", &query).await?;
+                let mut jobs = jobs.as_array().into_iter().flatten();
+                Ok(jobs.find(|it| it["name"] == name).cloned())
+            }
+        }
+    }
+
+    /// Deletes the workload if a probe created it. Succeeds with 404 if there is none.
+    async fn remove(&self) -> Result<u16, Failure> {
+        let workload = self.workload;
+        let removal = async {
+            let Some(found) = self.find().await? else {
+                return Ok(NOT_FOUND);
+            };
+            if !workload.is_from_probe(&found) {
+                let error = anyhow!("{workload} is not a probe's; choose another name with --name");
+                return Err(Failure::new(NAME_IN_USE, error));
+            }
+            let query: &[_] = match workload.kind {
+                // Cancels the deployment of a task that has not started.
+                Kind::App => &[("force", "true")],
+                Kind::Job => &[],
+            };
+            let path = self.path();
+            let response = self.request("DELETE", &path, query, &Value::Null).await?;
+            if workload.kind == Kind::App {
+                self.wait_for_deployment(text(&response, "deploymentId"))
+                    .await?;
+            }
+            Ok(OK)
+        };
+        timeout(REMOVAL_TIMEOUT, removal).await.unwrap_or_else(|_| {
+            let message = format!("{workload} was not deleted within {REMOVAL_TIMEOUT:?}");
+            let error = FailureKind::TimedOut.error(message);
+            Err(Failure::new(TIMED_OUT, error))
+        })
+    }
+
+    async fn wait_for_deployment(&self, id: &str) -> Result<(), Failure> {
+        loop {
+            let deployments = self.get("/v2/deployments", &[]).await?;
+            let mut deployments = deployments.as_array().into_iter().flatten();
+            if !deployments.any(|it| it["id"] == id) {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Neither path replaces an existing definition.
+    async fn create(&self) -> Result<u16, Failure> {
+        let (path, query): (_, &[_]) = match self.workload.kind {
+            // An earlier probe's deletion may still wait for an agent that is down.
+            Kind::App => ("/v2/apps", &[("force", "true")]),
+            Kind::Job => ("/tepui/v1/job", &[]),
+        };
+        let definition = self.workload.definition();
+        self.request("POST", path, query, &definition).await?;
+        Ok(OK)
+    }
+
+    /// Waits until the app's task runs, or the job's task has finished.
+    async fn wait_for_task(&self, limit: Duration) -> Result<u16, Failure> {
+        let (workload, path, start) = (self.workload, self.path(), Instant::now());
+        loop {
+            let progress = match workload.kind {
+                Kind::App => workload::app_progress(&self.get(&path, &[]).await?["app"]),
+                Kind::Job => {
+                    workload::run_progress(&self.get(&format!("{path}/runs"), &[]).await?[0])
+                }
+            };
+            match progress {
+                Progress::Done => return Ok(OK),
+                Progress::Failed(reason) => {
+                    let reason = output::sanitize(&reason);
+                    let error = anyhow!("the task of {workload} failed: {reason}");
+                    return Err(Failure::new(TASK_FAILED, error));
+                }
+                Progress::Waiting(reason) if start.elapsed() >= limit => {
+                    let reason = output::sanitize(&reason);
+                    let message =
+                        format!("the task of {workload} did not run within {limit:?}: {reason}");
+                    let error = FailureKind::TimedOut.error(message);
+                    return Err(Failure::new(TIMED_OUT, error));
+                }
+                Progress::Waiting(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}
