@@ -87,12 +87,11 @@ const COMMAND_ALIASES: &[(&str, AliasAction)] = &[
     ),
     ("delete secrets|secret X", Suggest("secret delete X")),
     ("delete X X", Suggest("kill X")),
-    ("apply -f X", Suggest("service apply --file=X")),
     ("create -f X", Suggest("service create --file=X")),
     ("scale", Unsupported(SCALE_HINT)),
     ("rollout", Unsupported(RESTART_HINT)),
     (
-        "apply|create|replace|expose|autoscale|edit|patch",
+        "create|replace|expose|autoscale|edit|patch",
         Unsupported(SERVICES_HINT),
     ),
     // Nomad
@@ -411,7 +410,10 @@ mod tests {
             ("node drain -disable c8d2", "`tepui agent reactivate c8d2`"),
             ("delete pod web", "`tepui kill web`"),
             ("alloc stop web", "`tepui kill web`"),
-            ("apply -f web.yaml", "`tepui service apply --file=web.yaml`"),
+            (
+                "create -f web.yaml",
+                "`tepui service create --file=web.yaml`",
+            ),
             ("plan web.nomad", "tepui service create"),
             ("scale deploy/web --replicas=3", "tepui service scale"),
             ("alloc exec web sh", "`tepui exec"),

@@ -14,9 +14,8 @@
 //! # Invariants
 //!
 //! - Commands use only the public HTTP and gRPC APIs. Only `server` and `local` start masters and
-//!   agents, and `local` also talks to them over their sockets.
-//!   `master restore` and `master recover` operate on the
-//!   work directory of a stopped master.
+//!   agents, and `local` also talks to them over their sockets. `master restore` and
+//!   `master recover` operate on the work directory of a stopped master.
 //! - The exit status is 0 on success and 1 on failure, with the reason on stderr. `exit_code`
 //!   defines the more specific statuses. `run` exits with the status of its task.
 //! - Stdout carries only results, so that `--json` output can be piped. JSON fields may be added
@@ -97,8 +96,12 @@ enum Command {
     Events(commands::events::EventListOptions),
     /// Wait for a task, agent or framework to reach a state
     Wait(commands::wait::WaitOptions),
+    /// Check the masters or a scheduler, and print the result for zabbix_sender
+    Probe(commands::probe::ProbeOptions),
     /// Open the web UI, or print its URL
     Ui(commands::ui::UiOptions),
+    /// Deploy TOSCA templates, services, pods and jobs from files
+    Apply(commands::apply::ApplyOptions),
     /// Manage long-running services and pods
     #[command(visible_aliases = ["services", "pod", "pods"])]
     Service(commands::service::ServiceOptions),
@@ -207,6 +210,9 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     // the environment names.
     match command {
         Command::Local(options) => commands::local::run(&global.without_cluster()?, options).await,
+        Command::Apply(options) if options.is_offline() => {
+            commands::apply::run(&global.without_cluster()?, options).await
+        }
         Command::Master(options) if options.is_offline() => {
             commands::master::run(&global.without_cluster()?, options).await
         }
@@ -249,8 +255,10 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
             commands::events::run(context, options).await
         }
         Command::Wait(options) => commands::wait::run(context, options).await,
+        Command::Probe(options) => commands::probe::run(context, options).await,
         Command::Ui(options) => commands::ui::run(context, options).await,
         Command::Service(options) => commands::service::run(context, options).await,
+        Command::Apply(options) => commands::apply::run(context, options).await,
         Command::Secret(options) => commands::secret::run(context, options).await,
         Command::Job(options) => commands::job::run(context, options).await,
         Command::Task(options) => commands::task::run(context, options).await,

@@ -179,9 +179,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-consul", DISCOVERY_CRATES),
     ("tepui-lb", DISCOVERY_CRATES),
     ("tepui-spec-file", &["tepui-chronos-machine", "tepui-model"]),
+    ("tepui-tosca", &["tepui-spec-file", "tepui-model"]),
     (
         "tepui-cli",
         &[
+            "tepui-tosca",
             "tepui-spec-file",
             "tepui-endpoints",
             "tepui-discovery",
@@ -226,6 +228,7 @@ const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-state", "state"),
     ("tepui-replication-node", "replication/node"),
     ("tepui-endpoints", "discovery/table"),
+    ("tepui-tosca", "cli/tosca"),
     ("tepui-master-machine", "master/machine"),
     ("tepui-agent-machine", "agent/machine"),
     ("tepui-scheduler-machine", "scheduler-api/machine"),

@@ -1,5 +1,8 @@
 //! Tests tasks that run as containers on a real Docker engine.
 
+#[path = "docker/apply.rs"]
+mod apply;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{

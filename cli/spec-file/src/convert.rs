@@ -41,7 +41,7 @@ pub(crate) fn convert_documents(
 }
 
 /// Returns whether a key is the author's own, for a note, an anchor or an editor.
-fn is_extension(key: &str) -> bool {
+pub(crate) fn is_extension(key: &str) -> bool {
     key.starts_with("x-") || key.starts_with('_') || key == "$schema"
 }
 

@@ -1,6 +1,6 @@
 //! The entry point for the fuzz target.
 
-/// Parses arbitrary bytes as both kinds of file.
+/// Parses arbitrary bytes as each kind of file.
 ///
 /// # Panics
 /// A file is refused without a reason, or gives something other than definitions.
@@ -11,6 +11,16 @@ pub fn spec_files(data: &[u8]) {
             Ok(value) => assert!(value.is_object(), "{value}"),
             Err(errors) => assert!(!errors.is_empty()),
         }
+    }
+    let documents = crate::parse_documents(data).unwrap_or_default();
+    match crate::convert_workloads(&documents) {
+        Ok(all) => assert!(
+            all.services
+                .iter()
+                .chain(&all.jobs)
+                .all(|it| it.is_object())
+        ),
+        Err(errors) => assert!(!errors.is_empty()),
     }
 }
 

@@ -11,18 +11,21 @@ mod convert;
 mod fields;
 pub mod fuzzing;
 mod json;
-mod node;
-mod scalar;
+mod mixed;
+pub mod node;
+pub mod scalar;
 mod sizes;
 mod suggest;
 mod typography;
 mod yaml;
 mod zone;
 
+pub use mixed::{Workloads, convert_workloads};
 pub use sizes::parse_megabytes;
 pub use zone::resolve_zone;
 
 use fields::Type;
+use node::Node;
 use serde_json::Value;
 use std::fmt;
 
@@ -44,7 +47,8 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
-    fn at(line: usize, message: impl Into<String>) -> Diagnostic {
+    /// Creates a message about a line, counted from 1.
+    pub fn at(line: usize, message: impl Into<String>) -> Diagnostic {
         Diagnostic {
             line: Some(line),
             message: message.into(),
@@ -84,13 +88,21 @@ pub fn parse_jobs(bytes: &[u8]) -> Result<Definitions, Vec<Diagnostic>> {
     parse(bytes, &fields::JOB)
 }
 
-fn parse(bytes: &[u8], definition: &'static Type) -> Result<Definitions, Vec<Diagnostic>> {
-    let text = tepui_text_file::decode(bytes)
-        .map_err(|error| vec![Diagnostic::whole_file(error.to_string())])?;
+/// Parses YAML or JSON into one syntax tree for each document.
+///
+/// # Errors
+/// Returns the first syntax error.
+pub fn parse_documents(bytes: &[u8]) -> Result<Vec<Node>, Diagnostic> {
+    let text = tepui_text_file::decode(bytes);
+    let text = text.map_err(|error| Diagnostic::whole_file(error.to_string()))?;
     let without_comments = tepui_text_file::strip_json_comments(&text);
-    let documents = match json::is_json(&without_comments) {
+    match json::is_json(&without_comments) {
         true => json::parse(&without_comments),
         false => yaml::parse(&text),
-    };
-    convert::convert_documents(&documents.map_err(|error| vec![error])?, definition)
+    }
+}
+
+fn parse(bytes: &[u8], definition: &'static Type) -> Result<Definitions, Vec<Diagnostic>> {
+    let documents = parse_documents(bytes).map_err(|error| vec![error])?;
+    convert::convert_documents(&documents, definition)
 }

@@ -8,28 +8,36 @@ const MAX_DEPTH: usize = 128;
 
 /// A value and the line on which it starts.
 #[derive(Debug, Clone)]
-pub(crate) struct Node {
+pub struct Node {
+    /// The line, counted from 1.
     pub line: usize,
+    /// The value.
     pub kind: Kind,
 }
 
+/// The forms of a value.
 #[derive(Debug, Clone)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// An omitted YAML value, or JSON's `null`.
     Empty,
     /// YAML's unquoted `null` or `~`, which an author may also have meant as text.
     Null(String),
     /// A string, number or boolean, with its characters as typed.
     Scalar(String),
+    /// A list.
     List(Vec<Node>),
+    /// A map, in the order of the file. Its keys are unique.
     Map(Vec<Entry>),
 }
 
 /// A key of a map, with its line and value.
 #[derive(Debug, Clone)]
-pub(crate) struct Entry {
+pub struct Entry {
+    /// The key.
     pub key: String,
+    /// The line of the key.
     pub line: usize,
+    /// The value.
     pub value: Node,
 }
 
@@ -42,6 +50,7 @@ impl Node {
         }
     }
 
+    /// Returns whether this is a map.
     pub fn is_map(&self) -> bool {
         matches!(self.kind, Kind::Map(_))
     }

@@ -3,7 +3,8 @@
 use crate::parse_megabytes;
 use serde_json::{Number, Value};
 
-pub(crate) fn boolean(text: &str) -> Result<Value, String> {
+/// Reads a boolean in any of its usual spellings, or returns a message.
+pub fn boolean(text: &str) -> Result<Value, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" | "1" => Ok(true.into()),
         "false" | "no" | "n" | "off" | "0" => Ok(false.into()),
@@ -11,11 +12,13 @@ pub(crate) fn boolean(text: &str) -> Result<Value, String> {
     }
 }
 
-pub(crate) fn number(text: &str) -> Result<Value, String> {
+/// Reads a finite number, or returns a message.
+pub fn number(text: &str) -> Result<Value, String> {
     parse_number(text).ok_or_else(|| mismatch("a number such as 0.5", text))
 }
 
-pub(crate) fn integer(text: &str) -> Result<Value, String> {
+/// Reads a whole number that fits an `i64`, or returns a message.
+pub fn integer(text: &str) -> Result<Value, String> {
     let number = parse_number(text).and_then(|it| match it.is_i64() {
         true => Some(it),
         false => whole(it.as_f64()?),

@@ -2,6 +2,7 @@
 //! and `framework`.
 
 pub(crate) mod agent;
+pub(crate) mod apply;
 pub(crate) mod completions;
 pub(crate) mod context;
 pub(crate) mod cp;
@@ -18,6 +19,7 @@ pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod master;
 mod mesos_json;
+pub(crate) mod probe;
 pub(crate) mod quota;
 pub(crate) mod role;
 pub(crate) mod run;

@@ -107,7 +107,7 @@ fn parse_name(input: &str) -> Result<String, String> {
     }
 }
 
-fn secret_path(name: &str) -> String {
+pub(crate) fn secret_path(name: &str) -> String {
     let encoded = name.bytes().map(|byte| match byte {
         b'/' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),

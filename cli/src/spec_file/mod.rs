@@ -27,6 +27,14 @@ pub(crate) fn resolve_zone(name: &str) -> Result<String> {
 }
 
 fn read(path: &Path, parse: Parse) -> Result<Value> {
+    let (name, bytes) = read_bytes("--file", path)?;
+    let definitions = parse(&bytes).map_err(|it| refuse(&name, &it))?;
+    warn(&name, &definitions.warnings);
+    Ok(definitions.value)
+}
+
+/// Reads the file that `flag` names. Returns its name for messages, and its contents.
+pub(crate) fn read_bytes(flag: &str, path: &Path) -> Result<(String, Vec<u8>)> {
     let (name, bytes) = match path.to_str() {
         Some("-") => {
             let mut bytes = Vec::new();
@@ -36,13 +44,21 @@ fn read(path: &Path, parse: Parse) -> Result<Value> {
         _ => (path.display().to_string(), std::fs::read(path)),
     };
     let bytes = bytes.with_context(|| {
-        FailureKind::Usage.with_message(format!("cannot read --file={}", path.display()))
+        FailureKind::Usage.with_message(format!("cannot read {flag}={}", path.display()))
     })?;
-    let definitions = parse(&bytes).map_err(|it| FailureKind::Usage.error(report(&name, &it)))?;
-    for warning in &definitions.warnings {
+    Ok((name, bytes))
+}
+
+/// Prints warnings about the file `name`.
+pub(crate) fn warn(name: &str, warnings: &[Diagnostic]) {
+    for warning in warnings {
         eprintln!("tepui: warning: {name}: {warning}");
     }
-    Ok(definitions.value)
+}
+
+/// Returns the usage error for the errors in the file `name`.
+pub(crate) fn refuse(name: &str, errors: &[Diagnostic]) -> anyhow::Error {
+    FailureKind::Usage.error(report(name, errors))
 }
 
 fn report(name: &str, errors: &[Diagnostic]) -> String {

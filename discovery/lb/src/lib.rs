@@ -68,7 +68,8 @@ pub async fn serve(
         values::is_word(&name, "._-:@"),
         "--name may contain only letters, digits and . _ - : @"
     );
-    let (reporter, writer) = report::channel();
+    let (reporter, mut writer) = report::channel();
+    writer.address = Some(client_address(&options));
     let reporting = state.map(|it| writer.run(name, it, tables.clone()));
     let reporting = async {
         if let Some(reporting) = reporting {
@@ -79,13 +80,23 @@ pub async fn serve(
     tokio::join!(balance(options, tables, reporter, shutdown), reporting).0
 }
 
+fn host_name() -> String {
+    let uname = rustix::system::uname();
+    uname.nodename().to_string_lossy().into_owned()
+}
+
+/// Returns the IP address or host name at which clients reach the balancer.
+fn client_address(options: &Options) -> String {
+    match &options.keepalived.vip {
+        Some(vip) => vip.address.to_string(),
+        None if options.bind.is_unspecified() => host_name(),
+        None => options.bind.to_string(),
+    }
+}
+
 /// Returns a name that is the same after a restart, and differs between the balancers of a host.
 fn default_name(options: &Options) -> String {
-    let host = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
-    let host = values::clean(&host, "._-", '-');
+    let host = values::clean(&host_name(), "._-", '-');
     match options.bind.is_unspecified() {
         true => format!("{host}:{}", options.stats_port),
         false => format!("{host}@{}:{}", options.bind, options.stats_port),

@@ -18,6 +18,9 @@ use tepui_endpoints::{Service, Table, balancer::Routes};
 /// The most errors reported for one service, which bounds the size of the report.
 const MAX_ERRORS: usize = 8;
 
+/// Where marathon-lb's image keeps its default certificate, which labels therefore name.
+const MARATHON_LB_CERTIFICATE: &str = "/etc/ssl/cert.pem";
+
 /// Whole host names to backends.
 pub(crate) const HOST_MAP: &str = "domain2backend.map";
 /// Regular expressions for host name and path to backends. The first match counts.
@@ -288,7 +291,12 @@ impl<'a> Planner<'a> {
                 .certificates
                 .get(path)
                 .ok_or_else(|| error("not loaded"))?;
-            certificates.extend_from_slice(files.as_ref().map_err(|it| error(it))?);
+            certificates.extend_from_slice(match files {
+                Err(_) if path.as_os_str() == MARATHON_LB_CERTIFICATE => {
+                    &self.facts.default_certificates
+                }
+                files => files.as_ref().map_err(|it| error(it))?,
+            });
         }
         Ok(Some(Listener {
             address,

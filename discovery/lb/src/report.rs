@@ -33,6 +33,8 @@ pub(crate) struct Writer {
     pub report: watch::Receiver<Report>,
     /// The routes that the masters have, or `None` while they cannot be reached.
     published: watch::Sender<Option<Arc<Routes>>>,
+    /// Where clients reach the balancer. It is reported with the routes.
+    pub address: Option<String>,
 }
 
 pub(crate) fn channel() -> (Reporter, Writer) {
@@ -41,6 +43,7 @@ pub(crate) fn channel() -> (Reporter, Writer) {
     let writer = Writer {
         report: reports,
         published: publish,
+        address: None,
     };
     (Reporter { report, published }, writer)
 }
@@ -142,7 +145,10 @@ impl Writer {
             let ack = serde_json::to_vec(&ack)?;
             let mut commit = Commit::new().set_leased(balancer::ack_variable(name), ack, lease);
             if written.as_ref() != Some(&routes) {
-                let routes = serde_json::to_vec(&routes)?;
+                let routes = serde_json::to_vec(&Routes {
+                    address: self.address.clone(),
+                    ..Routes::clone(&routes)
+                })?;
                 commit = commit.set_leased(balancer::routes_variable(name), routes, lease);
             }
             // It has no preconditions that could fail.

@@ -35,6 +35,9 @@ pub struct Routes {
     pub services: BTreeSet<Arc<str>>,
     /// Why routes are disabled, by service key.
     pub errors: BTreeMap<Arc<str>, Vec<String>>,
+    /// The IP address or host name at which clients reach the balancer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }
 
 /// How much of the table a balancer has put into effect.

@@ -50,6 +50,9 @@ impl Balancers {
             let new = &balancer.routes;
             changed.extend(old.services.symmetric_difference(&new.services).cloned());
             changed.extend(old.errors.keys().chain(new.errors.keys()).cloned());
+            if old.address != new.address {
+                changed.extend(old.services.intersection(&new.services).cloned());
+            }
         }
         if *balancer == Balancer::default() {
             self.0.remove(&key);
@@ -63,6 +66,9 @@ impl Balancers {
             .0
             .iter()
             .filter(|(_, it)| it.routes.services.contains(&service.key));
+        let addresses = serving.clone().flat_map(|(_, it)| &it.routes.address);
+        let addresses: BTreeSet<&String> = addresses.collect();
+        service.balancer_addresses = addresses.into_iter().cloned().collect();
         service.balancers = serving.map(|((_, name), _)| name.clone()).collect();
         let errors = self
             .0

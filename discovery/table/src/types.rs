@@ -51,6 +51,9 @@ pub struct Service {
     /// The names of the live load balancers that route to the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<String>,
+    /// Where clients reach those balancers. A shared virtual IP is listed once.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub balancer_addresses: Vec<String>,
     /// Why a load balancer has disabled a route of the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub route_errors: Vec<String>,

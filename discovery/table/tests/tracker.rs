@@ -302,6 +302,22 @@ fn abandoned_task_stays_only_until_it_is_replaced() {
 }
 
 #[test]
+fn balancers_that_share_an_address_list_it_once() {
+    let mut cluster = Cluster::with_two_tasks();
+    cluster.add_balancer("without-address");
+    let key = cluster.service().key.clone();
+    for (name, address, expected) in [
+        ("a", "10.0.0.9", &["10.0.0.9"][..]),
+        ("b", "10.0.0.9", &["10.0.0.9"]),
+        ("b", "edge2", &["10.0.0.9", "edge2"]),
+    ] {
+        let routes = json!({"services": [key], "address": address});
+        cluster.set(&balancer::routes_variable(name), routes);
+        assert_eq!(cluster.service().balancer_addresses, expected);
+    }
+}
+
+#[test]
 fn task_is_drained_once_every_live_balancer_has_released_it() {
     let mut cluster = Cluster::with_two_tasks();
     for name in ["a", "b", "dead"] {

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tepui_operator_api::text;
 
 /// What submitting a list of definitions would do.
-pub(super) struct JobPlan {
+pub(crate) struct JobPlan {
     /// The jobs in the order of the file.
     jobs: Vec<PlannedJob>,
     /// Indexes into `jobs`, in the order of submission.
@@ -80,7 +80,7 @@ impl PlannedJob {
 
 impl JobPlan {
     /// Previews each definition. Fails if the jobs cannot be submitted in any order.
-    pub(super) async fn new(client: &ChronosClient, definitions: Vec<Value>) -> Result<JobPlan> {
+    pub(crate) async fn new(client: &ChronosClient, definitions: Vec<Value>) -> Result<JobPlan> {
         let existing = client.jobs().await?;
         let order = submission_order(&definitions, &existing)?;
         let mut jobs = Vec::new();
@@ -143,18 +143,14 @@ impl JobPlan {
         Ok(())
     }
 
-    /// Submits the new and the changed jobs. Submits nothing if a definition is invalid.
-    pub(super) async fn execute(
-        &self,
-        context: &Context,
-        client: &ChronosClient,
-        may_update: bool,
-    ) -> Result<()> {
-        let names = |is_selected: fn(&PlannedJob) -> bool| -> Vec<&str> {
-            let selected = self.jobs.iter().filter(|it| is_selected(it));
-            selected.map(PlannedJob::name).collect()
-        };
-        let existing = names(|it| it.exists);
+    fn names(&self, is_selected: fn(&PlannedJob) -> bool) -> Vec<&str> {
+        let selected = self.jobs.iter().filter(|it| is_selected(it));
+        selected.map(PlannedJob::name).collect()
+    }
+
+    /// Fails if a definition is invalid, and asks before jobs are changed.
+    pub(crate) fn confirm(&self, context: &Context, may_update: bool) -> Result<()> {
+        let existing = self.names(|it| it.exists);
         ensure!(
             may_update || existing.is_empty(),
             "job already exists: {}; use `tepui job apply` or pass --update to update it",
@@ -168,11 +164,16 @@ impl JobPlan {
             errors.is_empty(),
             FailureKind::Usage.error(format!("no job was changed:\n{}", errors.join("\n")))
         );
-        let changed = names(|it| !it.is_unchanged());
+        let changed = self.names(|it| !it.is_unchanged());
         if !changed.is_empty() {
             let question = format!("Create or update {}?", changed.join(", "));
             confirm::prompt(context, Impact::Normal, &question)?;
         }
+        Ok(())
+    }
+
+    /// Submits the new and the changed jobs, and returns the result for `--json`.
+    pub(crate) async fn submit(&self, context: &Context, client: &ChronosClient) -> Result<Value> {
         for job in self.order.iter().map(|it| &self.jobs[*it]) {
             if !job.is_unchanged() {
                 client.create_or_update(&job.definition, job.exists).await?;
@@ -186,11 +187,7 @@ impl JobPlan {
                 lines.for_each(|it| try_println!("{it}"));
             }
         }
-        if context.json {
-            let result = json!({ "jobs": names(|_| true), "changed": changed });
-            output::print_line(format_args!("{result:#}"))?;
-        }
-        Ok(())
+        Ok(json!({ "jobs": self.names(|_| true), "changed": self.names(|it| !it.is_unchanged()) }))
     }
 }
 

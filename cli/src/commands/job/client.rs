@@ -24,10 +24,10 @@ const API_PREFIX: &str = "/v1/scheduler";
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Client for the job scheduler.
-pub(super) struct ChronosClient(SchedulerClient);
+pub(crate) struct ChronosClient(SchedulerClient);
 
 /// Returns the path of a job, relative to [`API_PREFIX`].
-pub(super) fn job_path(name: &str) -> String {
+pub(crate) fn job_path(name: &str) -> String {
     format!("/job/{}", percent_encode(name))
 }
 
@@ -60,7 +60,7 @@ pub(super) fn is_active(run: &Value) -> bool {
 impl ChronosClient {
     /// Creates a client for `address` or, if it is `None`, for the web UI URL that the framework
     /// registered with the masters.
-    pub(super) async fn discover(
+    pub(crate) async fn discover(
         context: &Context,
         address: Option<&str>,
     ) -> Result<ChronosClient> {
@@ -70,7 +70,7 @@ impl ChronosClient {
     }
 
     /// Sends a request to the Chronos API and returns the JSON response.
-    pub(super) async fn request(
+    pub(crate) async fn request(
         &self,
         method: &str,
         path: &str,

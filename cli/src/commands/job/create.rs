@@ -2,7 +2,7 @@
 //! options.
 
 use super::{apply::JobPlan, client::ChronosClient};
-use crate::{Context, exit_code::FailureKind, spec_file};
+use crate::{Context, exit_code::FailureKind, output, spec_file};
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
@@ -73,14 +73,19 @@ pub(super) async fn run(
     };
     let plan = JobPlan::new(client, jobs).await?;
     let may_update = is_apply || options.update;
-    match options.dry_run {
-        true => plan.print(context, may_update),
-        false => plan.execute(context, client, may_update).await,
+    if options.dry_run {
+        return plan.print(context, may_update);
     }
+    plan.confirm(context, may_update)?;
+    let result = plan.submit(context, client).await?;
+    if context.json {
+        output::print_line(format_args!("{result:#}"))?;
+    }
+    Ok(())
 }
 
 /// Returns the jobs in a file, which holds either one job or a list of them.
-fn parse_job_list(body: Value) -> Result<Vec<Value>> {
+pub(crate) fn parse_job_list(body: Value) -> Result<Vec<Value>> {
     let jobs = match body {
         Value::Array(jobs) => jobs,
         job => vec![job],

@@ -2,13 +2,14 @@
 //!
 //! `tepui-chronos` runs the jobs. These commands call its Chronos-compatible API.
 
-mod apply;
+pub(crate) mod apply;
 mod calendar;
 pub(crate) mod client;
-mod create;
+pub(crate) mod create;
 pub(crate) mod demo;
 mod display;
 mod graph;
+pub(crate) mod wait;
 
 use crate::{
     Context,

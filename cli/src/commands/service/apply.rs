@@ -39,6 +39,113 @@ pub(super) struct FileOptions {
     change: DeploymentOptions,
 }
 
+/// What deploying some definitions would change.
+pub(crate) struct ServicePlan {
+    definitions: Vec<Value>,
+    method: &'static str,
+    /// The scheduler's dry run.
+    plan: Value,
+    changes: Vec<Value>,
+}
+
+impl ServicePlan {
+    /// Has the scheduler validate and compare normalized definitions. With `update`, they may
+    /// replace existing ones. Returns `None` for Marathon and for earlier releases.
+    pub(crate) async fn new(
+        client: &MarathonClient,
+        definitions: &[Value],
+        update: bool,
+    ) -> Result<Option<ServicePlan>> {
+        let (method, body) = (if update { "PUT" } else { "POST" }, definitions.into());
+        let plan = client.request(method, DEFINITIONS_PATH, &[("dryRun", "true")], &body);
+        let plan = match plan.await {
+            Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NotFound) => {
+                return Ok(None);
+            }
+            plan => plan?,
+        };
+        Ok(Some(ServicePlan {
+            definitions: definitions.to_vec(),
+            method,
+            changes: list_changes(&plan),
+            plan,
+        }))
+    }
+
+    fn to_json(&self) -> Value {
+        let ServicePlan { changes, plan, .. } = self;
+        json!({"changed": !changes.is_empty(), "changes": changes, "steps": plan["steps"]})
+    }
+
+    /// Prints the plan, for `--dry-run`.
+    fn print(&self, context: &Context) -> Result<()> {
+        let mut lines = format_changes(&self.changes, true);
+        match lines.is_empty() {
+            true => lines.push("no changes".to_owned()),
+            false => lines.extend(display::format_plan(&self.plan)),
+        }
+        output::print_result(context, &self.to_json(), &lines.join("\n"))
+    }
+
+    pub(crate) fn targets(&self) -> Targets {
+        let apps = elements(&self.plan, "apps").iter();
+        let deleted = apps.filter(|it| it["to"].is_null());
+        Targets {
+            running: definition::app_ids(&self.definitions),
+            deleted: deleted.map(|it| text(it, "id").to_owned()).collect(),
+            is_rollback: false,
+        }
+    }
+
+    /// Asks before services are deleted.
+    pub(crate) fn confirm(&self, context: &Context) -> Result<()> {
+        let deleted = self.targets().deleted.join(", ");
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        let question = format!("Delete {deleted}, which the file does not list?");
+        confirm::prompt(context, Impact::Irreversible, &question)
+    }
+
+    /// Starts the deployment unless nothing changes, and returns the result for `--json`.
+    pub(crate) async fn submit(
+        &self,
+        context: &Context,
+        client: &MarathonClient,
+        force: bool,
+    ) -> Result<Value> {
+        let mut result = self.to_json();
+        if self.changes.is_empty() {
+            return Ok(result);
+        }
+        let query = Vec::from_iter(force.then_some(("force", "true")));
+        let is_new = self.changes.iter().all(|it| it["action"] == "create");
+        let response = match self.definitions.as_slice() {
+            // The response of this endpoint includes the new service.
+            [app] if is_new && !definition::is_group(app) && !definition::is_pod(app) => {
+                client.request("POST", "/v2/apps", &query, app).await?
+            }
+            all => (client.request(self.method, DEFINITIONS_PATH, &query, &all.into())).await?,
+        };
+        for (key, value) in response.as_object().into_iter().flatten() {
+            result[key] = value.clone();
+        }
+        if !context.json && !is_new {
+            try_println!("{}", format_changes(&self.changes, false).join("\n"));
+        }
+        Ok(result)
+    }
+
+    /// Describes what was submitted.
+    pub(crate) fn message(&self, is_awaited: bool) -> String {
+        let subject = subject(&self.definitions);
+        match self.changes.is_empty() {
+            true => format!("no changes to {subject}"),
+            false => deploying_message(&subject, is_awaited),
+        }
+    }
+}
+
 /// Creates the services in the file. With `update`, also replaces existing definitions.
 pub(super) async fn run(
     context: &Context,
@@ -47,67 +154,17 @@ pub(super) async fn run(
     update: bool,
 ) -> Result<()> {
     let definitions = definition::normalize(spec_file::read_services(&options.file)?)?;
-    let method = if update { "PUT" } else { "POST" };
-    let body = Value::from(definitions.clone());
-    let plan = client.request(method, DEFINITIONS_PATH, &[("dryRun", "true")], &body);
-    let plan = match plan.await {
-        Err(error) if FailureKind::from_error(&error) == Some(FailureKind::NotFound) => {
-            return run_without_plan(context, client, options, &definitions, update).await;
-        }
-        plan => plan?,
+    let Some(plan) = ServicePlan::new(client, &definitions, update).await? else {
+        return run_without_plan(context, client, options, &definitions, update).await;
     };
-    let changes = list_changes(&plan);
-    let mut result =
-        json!({"changed": !changes.is_empty(), "changes": changes, "steps": plan["steps"]});
     if options.dry_run {
-        let mut lines = format_changes(&changes, true);
-        match lines.is_empty() {
-            true => lines.push("no changes".to_owned()),
-            false => lines.extend(display::format_plan(&plan)),
-        }
-        return output::print_result(context, &result, &lines.join("\n"));
+        return plan.print(context);
     }
-    let deleted = elements(&plan, "apps")
-        .iter()
-        .filter(|it| it["to"].is_null());
-    let targets = Targets {
-        running: definition::app_ids(&definitions),
-        deleted: deleted.map(|it| text(it, "id").to_owned()).collect(),
-        is_rollback: false,
-    };
-    let subject = subject(&definitions);
-    if changes.is_empty() {
-        let message = format!("no changes to {subject}");
-        return wait::finish(context, client, &options.change, targets, result, &message).await;
-    }
-    if !targets.deleted.is_empty() {
-        let question = format!(
-            "Delete {}, which the file does not list?",
-            targets.deleted.join(", ")
-        );
-        confirm::prompt(context, Impact::Irreversible, &question)?;
-    }
-    let query = options.change.query();
-    let is_new = changes.iter().all(|it| it["action"] == "create");
-    let response = match definitions.as_slice() {
-        // The response of this endpoint includes the new service.
-        [app] if is_new && !definition::is_group(app) && !definition::is_pod(app) => {
-            client.request("POST", "/v2/apps", &query, app).await?
-        }
-        _ => {
-            client
-                .request(method, DEFINITIONS_PATH, &query, &body)
-                .await?
-        }
-    };
-    for (key, value) in response.as_object().into_iter().flatten() {
-        result[key] = value.clone();
-    }
-    if !context.json && !is_new {
-        try_println!("{}", format_changes(&changes, false).join("\n"));
-    }
-    let message = deploying_message(&subject, &options.change);
-    wait::finish(context, client, &options.change, targets, result, &message).await
+    plan.confirm(context)?;
+    let change = &options.change;
+    let result = plan.submit(context, client, change.force).await?;
+    let message = plan.message(change.wait);
+    wait::finish(context, client, change, plan.targets(), result, &message).await
 }
 
 /// Deploys through Marathon's own endpoints, for Marathon and earlier releases of `tepui-marathon`.
@@ -146,7 +203,7 @@ async fn run_without_plan(
         running: definition::app_ids(definitions),
         ..Targets::default()
     };
-    let message = deploying_message(&subject(definitions), &options.change);
+    let message = deploying_message(&subject(definitions), options.change.wait);
     wait::finish(
         context,
         client,
@@ -163,8 +220,8 @@ fn subject(definitions: &[Value]) -> String {
     ids.join(", ")
 }
 
-fn deploying_message(subject: &str, options: &DeploymentOptions) -> String {
-    match options.wait {
+fn deploying_message(subject: &str, is_awaited: bool) -> String {
+    match is_awaited {
         true => format!("deploying {subject}"),
         false => format!("deploying {subject}; check progress with `tepui service deployments`"),
     }

@@ -94,7 +94,7 @@ impl MarathonClient {
     }
 
     /// Fetches the apps, and the pods in the same form.
-    pub(super) async fn fetch_apps(&self, query: &[(&str, &str)]) -> Result<Vec<Value>> {
+    pub(crate) async fn fetch_apps(&self, query: &[(&str, &str)]) -> Result<Vec<Value>> {
         let get = |path| self.request("GET", path, query, &Value::Null);
         let (apps, pods) = tokio::join!(get("/v2/apps"), get(PODS_PATH));
         let mut apps = list(apps?, "apps")?;
@@ -123,7 +123,7 @@ impl MarathonClient {
     }
 
     /// Fetches a service with its tasks.
-    pub(super) async fn fetch_app_by_id(&self, id: &str) -> Result<Value> {
+    pub(crate) async fn fetch_app_by_id(&self, id: &str) -> Result<Value> {
         let query = [("embed", "app.readiness")];
         let get = async |path: String| self.request("GET", &path, &query, &Value::Null).await;
         let mut response = match get(super::app_path(id)).await {

@@ -19,7 +19,7 @@ pub(super) fn is_pod(definition: &Value) -> bool {
 ///
 /// # Errors
 /// The file is empty, contains anything else, or has an app without an ID.
-pub(super) fn normalize(file: Value) -> Result<Vec<Value>> {
+pub(crate) fn normalize(file: Value) -> Result<Vec<Value>> {
     let mut definitions = match file {
         Value::Array(definitions) => definitions,
         definition => vec![definition],
@@ -72,7 +72,7 @@ fn resolve_id(id: &str, group: &str) -> String {
 }
 
 /// Returns the IDs of all apps in normalized definitions, including the members of groups.
-pub(super) fn app_ids(definitions: &[Value]) -> Vec<String> {
+pub(crate) fn app_ids(definitions: &[Value]) -> Vec<String> {
     let ids = definitions.iter().flat_map(|it| match is_group(it) {
         true => member_ids(it, ""),
         false => vec![text(it, "id").to_owned()],

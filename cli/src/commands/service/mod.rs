@@ -3,10 +3,10 @@
 //! `tepui-marathon` keeps the services running. These commands call its Marathon-compatible API,
 //! and also work against Marathon itself.
 
-mod apply;
+pub(crate) mod apply;
 mod changes;
 pub(crate) mod client;
-mod definition;
+pub(crate) mod definition;
 mod deployments;
 pub(crate) mod diff;
 mod display;
@@ -16,8 +16,8 @@ mod instance;
 pub(crate) mod logs;
 mod progress;
 mod rollback;
-mod routing;
-mod wait;
+pub(crate) mod routing;
+pub(crate) mod wait;
 
 use crate::{Context, commands::logs::LogSelection, time_format};
 use anyhow::Result;

@@ -12,16 +12,18 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The balancers of one service, and why they have disabled routes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Routing {
+pub(crate) struct Routing {
     #[serde(skip_serializing)]
     name: String,
     pub(super) balancers: Vec<String>,
+    #[serde(skip_serializing)]
+    pub(crate) balancer_addresses: Vec<String>,
     pub(super) route_errors: Vec<String>,
 }
 
 /// Fetches the routing of the service `id`, or of all services, by service ID. The result is empty
 /// if the scheduler or the masters have no endpoint table, as Marathon and earlier releases do not.
-pub(super) async fn fetch(client: &MarathonClient, id: Option<&str>) -> BTreeMap<String, Routing> {
+pub(crate) async fn fetch(client: &MarathonClient, id: Option<&str>) -> BTreeMap<String, Routing> {
     let query = Vec::from_iter(id.map(|it| ("service", it)));
     let request = client.request("GET", "/tepui/v1/endpoints", &query, &Value::Null);
     let Ok(Ok(table)) = tokio::time::timeout(LOOKUP_TIMEOUT, request).await else {

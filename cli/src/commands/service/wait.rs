@@ -32,13 +32,13 @@ const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The services that a command changes.
 #[derive(Debug, Default)]
-pub(super) struct Targets {
+pub(crate) struct Targets {
     /// Services that should be running afterward.
-    pub(super) running: Vec<String>,
+    pub(crate) running: Vec<String>,
     /// Services that should be gone afterward.
-    pub(super) deleted: Vec<String>,
+    pub(crate) deleted: Vec<String>,
     /// See [`Release::is_rollback`].
-    pub(super) is_rollback: bool,
+    pub(crate) is_rollback: bool,
 }
 
 impl Targets {
@@ -65,7 +65,22 @@ pub(super) async fn finish(
     if !context.json {
         try_println!("{message}");
     }
-    let id = match text(&response, "deploymentId") {
+    let outcome = follow(context, client, options.timeout, targets, &mut response).await;
+    if outcome.is_ok() || context.json && response.get("outcome").is_some() {
+        output::print_result(context, &response, "done")?;
+    }
+    outcome
+}
+
+/// Waits for the deployment in `response`, and adds its outcome there.
+pub(crate) async fn follow(
+    context: &Context,
+    client: &MarathonClient,
+    timeout: Option<Duration>,
+    targets: Targets,
+    response: &mut Value,
+) -> Result<()> {
+    let id = match text(response, "deploymentId") {
         "" => text(&response["deployments"][0], "id"),
         id => id,
     };
@@ -76,7 +91,7 @@ pub(super) async fn finish(
         client,
         release: Release {
             id: id.to_owned(),
-            version: text(&response, "version").to_owned(),
+            version: text(response, "version").to_owned(),
             is_rollback: targets.is_rollback,
         },
         services: services
@@ -84,11 +99,11 @@ pub(super) async fn finish(
             .collect(),
         started: Instant::now(),
     };
-    let failed = watch.run(options.timeout).await?;
-    watch.report_routing(&mut response).await?;
+    let failed = watch.run(timeout).await?;
+    watch.report_routing(response).await?;
     let Some((id, verdict)) = failed else {
         response["outcome"] = "done".into();
-        return output::print_result(context, &response, "done");
+        return Ok(());
     };
     let (outcome, message) = watch.describe(&id, verdict).await;
     let mut lines = vec![output::sanitize(&message)];
@@ -98,9 +113,6 @@ pub(super) async fn finish(
         let report = FailureReport::fetch(context, task, reason).await;
         lines.extend(report.lines());
         response["failure"] = report.to_json();
-    }
-    if context.json {
-        output::print_line(format_args!("{response:#}"))?;
     }
     Err(match verdict {
         Verdict::Pending => FailureKind::TimedOut.error(lines.join("\n")),

@@ -31,6 +31,27 @@ fn plan(services: &[Service]) -> Plan {
 }
 
 #[test]
+fn marathon_lbs_certificate_path_falls_back_to_the_default_certificates() {
+    let options = options("--work_dir .");
+    for (path, is_served) in [("/etc/ssl/cert.pem", true), ("/etc/ssl/other.pem", false)] {
+        let mut catalog = Catalog::default();
+        let services = table(&[app("/a", 10_000, &[("0_SSL_CERT", path)])]);
+        catalog.update(&Table::default(), &services, &options);
+        let facts = Facts {
+            certificates: [(path.into(), Err("missing".to_owned()))].into(),
+            default_certificates: vec!["default.pem".to_owned()],
+            ..Facts::default()
+        };
+        let plan = catalog.plan(&options, &facts, &Owners::new());
+        let has_port = plan.backends.values().any(|it| it.port == Some(10_000));
+        assert_eq!(
+            (has_port, plan.routes.errors.is_empty()),
+            (is_served, is_served)
+        );
+    }
+}
+
+#[test]
 fn labels_stay_data() {
     let valid = [
         ("0_VHOST", "a.test"),

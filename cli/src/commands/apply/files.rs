@@ -1,0 +1,175 @@
+//! Reads the files of `tepui apply`, and translates the TOSCA templates among them.
+
+use super::ApplyOptions;
+use crate::{
+    commands::{job::create::parse_job_list, service::definition},
+    exit_code::FailureKind,
+    spec_file,
+};
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+use tepui_operator_api::text;
+use tepui_tosca::{Inputs, Settings, Template};
+
+/// Everything that the files define.
+#[derive(Default)]
+pub(super) struct Files {
+    /// Apps, pods and groups. The apps of a template are one group.
+    pub(super) services: Vec<Value>,
+    pub(super) jobs: Vec<Value>,
+    /// Values by source.
+    pub(super) secrets: BTreeMap<String, String>,
+    pub(super) templates: Vec<TemplateFile>,
+    pub(super) inputs: Inputs,
+}
+
+pub(super) struct TemplateFile {
+    /// The file's name in messages.
+    pub(super) file: String,
+    /// The name of the deployment.
+    pub(super) name: String,
+    pub(super) template: Template,
+    pub(super) apps: Vec<Value>,
+}
+
+impl TemplateFile {
+    pub(super) fn settings<'a>(
+        &'a self,
+        inputs: &'a Inputs,
+        options: &'a ApplyOptions,
+    ) -> Settings<'a> {
+        Settings {
+            name: &self.name,
+            inputs,
+            volume_dir: &options.volume_dir,
+        }
+    }
+}
+
+impl Files {
+    pub(super) fn read(options: &ApplyOptions) -> Result<Files> {
+        let paths = options.file.iter().chain(&options.inputs);
+        ensure!(
+            paths.filter(|it| it.as_os_str() == "-").count() <= 1,
+            FailureKind::Usage.error("standard input (-) can be read only once")
+        );
+        let mut files = Files {
+            inputs: read_inputs(options)?,
+            ..Files::default()
+        };
+        for path in &options.file {
+            files.add(path, options)?;
+        }
+        files.check_options(options)?;
+        for it in &mut files.templates {
+            let deployment = it.template.translate(it.settings(&files.inputs, options));
+            let deployment = deployment.map_err(|errors| spec_file::refuse(&it.file, &errors))?;
+            spec_file::warn(&it.file, &deployment.warnings);
+            it.apps = deployment.apps;
+            files
+                .services
+                .extend((!it.apps.is_empty()).then(|| group(&it.name, &it.apps)));
+            files.jobs.extend(deployment.jobs);
+            files.secrets.extend(deployment.secrets);
+        }
+        let ids = definition::app_ids(&files.services);
+        ensure_unique("service", ids.iter().map(String::as_str))?;
+        ensure_unique("job", files.jobs.iter().map(|it| text(it, "name")))?;
+        Ok(files)
+    }
+
+    fn add(&mut self, path: &Path, options: &ApplyOptions) -> Result<()> {
+        let (file, bytes) = spec_file::read_bytes("--file", path)?;
+        let refuse = |error| spec_file::refuse(&file, &[error]);
+        let documents = tepui_spec_file::parse_documents(&bytes).map_err(refuse)?;
+        if let Some(template) = Template::from_documents(&documents).map_err(refuse)? {
+            let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+            let name = (options.name.clone()).unwrap_or_else(|| tepui_tosca::to_name(&stem));
+            ensure!(
+                tepui_tosca::is_valid_name(&name),
+                FailureKind::Usage.error(format!("{file}: name the deployment with --name"))
+            );
+            self.templates.push(TemplateFile {
+                file,
+                name,
+                template,
+                apps: Vec::new(),
+            });
+            return Ok(());
+        }
+        let workloads = tepui_spec_file::convert_workloads(&documents);
+        let workloads = workloads.map_err(|errors| spec_file::refuse(&file, &errors))?;
+        spec_file::warn(&file, &workloads.warnings);
+        if !workloads.services.is_empty() {
+            self.services
+                .extend(definition::normalize(workloads.services.into())?);
+        }
+        if !workloads.jobs.is_empty() {
+            self.jobs.extend(parse_job_list(workloads.jobs.into())?);
+        }
+        Ok(())
+    }
+
+    /// Refuses options that would have no effect.
+    fn check_options(&self, options: &ApplyOptions) -> Result<()> {
+        ensure!(
+            options.name.is_none() || self.templates.len() == 1,
+            FailureKind::Usage.error("--name needs exactly one TOSCA template among the files")
+        );
+        ensure_unique("deployment", self.templates.iter().map(|it| &*it.name))?;
+        let declared = self
+            .templates
+            .iter()
+            .flat_map(|it| it.template.input_names());
+        let declared: BTreeSet<&str> = declared.collect();
+        let Some(unknown) = self.inputs.names().find(|it| !declared.contains(it)) else {
+            return Ok(());
+        };
+        let advice = match tepui_text_file::closest(unknown, declared.iter().copied()) {
+            Some(name) => format!("did you mean {name:?}?"),
+            None if declared.is_empty() => "remove it".to_owned(),
+            None => format!("expected one of {}", Vec::from_iter(declared).join(", ")),
+        };
+        let message = format!("no TOSCA template declares the input {unknown:?}; {advice}");
+        Err(FailureKind::Usage.error(message))
+    }
+}
+
+/// Returns the group that holds the apps of a deployment.
+pub(super) fn group(name: &str, apps: &[Value]) -> Value {
+    json!({ "id": format!("/{name}"), "apps": apps, "dependencies": [] })
+}
+
+fn read_inputs(options: &ApplyOptions) -> Result<Inputs> {
+    let mut inputs = Inputs::default();
+    for path in &options.inputs {
+        let (file, bytes) = spec_file::read_bytes("--inputs", path)?;
+        let added = inputs.add_file(&bytes);
+        added.map_err(|error| spec_file::refuse(&file, &[error]))?;
+    }
+    for argument in &options.input {
+        match (argument.split_once('='), std::env::var(argument)) {
+            (Some((name, value)), _) => inputs.set(name, value),
+            (None, Ok(value)) => inputs.set(argument, &value),
+            (None, Err(_)) => {
+                return Err(FailureKind::Usage.error(format!(
+                    "invalid --input {argument:?}: expected NAME=VALUE, or the name of a variable \
+                     set in the current environment"
+                )));
+            }
+        }
+    }
+    Ok(inputs)
+}
+
+fn ensure_unique<'a>(kind: &str, mut names: impl Iterator<Item = &'a str>) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    names.find(|it| !seen.insert(*it)).map_or(Ok(()), |name| {
+        let message = format!("{kind} {name} is defined twice; rename or remove one");
+        Err(FailureKind::Usage.error(message))
+    })
+}

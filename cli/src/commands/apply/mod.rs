@@ -1,0 +1,113 @@
+//! `tepui apply`: deploys TOSCA templates, services, pods and jobs from files.
+//!
+//! All files are read and translated, and both schedulers validate their definitions, before
+//! anything changes. The changes themselves are those of `tepui service apply` and `tepui job apply`.
+
+mod deploy;
+mod files;
+mod outputs;
+mod owned;
+
+use crate::{Context, output, time_format};
+use anyhow::Result;
+use files::Files;
+use serde_json::json;
+use std::{path::PathBuf, process::ExitCode, time::Duration};
+
+/// Options of `tepui apply`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  tepui apply -f app.yaml --name shop --input image=nginx --wait
+  tepui apply -f services.yaml -f jobs.yaml
+  tepui apply --delete shop")]
+pub(crate) struct ApplyOptions {
+    /// TOSCA template, or JSON or YAML file with services, pods and jobs; - for standard input; may
+    /// be repeated
+    #[arg(short, long, value_name = "FILE", required_unless_present = "delete")]
+    file: Vec<PathBuf>,
+    /// Name of the template's deployment (default: the file's name without its extension)
+    #[arg(long, value_parser = parse_name)]
+    name: Option<String>,
+    /// Set an input of the template; NAME alone copies the value from the environment; may be
+    /// repeated
+    #[arg(short, long, value_name = "NAME=VALUE")]
+    input: Vec<String>,
+    /// JSON or YAML file with a map of inputs, which --input overrides; may be repeated
+    #[arg(long, value_name = "FILE")]
+    inputs: Vec<PathBuf>,
+    /// Address of the load balancer in outputs (default: what the balancers report)
+    #[arg(
+        long,
+        env = "TEPUI_LOAD_BALANCER",
+        value_name = "HOST,...",
+        value_delimiter = ','
+    )]
+    load_balancer: Vec<String>,
+    /// Directory on the agents for the local volumes of templates
+    #[arg(long, env = "TEPUI_VOLUME_DIR", value_name = "DIR", value_parser = parse_volume_dir,
+        default_value = "/var/lib/tepui/volumes")]
+    volume_dir: String,
+    /// Print the definitions as JSON, without contacting a cluster
+    #[arg(long)]
+    dry_run: bool,
+    /// Delete the services, jobs and secrets of this TOSCA deployment
+    #[arg(long, value_name = "NAME", value_parser = parse_name,
+        conflicts_with_all = ["file", "name", "input", "inputs", "dry_run"])]
+    delete: Option<String>,
+    /// Cancel conflicting deployments of services
+    #[arg(long)]
+    force: bool,
+    /// Wait until the services run and the jobs without a schedule have succeeded, and exit with
+    /// status 1 if one fails
+    #[arg(short, long)]
+    wait: bool,
+    /// Stop waiting after this time, such as 90s or 5m, with status 124 (default: for services,
+    /// after 10 minutes without progress)
+    #[arg(long, value_name = "TIME", requires = "wait", value_parser = time_format::parse_duration)]
+    timeout: Option<Duration>,
+    /// Address of the service scheduler, `tepui-marathon` (default: discovered through the masters)
+    #[arg(long, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
+    services: Option<String>,
+    /// Address of the job scheduler, `tepui-chronos` (default: discovered through the masters)
+    #[arg(long, env = "TEPUI_JOBS", value_name = "HOST:PORT")]
+    jobs: Option<String>,
+}
+
+impl ApplyOptions {
+    /// Returns whether the command needs no cluster.
+    pub(crate) fn is_offline(&self) -> bool {
+        self.dry_run
+    }
+}
+
+/// Runs `tepui apply`.
+pub(crate) async fn run(context: &Context, options: ApplyOptions) -> Result<ExitCode> {
+    if let Some(name) = &options.delete {
+        owned::delete(context, &options, name).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let files = Files::read(&options)?;
+    if options.dry_run {
+        let result = json!({
+            "services": files.services,
+            "jobs": files.jobs,
+            "secrets": Vec::from_iter(files.secrets.keys()),
+            "outputs": outputs::to_json(&outputs::preview(&files, &options)?),
+        });
+        output::print_line(format_args!("{result:#}"))?;
+    } else {
+        deploy::run(context, &options, &files).await?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn parse_name(text: &str) -> Result<String, &'static str> {
+    let name = tepui_tosca::is_valid_name(text).then(|| text.to_owned());
+    name.ok_or("expected at most 63 lowercase letters, digits and inner hyphens, such as my-shop")
+}
+
+fn parse_volume_dir(text: &str) -> Result<String, &'static str> {
+    let path = text.starts_with('/').then(|| text.to_owned());
+    path.ok_or("expected an absolute path")
+}
