@@ -97,8 +97,10 @@ impl RequestServer<'_> {
     fn environment_file(&self) -> io::Result<OwnedFd> {
         // SAFETY: the name is NUL-terminated, and the new descriptor has no other owner.
         let mut file = unsafe {
-            let fd = libc::memfd_create(c"environment".as_ptr(), libc::MFD_CLOEXEC);
-            File::from_raw_fd(sys::check_errno(fd)?)
+            // glibc has a wrapper only since 2.27.
+            let name = c"environment".as_ptr();
+            let fd = libc::syscall(libc::SYS_memfd_create, name, libc::MFD_CLOEXEC);
+            File::from_raw_fd(sys::check_errno(fd as libc::c_int)?)
         };
         for variable in self.environment {
             file.write_all(variable.to_bytes_with_nul())?;
