@@ -27,7 +27,7 @@ if [ "$(cat "$tools/versions" 2>/dev/null)" != "$versions" ]; then
         python3 -m venv "$tools"
     }
     # shellcheck disable=SC2086 # One argument for each package.
-    "$tools/bin/pip" install --quiet --disable-pip-version-check --no-compile $versions
+    "$tools/bin/pip" install --quiet --disable-pip-version-check $versions
     echo "$versions" >"$tools/versions"
 fi >&2
 echo "$tools/bin"
