@@ -382,6 +382,9 @@ impl AgentSettings {
         let mut config = containerizer::ContainerizerConfig::new(runtime_dir, owner);
         config.legacy_owner = containerizer::ownership_label::read_legacy(&self.work_dir)?;
         config.use_tmpfs = in_memory;
+        if flags.cgroups_root.is_none() {
+            config.slice_hierarchy = Some(flags.cgroups_hierarchy.clone());
+        }
         config.hostname = Some(identity.hostname.clone());
         let enable_cfs = flags.cgroups_enable_cfs;
         let dns = &flags.default_container_dns.0;
@@ -423,17 +426,18 @@ impl AgentSettings {
             false => None,
         };
         let allowed_devices = device_rules(flags.allowed_devices.as_ref())?;
+        let defaults = containerizer::ProcessConfig::default();
         config.process = shim.map(|shim| containerizer::ProcessConfig {
             shim,
             cgroups_hierarchy: Some(flags.cgroups_hierarchy.clone()),
-            cgroups_root: flags.cgroups_root.clone(),
+            cgroups_root: flags.cgroups_root.clone().unwrap_or(defaults.cgroups_root),
             enable_cfs,
             limit_swap: flags.cgroups_limit_swap,
             allowed_devices,
             switch_user: flags.switch_user,
             volume_disks: self.volume_disks(),
             dns: dns.mesos.get(&containerizer::DnsNetwork::Host).cloned(),
-            ..Default::default()
+            ..defaults
         });
         let home = &flags.frameworks_home;
         config.frameworks_home = (!home.is_empty()).then(|| home.into());

@@ -12,7 +12,10 @@ use crate::{
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 use tepui_service::{
     flags,
-    flags::{FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram, value::SecretJson},
+    flags::{
+        DeclaredFlags, FlagTable, FlagValue, MesosInstallation, RawValues, UnsupportedFlag,
+        UpstreamProgram, value::SecretJson,
+    },
     proto::mesos::v1::{DeviceWhitelist, DomainInfo},
     security::acl_file::AclSource,
 };
@@ -42,8 +45,9 @@ flags! {
         pub cgroups_hierarchy: PathBuf = "/sys/fs/cgroup",
         /// Apply the memory limit to swap as well.
         pub cgroups_limit_swap: bool = "false",
-        /// Name of the parent cgroup of all tasks.
-        pub cgroups_root: String = "tepui",
+        /// Name of the parent cgroup of process tasks. Unless it is set, a host with systemd and
+        /// cgroup v2 runs all tasks in tepui.slice instead.
+        pub cgroups_root: Option<String> = "tepui",
         /// Interval between checks of each task's disk usage.
         pub container_disk_watch_interval: Duration = "15secs",
         /// Comma-separated list of containerizers: docker, process (alias mesos). By default,
@@ -428,11 +432,22 @@ const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
     ),
 ];
 
+/// Builds the flags. `cgroups_root` is `None` unless it was set, even to its default.
+fn build_flags(values: &mut RawValues) -> AgentFlags {
+    AgentFlags {
+        cgroups_root: values.parse_or_fallback("cgroups_root", FlagValue::parse, || None),
+        ..(AgentFlags::DECLARED.build)(values)
+    }
+}
+
 /// The flag table of `tepui-agent`.
 pub(crate) const FLAG_TABLE: FlagTable<AgentFlags> = FlagTable {
     binary: "tepui-agent",
     about: "The Tepui agent: offers a host's resources to the cluster and runs tasks on it.",
-    flags: AgentFlags::DECLARED,
+    flags: DeclaredFlags {
+        build: build_flags,
+        ..AgentFlags::DECLARED
+    },
     upstream: UpstreamProgram::MESOS,
     unsupported: UNSUPPORTED_FLAGS,
     installation: MesosInstallation {

@@ -142,6 +142,10 @@ pub struct ContainerizerConfig {
     pub docker: Option<DockerConfig>,
     /// Process configuration; `None` disables process tasks.
     pub process: Option<ProcessConfig>,
+    /// Mount point of the cgroup hierarchy in which both kinds of task share `tepui.slice`, provided
+    /// that systemd manages it with cgroup v2. Otherwise, and if `None`, process tasks run in
+    /// [`ProcessConfig::cgroups_root`] and the engine places Docker tasks.
+    pub slice_hierarchy: Option<PathBuf>,
     /// Size limits for `stdout` and `stderr` in each sandbox.
     pub logs: LogLimits,
     /// Host name or address at which clients reach tasks on the host network.
@@ -175,6 +179,7 @@ impl ContainerizerConfig {
             legacy_owner: None,
             docker: Some(DockerConfig::default()),
             process: Some(ProcessConfig::default()),
+            slice_hierarchy: None,
             logs: LogLimits::default(),
             hostname: None,
             frameworks_home: None,

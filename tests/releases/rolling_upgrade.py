@@ -189,9 +189,8 @@ class RollingUpgrade:
 
         def is_clean() -> bool:
             names = subprocess.check_output(["docker", "ps", "--all", "--format={{.Names}}"], text=True).split()
-            names += [
-                path.name for pattern in ("tepui/*/*", "*/tepui/*/*") for path in Path("/sys/fs/cgroup").glob(pattern)
-            ]
+            patterns = ("tepui/*/*", "*/tepui/*/*", "tepui.slice/*")
+            names += [path.name for pattern in patterns for path in Path("/sys/fs/cgroup").glob(pattern)]
             return not any(container in name for container in containers for name in names)
 
         self.cluster.wait_for("the removal of their cgroups and Docker containers", is_clean)

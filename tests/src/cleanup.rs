@@ -98,6 +98,13 @@ impl DeadAgent {
         let agent_roots = roots.map(|it| it.join("tepui").join(&self.owner));
         let groups = agent_roots.filter_map(|it| fs::read_dir(it).ok());
         let groups = groups.flatten().flatten().map(|it| it.path());
+        let prefix = format!("{}-", self.owner);
+        let slice = fs::read_dir(root.join("tepui.slice"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let in_slice = slice.filter(|it| it.file_name().to_string_lossy().starts_with(&prefix));
+        let groups = groups.chain(in_slice.map(|it| it.path()));
         groups.filter(|it| it.is_dir()).collect()
     }
 }

@@ -1,12 +1,17 @@
 //! Control groups: resource limits, usage accounting and out-of-memory notifications.
 //!
-//! Each container has a directory `<root>/<owner>/<container>` in each hierarchy. cgroups v1 has
-//! one hierarchy per controller and v2 a unified one; the version is detected from what is mounted.
+//! Each container has a directory `<root>/<owner>/<container>` in each hierarchy, or one in the
+//! slice that `slice.rs` describes. cgroups v1 has one hierarchy per controller and v2 a unified
+//! one; the version is detected from what is mounted.
 //! The mount point is configurable, so that tests can use a directory of plain files.
 
 pub mod devices;
+pub(crate) mod protection;
+pub(crate) mod slice;
 mod v1;
 mod v2;
+
+pub(crate) use v2::shares_to_weight;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
@@ -163,11 +168,19 @@ impl CgroupTree {
         }
     }
 
+    /// Returns the cgroups whose `memory.low` must cover the containers', children first.
+    pub(crate) fn protected_parents(&self, hierarchy: &Path) -> Vec<PathBuf> {
+        match self {
+            CgroupTree::V1(_) => Vec::new(),
+            CgroupTree::V2(tree) => protection::managed_ancestors(hierarchy, tree.dir()),
+        }
+    }
+
     /// Returns the names of all existing container cgroups.
     pub fn list(&self) -> Vec<String> {
         let mut names: Vec<String> = match self {
             CgroupTree::V1(tree) => tree.dirs().flat_map(|it| subdirectories(&it)).collect(),
-            CgroupTree::V2(tree) => subdirectories(tree.dir()),
+            CgroupTree::V2(tree) => tree.list(),
         };
         names.sort();
         names.dedup();
@@ -178,7 +191,10 @@ impl CgroupTree {
     pub fn describe(&self) -> String {
         match self {
             CgroupTree::V1(tree) => format!("version 1 ({})", tree.controllers().join(", ")),
-            CgroupTree::V2(tree) => format!("version 2 ({})", tree.controllers().join(", ")),
+            CgroupTree::V2(tree) => {
+                let (controllers, dir) = (tree.controllers().join(", "), tree.dir().display());
+                format!("version 2 ({controllers}) in {dir}")
+            }
         }
     }
 }

@@ -1,7 +1,8 @@
 //! cgroups v2: a unified hierarchy in which controllers are enabled per directory.
 
 use super::{
-    CgroupLimits, CgroupUsage, PERIOD_US, count_lines, keyed_value, read_number, write_value,
+    CgroupLimits, CgroupUsage, PERIOD_US, count_lines, keyed_value, read_number, subdirectories,
+    write_value,
 };
 use std::{
     ffi::CString,
@@ -21,6 +22,8 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 #[derive(Clone, Debug)]
 pub struct CgroupTreeV2 {
     dir: PathBuf,
+    /// Starts the names of the agent's containers, if others share the directory.
+    prefix: String,
     controllers: Vec<&'static str>,
 }
 
@@ -32,8 +35,8 @@ pub struct CgroupV2 {
 }
 
 /// Converts v1 CPU shares (2 to 262144, default 1024) to a v2 weight (1 to 10000, default 100),
-/// with the formula that container engines use.
-pub(super) fn shares_to_weight(shares: u64) -> u64 {
+/// with the proportional formula of older container runtimes.
+pub(crate) fn shares_to_weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }
 
@@ -57,20 +60,43 @@ impl CgroupTreeV2 {
             }
             enable_controllers(&dir, &controllers)?;
         }
-        Ok(CgroupTreeV2 { dir, controllers })
+        Ok(CgroupTreeV2 {
+            dir,
+            prefix: String::new(),
+            controllers,
+        })
     }
 
     pub(super) fn sibling(&self, owner: &str) -> Option<CgroupTreeV2> {
-        let dir = self.dir.with_file_name(owner);
+        self.at(self.dir.with_file_name(owner))
+    }
+
+    /// Returns the tree in another directory of the same hierarchy, if it exists.
+    pub(super) fn at(&self, dir: PathBuf) -> Option<CgroupTreeV2> {
         dir.is_dir().then(|| CgroupTreeV2 {
             dir,
+            prefix: String::new(),
             controllers: self.controllers.clone(),
         })
     }
 
+    pub(super) fn with_prefix(&self, prefix: String) -> CgroupTreeV2 {
+        CgroupTreeV2 {
+            prefix,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn list(&self) -> Vec<String> {
+        let names = subdirectories(&self.dir).into_iter();
+        names
+            .filter_map(|it| it.strip_prefix(&self.prefix).map(str::to_owned))
+            .collect()
+    }
+
     pub(super) fn cgroup(&self, name: &str) -> CgroupV2 {
         CgroupV2 {
-            dir: self.dir.join(name),
+            dir: self.dir.join(format!("{}{name}", self.prefix)),
             controllers: self.controllers.clone(),
         }
     }
@@ -84,7 +110,7 @@ impl CgroupTreeV2 {
     }
 }
 
-fn enable_controllers(dir: &Path, controllers: &[&str]) -> Result<(), String> {
+pub(super) fn enable_controllers(dir: &Path, controllers: &[&str]) -> Result<(), String> {
     let file = dir.join("cgroup.subtree_control");
     let enabled = fs::read_to_string(&file).unwrap_or_default();
     for controller in controllers {
@@ -126,7 +152,9 @@ impl CgroupV2 {
             }
         }
         if self.has_controller("memory") {
-            if let Some(bytes) = limits.memory_reservation {
+            // A task that cannot burst requests its limit. Unprotected, it would lose memory before
+            // the tasks that can.
+            if let Some(bytes) = limits.memory_reservation.or(limits.memory) {
                 write_value(file("memory.low"), bytes)?;
             }
             if let Some(bytes) = limits.memory {

@@ -66,6 +66,7 @@ impl ContainerizerInner {
                 let started = self.with_addresses(&handle.spec, started);
                 *lock(&handle.phase) = ContainerPhase::Running(started.clone());
                 self.remove_spare_pause(&handle.spec);
+                self.refresh_memory_protection();
                 self.emit(ContainerEvent::StartedContainer {
                     container_id: id,
                     started,
@@ -494,6 +495,7 @@ impl ContainerizerInner {
             }
             _ => {}
         }
+        self.refresh_memory_protection();
         self.volume_plugins.release(id).await;
         Ok(())
     }

@@ -17,6 +17,7 @@ pub use description::ContainerDescription;
 pub(crate) use handle::ContainerHandle;
 
 use crate::{
+    cgroups::{protection::MemoryProtection, slice::TaskSlice},
     config::ContainerizerConfig,
     docker::{DockerBackend, PauseContainers},
     error::ContainerizerError,
@@ -60,6 +61,8 @@ pub(crate) struct ContainerizerInner {
     containers: Mutex<BTreeMap<String, Arc<ContainerHandle>>>,
     docker: Option<DockerBackend>,
     process: Option<ProcessLauncher>,
+    /// `None` without cgroup v2.
+    memory_protection: Option<MemoryProtection>,
     unavailable: BTreeMap<&'static str, String>,
     readers: OutputReaders,
     host_addresses: OnceCell<Vec<IpAddr>>,
@@ -96,8 +99,21 @@ impl Containerizer {
             Some(process) => process.shim.clone(),
             None => process::default_shim(),
         };
+        let slice = config.slice_hierarchy.as_deref().and_then(|hierarchy| {
+            TaskSlice::open(hierarchy).unwrap_or_else(|error| {
+                tracing::info!(error, "tasks cannot share a systemd slice");
+                None
+            })
+        });
         let docker = config.docker.as_ref().map(|it| {
-            DockerBackend::new(it, &config.owner, runtime_dirs.disk(), config.logs, shim)
+            DockerBackend::new(
+                it,
+                &config.owner,
+                runtime_dirs.disk(),
+                config.logs,
+                shim,
+                slice.clone(),
+            )
         });
         match docker.as_ref().zip(config.docker.as_ref()) {
             None => {
@@ -130,6 +146,7 @@ impl Containerizer {
                     process_config,
                     owner,
                     legacy_owner,
+                    slice.as_ref(),
                     &runtime_dirs,
                     config.logs,
                 )
@@ -144,6 +161,8 @@ impl Containerizer {
         }
         let networks = Networks::open(&config.network, docker.as_ref().map(PauseContainers::new))
             .map_err(ContainerizerError::file("read", &config.network.state_dir))?;
+        let parents = process.iter().flat_map(ProcessLauncher::protected_parents);
+        let memory_protection = MemoryProtection::start(slice, parents.collect());
         Ok(Containerizer {
             inner: Arc::new(ContainerizerInner {
                 networks,
@@ -160,6 +179,7 @@ impl Containerizer {
                 containers: Mutex::default(),
                 docker,
                 process,
+                memory_protection,
                 unavailable,
                 host_addresses: OnceCell::new(),
             }),
@@ -249,7 +269,7 @@ impl Containerizer {
         let handle = self.inner.handle(id)?;
         handle.require_running()?;
         *lock(&handle.amounts) = amounts.clone();
-        match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
+        let resized = match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
             (ContainerizerKind::Docker, Some(engine), _) => engine
                 .resize(&handle.spec, amounts)
                 .await
@@ -258,7 +278,9 @@ impl Containerizer {
                 .resize(id, amounts)
                 .map_err(ContainerizerError::Cgroup),
             _ => Ok(()),
-        }
+        };
+        self.inner.refresh_memory_protection();
+        resized
     }
 
     /// Kills a container immediately, without a grace period.
@@ -357,6 +379,12 @@ impl ContainerizerInner {
             .get(id)
             .cloned()
             .ok_or_else(|| ContainerizerError::NotFound(id.to_owned()))
+    }
+
+    fn refresh_memory_protection(&self) {
+        if let Some(protection) = &self.memory_protection {
+            protection.refresh();
+        }
     }
 
     pub(crate) async fn emit(&self, event: ContainerEvent) {

@@ -2,8 +2,11 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE};
 use bollard::{
-    API_DEFAULT_VERSION, Docker, auth::DockerCredentials, errors::Error as BollardError,
-    models::ContainerInspectResponse, query_parameters::StartContainerOptions,
+    API_DEFAULT_VERSION, Docker,
+    auth::DockerCredentials,
+    errors::Error as BollardError,
+    models::{ContainerInspectResponse, SystemInfoCgroupDriverEnum},
+    query_parameters::StartContainerOptions,
 };
 use reqwest::{Method, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
@@ -111,13 +114,27 @@ pub(super) fn error_message(error: BollardError) -> String {
     }
 }
 
+/// Settings of the engine that affect how containers are created.
+#[derive(Clone)]
+pub(crate) struct EngineSettings {
+    /// The default log driver.
+    pub log_driver: Option<String>,
+    pub cgroup_driver: Option<SystemInfoCgroupDriverEnum>,
+}
+
+/// A negotiated API version, and what is known of the engine that runs with it.
+#[derive(Clone)]
+struct Connection {
+    docker: Docker,
+    settings: Arc<OnceCell<EngineSettings>>,
+}
+
 /// Docker Engine API client. It connects lazily, and every call opens its own socket.
 #[derive(Clone)]
 pub(crate) struct EngineClient {
     socket: PathBuf,
     timeout: Duration,
-    docker: Arc<Mutex<Option<Docker>>>,
-    log_driver: Arc<OnceCell<Option<String>>>,
+    connection: Arc<Mutex<Option<Connection>>>,
     http: Result<reqwest::Client, String>,
 }
 
@@ -134,33 +151,41 @@ impl EngineClient {
             http: http.build().map_err(|error| chain(&error)),
             socket,
             timeout,
-            docker: Arc::default(),
-            log_driver: Arc::default(),
+            connection: Arc::default(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Docker>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Connection>> {
         // No critical section of this lock can panic.
-        self.docker.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the Bollard client, negotiating the API version on first use.
     pub async fn docker(&self) -> Result<Docker, EngineError> {
+        Ok(self.connection().await?.docker)
+    }
+
+    async fn connection(&self) -> Result<Connection, EngineError> {
         let cached = self.lock().clone();
-        if let Some(docker) = cached {
-            return Ok(docker);
+        if let Some(connection) = cached {
+            return Ok(connection);
         }
         let path = self.socket.to_string_lossy();
         let docker =
             Docker::connect_with_unix(&path, BOLLARD_TIMEOUT_SECONDS, API_DEFAULT_VERSION)?;
         let negotiated = self.with_timeout("negotiate_version", docker.negotiate_version());
-        let docker = negotiated.await?;
-        *self.lock() = Some(docker.clone());
-        Ok(docker)
+        let connection = Connection {
+            docker: negotiated.await?,
+            settings: Arc::default(),
+        };
+        *self.lock() = Some(connection.clone());
+        Ok(connection)
     }
 
-    /// Discards the negotiated API version. A restarted engine may be a different release that does
-    /// not support it.
+    /// Discards the negotiated API version and the engine's settings. A restarted engine may be a
+    /// different release, or be configured differently.
     pub fn reset_api_version(&self) {
         *self.lock() = None;
     }
@@ -208,16 +233,19 @@ impl EngineClient {
         Ok(())
     }
 
-    /// Returns the engine's default log driver, cached after the first successful query.
-    pub async fn log_driver(&self) -> Result<Option<&str>, EngineError> {
+    /// Returns the engine's settings, cached until it restarts.
+    pub async fn settings(&self) -> Result<EngineSettings, EngineError> {
         let query = async || {
             let info = self
                 .call("info", async |docker| docker.info().await)
                 .await?;
-            Ok::<_, EngineError>(info.logging_driver)
+            Ok::<_, EngineError>(EngineSettings {
+                log_driver: info.logging_driver,
+                cgroup_driver: info.cgroup_driver,
+            })
         };
-        let driver = self.log_driver.get_or_try_init(query).await?;
-        Ok(driver.as_deref())
+        let settings = self.connection().await?.settings;
+        settings.get_or_try_init(query).await.cloned()
     }
 
     /// Inspects a container.

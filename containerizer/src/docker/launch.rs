@@ -6,7 +6,7 @@ use super::{
     inspect::{InspectedState, started_from_inspect},
     mapping,
     parameters::PullPolicy,
-    pause,
+    pause, placement,
     relay::OutputRelay,
     removal::remove_after_ambiguous_create,
     task_files::read_parameter_file,
@@ -118,11 +118,20 @@ impl DockerBackend {
         if request.log_driver.is_none() {
             // A non-default log driver on the engine means that the operator collects all container
             // logs there, so keep it. If the query fails, create the container anyway.
-            let default_driver = self.client.log_driver().await.ok().flatten();
+            let default_driver = self
+                .client
+                .settings()
+                .await
+                .ok()
+                .and_then(|it| it.log_driver);
             if default_driver.is_some_and(|it| it != DEFAULT_LOG_DRIVER) {
                 request.use_engine_log_driver();
             }
         }
+        if self.slice.is_some() {
+            placement::place_in_slice(&self.client, &mut request).await;
+        }
+        let cpu_shares = request.host_config().cpu_shares;
         let body = request.to_json(minor).map_err(invalid)?;
         // Register before creating the container, so that no event is missed.
         let event_rx = self.events.register(&spec.container_id);
@@ -167,7 +176,10 @@ impl DockerBackend {
         }
         let started = match self.inspect_state(&name).await {
             Ok(InspectedState::Running(inspect, json)) => {
-                Some(started_from_inspect(&inspect, &json, spec))
+                let started = started_from_inspect(&inspect, &json, spec);
+                self.correct_cpu_weight(&name, started.pid, cpu_shares)
+                    .await;
+                Some(started)
             }
             // The container has already exited, which still counts as a successful start.
             Ok(_) => Some(StartedContainer {

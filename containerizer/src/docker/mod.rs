@@ -17,6 +17,7 @@ mod mock_engine_tests;
 pub mod parameters;
 mod pause;
 mod pause_image;
+mod placement;
 mod pull;
 mod relay;
 mod removal;
@@ -35,7 +36,7 @@ pub(crate) use supervise::{AttachedContainer, RecoveredDockerContainer, StopRequ
 pub(crate) use unified::{MESOS_BRIDGE_NETWORK, is_unified, to_docker_spec};
 
 use crate::{
-    cgroups,
+    cgroups::{self, slice::TaskSlice},
     config::{DockerConfig, LogLimits},
     spec::{ContainerSpec, ResourceAmounts},
 };
@@ -57,6 +58,8 @@ pub(crate) struct DockerBackend {
     host_info: HostInfo,
     log_limits: LogLimits,
     shim: PathBuf,
+    /// The parent of the containers; `None` leaves the choice to the engine.
+    slice: Option<TaskSlice>,
     volume_pinner: VolumePinner,
     gpu_allocator: GpuAllocator,
     event_task: JoinHandle<()>,
@@ -77,6 +80,7 @@ impl DockerBackend {
         runtime_dir: &Path,
         log_limits: LogLimits,
         shim: PathBuf,
+        slice: Option<TaskSlice>,
     ) -> DockerBackend {
         let client = EngineClient::new(config.socket.clone(), config.call_timeout);
         let events = EventHub::default();
@@ -91,6 +95,7 @@ impl DockerBackend {
             host_info: HostInfo { memory },
             log_limits,
             shim,
+            slice,
             volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
             gpu_allocator: GpuAllocator::default(),
             event_task,
@@ -120,17 +125,24 @@ impl DockerBackend {
         }
         let inspect = self.client.inspect(&name);
         let inspect = inspect.await.map_err(|error| error.to_string())?;
-        let current_memory = inspect.host_config.and_then(|it| it.memory).unwrap_or(0);
+        let host = inspect.host_config.unwrap_or_default();
+        let current_memory = host.memory.unwrap_or(0);
         let memory = cgroups::memory_bytes(amounts.mem) as i64;
         if amounts.mem > 0.0 && current_memory > 0 && memory > current_memory {
             update.memory = Some(memory);
+            if host.memory_reservation == host.memory {
+                update.memory_reservation = Some(memory);
+            }
             // Twice the memory limit is Docker's default for memory plus swap.
             update.memory_swap = Some(memory * 2);
         }
         let updated = self.client.call("update", async |docker| {
             docker.update_container(&name, update.clone()).await
         });
-        updated.await.map_err(|error| error.to_string())
+        updated.await.map_err(|error| error.to_string())?;
+        let pid = inspect.state.and_then(|it| it.pid).unwrap_or(0) as u32;
+        self.correct_cpu_weight(&name, pid, update.cpu_shares).await;
+        Ok(())
     }
 
     /// Unregisters a container from events and frees its GPUs.

@@ -8,7 +8,7 @@ use super::{
     inspect,
     mapping::{self, CONTAINER_LABEL, OWNER_LABEL},
     pause_image::PauseImage,
-    removal, unified,
+    placement, removal, unified,
 };
 use crate::{
     config::DockerConfig,
@@ -19,7 +19,6 @@ use crate::{
     spec::{ContainerSpec, ContainerizerKind},
 };
 use bollard::models::{ContainerInspectResponse, Mount, MountType};
-use serde_json::Value;
 use std::{sync::Arc, time::Duration};
 use tepui_model::wire::{
     self,
@@ -39,6 +38,7 @@ pub(crate) struct PauseContainers {
     config: DockerConfig,
     owner: String,
     image: Arc<PauseImage>,
+    uses_slice: bool,
 }
 
 impl PauseContainers {
@@ -48,6 +48,7 @@ impl PauseContainers {
             config: backend.config.clone(),
             owner: backend.owner.clone(),
             image: Arc::new(PauseImage::new(backend.shim.clone())),
+            uses_slice: backend.slice.is_some(),
         }
     }
 
@@ -65,7 +66,11 @@ impl PauseContainers {
         let name = docker_name(id);
         let minor = self.client.minor_version().await.map_err(failed)?;
         let image = self.image.ensure(&self.client).await?;
-        let body = self.request(spec, hostname, is_cni, image, minor)?;
+        let mut request = self.request(spec, hostname, is_cni, image)?;
+        if self.uses_slice {
+            placement::place_in_slice(&self.client, &mut request).await;
+        }
+        let body = request.to_json(minor)?;
         let mut created = self.client.create(&name, "", &body, &is_killed).await;
         if created.as_ref().is_err_and(EngineError::is_conflict) {
             // Left from a launch that an agent crash interrupted.
@@ -93,8 +98,7 @@ impl PauseContainers {
         hostname: &str,
         is_cni: bool,
         image: String,
-        minor: usize,
-    ) -> Result<Value, String> {
+    ) -> Result<CreateRequest, String> {
         let mut container = wire::ContainerInfo {
             r#type: Type::Mesos as i32,
             hostname: Some(hostname.to_owned()),
@@ -126,7 +130,7 @@ impl PauseContainers {
         request.host_config().cap_drop = Some(vec!["ALL".into()]);
         request.log_driver = Some("none".into());
         request.finish();
-        request.to_json(minor)
+        Ok(request)
     }
 
     /// Returns the name of the pause container of `id`, if it is running.

@@ -17,7 +17,10 @@ mod task_input;
 mod volumes;
 
 use crate::{
-    cgroups::{self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter},
+    cgroups::{
+        self, Cgroup, CgroupLimits, CgroupTree, CgroupUsage, devices::DeviceFilter,
+        slice::TaskSlice,
+    },
     config::{LogLimits, ProcessConfig},
     event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
     network::JoinedNetwork,
@@ -73,8 +76,11 @@ pub(crate) struct ProcessLauncher {
     fork_client: ForkClient,
     /// The agent's cgroups; `None` if they are disabled or unavailable.
     tree: Option<CgroupTree>,
-    /// Cgroups under the legacy owner, if any exist. New containers are never placed there.
-    legacy_tree: Option<CgroupTree>,
+    /// Existing cgroups under the legacy owner, or from before the slice was used. New containers
+    /// are never placed there.
+    legacy_trees: Vec<CgroupTree>,
+    /// The parent of `legacy_trees`, if `tree` is not in it.
+    legacy_root: Option<PathBuf>,
     /// Why cgroups are unavailable although they are configured.
     cgroups_error: Option<String>,
     /// Applied to non-root tasks only, because root can escape any filter.
@@ -92,6 +98,7 @@ impl ProcessLauncher {
         config: &ProcessConfig,
         owner: &str,
         legacy_owner: Option<&str>,
+        slice: Option<&TaskSlice>,
         runtime_dirs: &RuntimeDirs,
         logs: LogLimits,
     ) -> Result<ProcessLauncher, String> {
@@ -107,7 +114,7 @@ impl ProcessLauncher {
         let features = String::from_utf8_lossy(&output.stdout).into_owned();
         let is_supported =
             |name| config.namespaces && features.split_whitespace().any(|it| it == name);
-        let (tree, cgroups_error) = match open_cgroup_tree(config, owner).await {
+        let (tree, cgroups_error) = match open_cgroup_tree(config, owner, slice).await {
             Ok(tree) => (tree, None),
             Err(error) => (None, Some(error)),
         };
@@ -120,7 +127,16 @@ impl ProcessLauncher {
             Ok(device_filter) => (device_filter, None),
             Err(error) => (None, Some(error)),
         };
-        let legacy_tree = tree.as_ref().and_then(|it| it.sibling(legacy_owner?));
+        let legacy_trees: Vec<CgroupTree> = match (&tree, slice) {
+            (None, _) => Vec::new(),
+            (Some(tree), None) => Vec::from_iter(legacy_owner.and_then(|it| tree.sibling(it))),
+            (Some(_), Some(slice)) => std::iter::once(owner)
+                .chain(legacy_owner)
+                .filter_map(|it| slice.previous_tree(&format!("{}/{it}", config.cgroups_root)))
+                .collect(),
+        };
+        let legacy_root = slice.and(config.cgroups_hierarchy.as_ref());
+        let legacy_root = legacy_root.map(|it| it.join(&config.cgroups_root));
         let resolv_conf = match &config.dns {
             Some(dns) => resolv_conf::prepare(dns, runtime_dirs.disk(), is_supported("mount"))?,
             None => None,
@@ -129,7 +145,8 @@ impl ProcessLauncher {
             config: config.clone(),
             fork_client: ForkClient::new(&config.shim, runtime_dirs),
             tree,
-            legacy_tree,
+            legacy_trees,
+            legacy_root,
             cgroups_error,
             device_filter,
             pid_namespace: is_supported("pid"),
@@ -210,10 +227,21 @@ impl ProcessLauncher {
     }
 
     fn cgroup_trees(&self) -> impl Iterator<Item = &CgroupTree> {
-        self.tree.iter().chain(&self.legacy_tree)
+        self.tree.iter().chain(&self.legacy_trees)
     }
 
-    /// Returns the existing cgroup of a container, under the current or the legacy owner.
+    /// Returns the cgroups outside the slice whose `memory.low` must cover the tasks'.
+    pub fn protected_parents(&self) -> Vec<PathBuf> {
+        let Some(hierarchy) = &self.config.cgroups_hierarchy else {
+            return Vec::new();
+        };
+        let trees = self.cgroup_trees();
+        trees
+            .flat_map(|it| it.protected_parents(hierarchy))
+            .collect()
+    }
+
+    /// Returns the existing cgroup of a container, in the current or a legacy tree.
     fn find_cgroup(&self, id: &str) -> Option<Cgroup> {
         self.cgroup_trees()
             .map(|it| it.cgroup(id))
@@ -396,10 +424,14 @@ impl ProcessLauncher {
         Ok(())
     }
 
-    /// Removes the legacy owner's directories once its last container is gone.
+    /// Removes the legacy trees once their last container is gone.
     pub fn remove_empty_legacy_tree(&self) {
-        if let Some(tree) = &self.legacy_tree {
-            tree.remove_if_empty();
+        self.legacy_trees
+            .iter()
+            .for_each(CgroupTree::remove_if_empty);
+        if let Some(root) = &self.legacy_root {
+            // Fails while it has the cgroups of any agent.
+            let _ = std::fs::remove_dir(root);
         }
     }
 
@@ -535,11 +567,15 @@ pub(crate) async fn resolve_user(
 async fn open_cgroup_tree(
     config: &ProcessConfig,
     owner: &str,
+    slice: Option<&TaskSlice>,
 ) -> Result<Option<CgroupTree>, String> {
     let Some(hierarchy) = &config.cgroups_hierarchy else {
         return Ok(None);
     };
-    let tree = CgroupTree::open(hierarchy, &format!("{}/{owner}", config.cgroups_root))?;
+    let tree = match slice {
+        Some(slice) => slice.tree(owner),
+        None => CgroupTree::open(hierarchy, &format!("{}/{owner}", config.cgroups_root))?,
+    };
     let group = tree.cgroup(&format!("trial-{}", std::process::id()));
     let mut out = SpecWriter::new();
     // In the shim, this path is the shim's own executable.
