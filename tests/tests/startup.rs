@@ -1,6 +1,9 @@
 //! Tests startup errors, and `--check`, which validates flags, environment variables and files
 //! without starting.
 
+#[path = "startup/servers.rs"]
+mod servers;
+
 use anyhow::{Context, Result, ensure};
 use std::{
     net::{Ipv4Addr, TcpListener},
