@@ -9,15 +9,17 @@ ifeq (,$(findstring $(RUSTUP),$(PATH)))
 export PATH := $(RUSTUP):$(PATH)
 endif
 
-# The binaries that ship.
+# The binaries that ship. `tepui` contains every server.
+SHIPPED := -p tepui-cli -p tepui-shim --bin tepui --bin tepui-shim
+# Benchmarks and fault injection start the stand-alone binaries.
 PRODUCT := --bin tepui --bin tepui-master --bin tepui-agent --bin tepui-shim --bin tepui-marathon --bin tepui-chronos
 
-.PHONY: run test test-deploy test-ansible test-discovery test-images test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint bench web test-web jvm test-jvm images setup
+.PHONY: run test test-deploy test-ansible test-discovery test-images test-zabbix test-cgroup2 test-upgrade install dist fresh exact torture sim coverage fuzz lint lint-deploy bench web test-web jvm test-jvm images setup
 
 run: ## Build, start a cluster on 127.0.0.1, run a small workload, and keep running until Ctrl-C
 	@scripts/setup.sh run
 	@echo "==> building (the first time takes a few minutes)"
-	@scripts/build.sh --profile quick --bin tepui --bin tepui-shim
+	@scripts/build.sh --profile quick $(SHIPPED)
 	@scripts/run.sh
 
 test: ## Install missing dependencies and run all tests
@@ -58,13 +60,13 @@ PROFILE ?= release
 
 install: setup ## Install binaries, completions and systemd units into PREFIX (/usr/local) under DESTDIR
 	@scripts/install.sh --check
-	@scripts/build.sh --profile $(PROFILE) $(PRODUCT)
+	@scripts/build.sh --profile $(PROFILE) $(SHIPPED)
 	@PROFILE=$(PROFILE) scripts/install.sh
 
-dist: ## Build an archive in target/dist that runs on any Debian or Ubuntu at least as new as this host
+dist: ## Build an archive, a deb and an rpm for glibc 2.17 into target/dist; requires micromamba
 	@scripts/setup.sh dist
-	@scripts/build.sh --profile $(PROFILE) $(PRODUCT)
-	@PROFILE=$(PROFILE) scripts/install.sh --pack
+	@scripts/build-portable.sh --profile $(PROFILE)
+	@BUILT=$(or $(CARGO_TARGET_DIR),target)/portable/$(patsubst dev,debug,$(PROFILE)) scripts/package.sh
 
 fresh: ## Test the setup of `make run` and `make test`, and a build, on a minimal Debian with only make
 	@scripts/fresh.sh
@@ -88,6 +90,9 @@ lint: setup ## Check formatting and run clippy and the Python and shell linters,
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 	$(CARGO) clippy --workspace --test discovery_recordings --test virtual_ip --test real_consul -- -D warnings
+
+lint-deploy: ## Lint and validate the packaging, playbooks, formula and templates, as in CI
+	@set -e; for script in tests/deploy/*/lint.sh; do echo "==> $$script"; $$script; done
 
 bench: setup ## Run five minutes of benchmarks and write a report to target/bench/index.html
 	$(CARGO) build --release $(PRODUCT) --bin tepui-bench

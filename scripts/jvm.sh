@@ -24,18 +24,7 @@ case ${1:-} in
     ;;
 --test)
     ${CARGO:-cargo} build --bin tepui-master --bin tepui-agent --bin tepui-shim
-    # PySpark as it is on PyPI, with its mesos jar; unpacked alone, since making a wheel of it takes minutes.
-    spark=${XDG_CACHE_HOME:-$HOME/.cache}/tepui/pyspark
-    if [ ! -e "$spark/pyspark-3.5.3" ]; then
-        rm -rf "$spark"
-        python3 -m venv "$spark" || { scripts/packages.sh python3-venv && python3 -m venv "$spark"; }
-        "$spark/bin/pip" install --quiet --disable-pip-version-check setuptools wheel py4j==0.10.9.7
-        "$spark/bin/pip" download --quiet --disable-pip-version-check --no-deps --no-binary :all: \
-            --no-build-isolation --dest "$spark/source" pyspark==3.5.3
-        tar -xzf "$spark/source/pyspark-3.5.3.tar.gz" -C "$spark/source"
-        mv "$spark/source/pyspark-3.5.3" "$spark/"
-        rm -r "$spark/source"
-    fi
+    spark=$(scripts/pyspark.sh)
     export TEPUI_BIN="$target/debug" TEPUI_SPARK="$spark"
     maven package
     TEPUI_SPARK="" maven package -Dmesos=0.28.2

@@ -65,7 +65,6 @@ fuzz) program c++ g++ gcc-c++ gcc build-base ;;
 # Pages are tried in it.
 web) program chromium chromium chromium chromium chromium ;;
 dist)
-    program patchelf patchelf patchelf patchelf patchelf
     # For the jars of frameworks that were written for libmesos.
     program javac default-jdk-headless java-devel jdk-openjdk openjdk17
     program mvn maven maven maven maven
