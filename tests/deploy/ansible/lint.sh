@@ -9,4 +9,4 @@ trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/ansible_collections/tepui"
 cp -R deploy/ansible "$work/ansible_collections/tepui/cluster"
 cd "$work/ansible_collections/tepui/cluster"
-ANSIBLE_COLLECTIONS_PATH=$work LC_ALL=C.UTF-8 ansible-lint --strict "$@" </dev/null
+ANSIBLE_COLLECTIONS_PATH=$work LC_ALL=C.UTF-8 PYTHONWARNINGS=ignore ansible-lint --strict "$@" </dev/null

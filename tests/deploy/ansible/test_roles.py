@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import ssl
 import sys
 import tempfile
@@ -34,9 +35,12 @@ APP = {
 
 class Cluster(unittest.TestCase):
     def prepare(self, groups, variables):
-        home = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="tepui-ansible-")))
+        home = Path(tempfile.mkdtemp(prefix="tepui-ansible-"))
         self.rig = rig = Rig(f"ansible-{type(self).__name__.lower()}", home)
-        self.addCleanup(rig.remove)
+        rig.remove()
+        if not os.environ.get("KEEP"):
+            self.addCleanup(shutil.rmtree, home)
+            self.addCleanup(rig.remove)
         rig.boot(*sorted({host for hosts in groups.values() for host in hosts}))
         self.secrets = home / ".tepui-secrets"
         variables = variables | {
