@@ -138,12 +138,13 @@ class Containers(Cluster):
         masters, worker = ["10.0.0.11", "10.0.0.12", "10.0.0.13"], "10.0.0.21"
         groups = {"mesos_masters": masters, "mesos_slaves": [worker], "load_balancers": [worker]}
         groups |= {f"{it}_servers": masters[:1] for it in ("marathon", "chronos", "consul")}
-        variables = {"tepui_install_method": "container", "tepui_image_archive": "images.tar"}
+        variables = {"tepui_install_method": "container", "tepui_image_archive": os.environ.get("IMAGES", "images.tar")}
         variables |= {"load_balancer_flags": {"haproxy_consul": "marathon"}}
         self.prepare(groups, variables)
         rig = self.rig
-        run("env", f"FROM_DIR={next(DIST.glob('*/bin'))}", CHECKOUT / "scripts/images.sh")
-        rig.shell("docker save -o images.tar tepui/{master,agent,marathon,chronos,dns,consul,lb}:0.1.0")
+        if "IMAGES" not in os.environ:
+            run("env", f"FROM_DIR={next(DIST.glob('*/bin'))}", CHECKOUT / "scripts/images.sh")
+            rig.shell("docker save -o images.tar tepui/{master,agent,marathon,chronos,dns,consul,lb}:0.1.0")
 
         self.play("tepui.cluster.cluster")
         self.check_app(masters[1], worker)
