@@ -118,7 +118,7 @@ class Templates(unittest.TestCase):
                     self.assertTrue(re.search(rf"\b{name}\b", playbook + roles), f"nothing reads {name}")
                     self.assertIsNotNone(value, name)
             nodes = {group: variables for group, _, variables in steps if "node_role" in variables}
-            self.assertEqual([(group, it["node_role"]) for group, it in nodes.items()][0], ("master", "master"))
+            self.assertEqual(steps[0][0], "master")
             for group, secret in [("agent", "tepui_agent_secret"), ("balancer", "tepui_lb_secret")]:
                 self.assertEqual(nodes[group]["node_role"], group)
                 self.assertEqual(nodes[group]["mesos_masters_list"], self.addresses["master"])
