@@ -12,7 +12,7 @@ use crate::{
     output, time_format,
 };
 use anyhow::Result;
-use serde_json::Value;
+use serde_json::json;
 use std::{process::ExitCode, time::Duration};
 use workload::{Kind, Workload};
 
@@ -83,7 +83,7 @@ pub(crate) async fn run(context: &Context, options: ProbeOptions) -> Result<Exit
     let (kind, address, task) = match options.target {
         Target::Mesos => {
             // Unlike `/metrics/snapshot`, this call is redirected to the leader.
-            let response = context.api()?.call("GET_METRICS", Value::Null).await?;
+            let response = context.api()?.call("GET_METRICS", json!({})).await?;
             print(&items::of_metrics(&response)?)?;
             return Ok(ExitCode::SUCCESS);
         }
