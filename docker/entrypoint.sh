@@ -70,14 +70,16 @@ check_at() {
 json_string() { printf '"%s"' "$(printf %s "$1" | sed 's/["\\]/\\&/g')"; }
 credential() { printf '{"principal": %s, "secret": %s}' "$(json_string "${PRINCIPAL:-root}")" "$(json_string "$SECRET")"; }
 
-# unprivileged CAPABILITY: sets $drop to a command prefix that runs as the image's user, and keeps the capability if the
-# container has it.
+# unprivileged CAPABILITY...: sets $drop to a command prefix that runs as the image's user, and keeps those of the
+# capabilities that the container has.
 unprivileged() {
     # The full path keeps the shell from running busybox's setpriv, which cannot change the user.
     drop="/usr/bin/setpriv --reuid=65532 --regid=65532 --clear-groups --no-new-privs"
-    keep="--inh-caps=-all,+$1 --ambient-caps=+$1"
-    # shellcheck disable=SC2086 # A list of flags.
-    if $drop $keep true 2>/dev/null; then drop="$drop $keep"; fi
+    keep=-all
+    for capability; do
+        if $drop "--inh-caps=+$capability" "--ambient-caps=+$capability" true 2>/dev/null; then keep=$keep,+$capability; fi
+    done
+    drop="$drop --inh-caps=$keep --ambient-caps=$keep"
 }
 
 # Root is kept for what only root can use: the data of an image that ran as root, or a secret file.
@@ -187,8 +189,8 @@ lb)
     done
     [ -z "${KEEPALIVED_PASSWORD:-}" ] || say "ignoring KEEPALIVED_PASSWORD: VRRP version 3 has no passwords"
     check_at "$(argument bind "$@" || echo 127.0.0.1)" "$(argument stats_port "$@" || echo 9090)" /_haproxy_health_check
-    if is_root && { ! argument vip "$@" || argument vip_config_only "$@"; } >/dev/null; then
-        unprivileged net_bind_service
+    if is_root; then
+        if argument vip "$@" >/dev/null; then unprivileged net_bind_service net_admin net_raw; else unprivileged net_bind_service; fi
         # The directory holds only generated files.
         work_dir=$(argument work_dir "$@")
         mkdir -p "$work_dir"

@@ -1,4 +1,4 @@
-# No USER: the entry point drops root unless keepalived has to manage a virtual IP.
+# No USER: Docker would drop the capabilities for port 80 and the virtual IP. The entry point drops root and keeps them.
 FROM tepui/cli:latest
 COPY root /
 COPY --chown=65532:65532 empty /var/lib/tepui/lb

@@ -411,7 +411,7 @@ class Containers(Case):
         wait_for("a check without a master", lambda: "a master" in check(consul, "consul"))
         self.start("master", "master", f"--ip={self.ip}")
         wait_healthy(dns, consul, *plain, *balancers)
-        self.assertEqual([user_of(it) for it in (consul, *plain)], [65532] * 3)
+        self.assertEqual([user_of(it) for it in (consul, *plain, *balancers)], [65532] * 5)
         for holder in balancers:
             wait_for("the virtual IP", lambda it=holder: f" {vip}/" in run("docker", "exec", it, "ip", "address"))
             wait_for("the balancer", lambda: http(f"http://{vip}:9090/_haproxy_health_check") is not None)
