@@ -1,5 +1,8 @@
 //! Tests the CLI subcommands against a real cluster.
 
+#[path = "commands/probe.rs"]
+mod probe;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::{
@@ -113,10 +116,12 @@ fn json_output_is_backward_compatible() -> Result<()> {
         "master list",
         "wait task web --for running",
         "ui",
+        "probe mesos",
         "logs done",
         "explain --role=*",
         "ps --all",
         "agents",
+        "apply --dry-run -f ../deploy/tosca/examples/app.yaml -f ../deploy/tosca/examples/jobs.yaml",
         "kill web",
     ] {
         let output = json(&cluster, &format!("{line} --json"))?;
