@@ -26,7 +26,7 @@ trap 'exit 130' INT TERM
 umask 022
 mkdir -p "$work/root/usr/local" "$work/root/payload"
 cp -a "$dist/." "$work/root/usr/local"
-[ -z "${OVERLAY:-}" ] || cp -a "$OVERLAY/." "$work/root"
+[ -z "${OVERLAY:-}" ] || cp -a --remove-destination "$OVERLAY/." "$work/root"
 install -m 755 "$here/scenario.py" "$work/root/payload/main"
 cp scripts/test-image.sh "$work/root/payload"
 tar -C "$work/root" --owner=0 --group=0 -cf "$work/payload.tar" .
@@ -35,7 +35,7 @@ tar -C "$work/root" --owner=0 --group=0 -cf "$work/payload.tar" .
 boot() {
     seconds=$1 accelerator=$2 arguments=$3
     shift 3
-    timeout --foreground "$seconds" qemu-system-x86_64 -accel "$accelerator" -cpu Nehalem -smp 1 -m 1536 \
+    timeout --foreground "$seconds" qemu-system-x86_64 -accel "$accelerator" -cpu Nehalem -smp 1 -m 1024 \
         -nodefaults -display none -no-reboot -serial stdio -kernel "$image/kernel" \
         -append "console=ttyS0 quiet panic=-1 mitigations=off TERM=dumb $arguments" "$@" </dev/null
 }
@@ -47,9 +47,9 @@ if [ -z "${ACCEL:-}" ] && boot 15 kvm "" 2>/dev/null | grep -q 'Unable to mount 
 fi
 # The emulated clock counts instructions, so that timeouts in the guest do not depend on the host's load.
 set --
-[ "$accel" != tcg ] || set -- -icount shift=0
+[ "$accel" != tcg ] || set -- -icount shift=1
 echo "==> booting the guest ($accel)"
-boot 3600 "$accel" "root=/dev/nvme0n1 rw rootwait systemd.show_status=false systemd.unit=payload.service" \
+boot 3600 "$accel" "root=/dev/nvme0n1 rw rootwait apparmor=0 selinux=0 systemd.show_status=false systemd.unit=payload.service" \
     -drive "file=$image/root.img,format=raw,if=none,id=root,snapshot=on" -device nvme,serial=root,drive=root \
     -drive "file=$work/payload.tar,format=raw,if=virtio,readonly=on" "$@" | tee "$work/console"
 grep -q '^all checks passed' "$work/console" || stop "failed; see the output above"

@@ -36,7 +36,7 @@ def http(port: int, path: str, body: Any = None, method: str | None = None) -> A
 
 
 def wait_for(what: str, condition: Callable[[], T | None]) -> T:
-    deadline, error = time.monotonic() + 240, None
+    deadline, error = time.monotonic() + 90, None
     while time.monotonic() < deadline:
         try:
             if result := condition():
@@ -52,9 +52,11 @@ def number(file: Path, key: str | None = None) -> int:
     return int(text if key is None else dict(line.split() for line in text.splitlines())[key])
 
 
-def master_tasks(name: str, state: str = "tasks") -> list[Any]:
-    tasks = http(MASTER, "/api/v1", {"type": "GET_TASKS"})["get_tasks"].get(state, [])
-    return [it for it in tasks if it["name"] == name]
+def master_task(name: str, state: str | None = None) -> Any:
+    """Returns the task if it is in this state or has ended."""
+    tasks = http(MASTER, "/api/v1", {"type": "GET_TASKS"})["get_tasks"]
+    found = [it for it in tasks.get("tasks", []) if it["state"] == state] + tasks.get("completed_tasks", [])
+    return next((it for it in found if it["name"] == name), None)
 
 
 class Task:
@@ -62,8 +64,9 @@ class Task:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        running = wait_for(f"{name} to run", lambda: [it for it in master_tasks(name) if it["state"] == "TASK_RUNNING"])
-        self.id = running[0]["task_id"]["value"]
+        task = wait_for(f"{name} to start", lambda: master_task(name, "TASK_RUNNING"))
+        assert task["state"] == "TASK_RUNNING", task["statuses"]
+        self.id = task["task_id"]["value"]
         self.process = wait_for(f"the process of {name}", self.find_process)
         self.cgroup = ROOT / (self.process / "cgroup").read_text().strip().removeprefix("0::/")
 
@@ -84,7 +87,7 @@ class Task:
         return next((it["statistics"] for it in http(AGENT, "/monitor/statistics") if it["executor_id"] == self.id), None)
 
     def expect_oom(self) -> None:
-        task = wait_for(f"the end of {self.name}", lambda: master_tasks(self.name, "completed_tasks"))[0]
+        task = wait_for(f"the end of {self.name}", lambda: master_task(self.name))
         status = task["statuses"][-1]
         assert (status["state"], status.get("reason")) == ("TASK_FAILED", "REASON_CONTAINER_LIMITATION_MEMORY"), status
 
@@ -215,7 +218,7 @@ def test_memory_protection(driver: str) -> None:
     caches = [it.cgroup / "memory.stat" for it in tasks]
     wait_for("full caches", lambda: sum(number(it, "file") for it in caches) >= 280 * MB)
     wait_for("a protected slice", lambda: number(SLICE / "memory.low") == 192 * MB)
-    sh("truncate -s 4G /srv/pressure && cat /srv/pressure >/dev/null && rm /srv/pressure")
+    sh("truncate -s 2G /srv/pressure && cat /srv/pressure >/dev/null && rm /srv/pressure")
     cached = [number(it, "file") // MB for it in caches]
     print(f"    cached [40, 40, 200] MB with requests of 64 MB, kept {cached}")
     assert min(cached) >= 36 and cached[2] < 160
@@ -245,31 +248,43 @@ def start_docker(driver: str) -> None:
     sh("systemctl restart docker")
 
 
+def run(test: Callable[..., None], *arguments: str) -> bool:
+    """Runs a test and removes its tasks. A failure does not stop the other tests, because a boot is slow."""
+    print(f"[{time.monotonic():4.0f} s] {test.__name__}", *arguments)
+    try:
+        test(*arguments)
+        return True
+    except Exception:
+        traceback.print_exc(file=sys.stdout)
+        print(sh("journalctl --no-pager -n 20 -u tepui-agent -u docker; systemd-cgls --no-pager /tepui.slice || true"))
+        return False
+    finally:
+        sh("systemctl start tepui-agent")
+        delete_all()
+
+
 def main() -> None:
     print(sh("uname -r; systemctl --version | head -n 1; dockerd --version; runc --version | head -n 1"))
     FLAGS.mkdir(exist_ok=True)
     (FLAGS / "resources").write_text("cpus:16;mem:1024")
-    sh("ldconfig && systemctl daemon-reload && systemctl start dbus tepui-master tepui-marathon")
+    sh("systemctl daemon-reload && systemctl start dbus tepui-master tepui-marathon")
     start_docker("systemd")
     sh("/payload/test-image.sh")
     wait_for("Marathon", lambda: http(MARATHON, "/v2/leader"))
-    print("test_tasks_in_the_old_place")
-    test_tasks_in_the_old_place()
+    results = [run(test_tasks_in_the_old_place)]
     for driver in ("systemd", "cgroupfs"):
         if driver != "systemd":
             start_docker(driver)
-        for test in (test_limits_survive_systemd, test_cpu_competition, test_out_of_memory, test_memory_protection, test_pod):
-            print(f"{test.__name__} ({driver} driver)")
-            test(driver)
-            delete_all()
+        tests = (test_limits_survive_systemd, test_out_of_memory, test_cpu_competition, test_pod, test_memory_protection)
+        results += [run(it, driver) for it in tests]
+    print("all checks passed" if all(results) else f"{results.count(False)} of {len(results)} tests failed")
 
 
 if __name__ == "__main__":
     try:
         main()
-        print("all checks passed")
     except Exception:
         traceback.print_exc(file=sys.stdout)
-        print(sh("journalctl --no-pager -n 60 -u 'tepui*' -u docker -u containerd; systemd-cgls --no-pager"))
+        print(sh("journalctl --no-pager -n 40"))
     # The guest powers off as soon as this process exits.
     sh("stty -F /dev/ttyS0 drain sane")
