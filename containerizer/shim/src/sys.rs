@@ -577,7 +577,7 @@ pub fn own_pid_in_proc() -> Option<pid_t> {
 pub fn pidfd_open(pid: pid_t) -> io::Result<OwnedFd> {
     // SAFETY: the call takes no pointers, and the new descriptor has no other owner.
     unsafe {
-        let fd = libc::syscall(libc::SYS_pidfd_open, pid, libc::O_NONBLOCK);
+        let fd = libc::syscall(libc::SYS_pidfd_open, pid, 0);
         Ok(OwnedFd::from_raw_fd(check_errno(fd as c_int)?))
     }
 }

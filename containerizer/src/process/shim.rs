@@ -200,7 +200,8 @@ pub(crate) async fn wait_for_exit(identity: &str) {
 
 pub(super) fn open_pidfd(pid: i32) -> io::Result<AsyncFd<OwnedFd>> {
     let pid = Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
-    let fd = rustix::process::pidfd_open(pid, PidfdFlags::NONBLOCK)?;
+    // It is only polled. `NONBLOCK` would require Linux 5.10.
+    let fd = rustix::process::pidfd_open(pid, PidfdFlags::empty())?;
     crate::async_fd::register_readable(fd)
 }
 

@@ -186,8 +186,17 @@ impl Listener {
     /// Serves requests until `stop` is triggered, then gives in-flight requests a short grace
     /// period.
     pub async fn serve(self, router: Router, stop: ShutdownSignal) {
-        self.serve_with_limits(router, stop, ListenerLimits::for_process())
-            .await;
+        self.serve_boxed(router, stop).await;
+    }
+
+    /// Boxed so that the HTTP server is compiled here, and not in every crate that awaits it.
+    #[inline(never)]
+    fn serve_boxed(
+        self,
+        router: Router,
+        stop: ShutdownSignal,
+    ) -> futures_util::future::BoxFuture<'static, ()> {
+        Box::pin(self.serve_with_limits(router, stop, ListenerLimits::for_process()))
     }
 
     async fn serve_with_limits(self, router: Router, stop: ShutdownSignal, limits: ListenerLimits) {

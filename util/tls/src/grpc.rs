@@ -14,14 +14,25 @@ pub async fn connect(
     endpoint: Endpoint,
     tls: Option<&Client>,
 ) -> Result<Channel, tonic::transport::Error> {
-    match tls {
-        None => endpoint.connect().await,
-        Some(tls) => {
-            let tls = tls.clone();
-            let connector = tower::service_fn(move |uri| dial(tls.clone(), uri));
-            endpoint.connect_with_connector(connector).await
+    connect_boxed(endpoint, tls).await
+}
+
+/// Boxed so that the HTTP/2 client is compiled here, and not in every crate that connects.
+#[inline(never)]
+fn connect_boxed<'a>(
+    endpoint: Endpoint,
+    tls: Option<&'a Client>,
+) -> std::pin::Pin<Box<dyn Future<Output = Result<Channel, tonic::transport::Error>> + Send + 'a>> {
+    Box::pin(async move {
+        match tls {
+            None => endpoint.connect().await,
+            Some(tls) => {
+                let tls = tls.clone();
+                let connector = tower::service_fn(move |uri| dial(tls.clone(), uri));
+                endpoint.connect_with_connector(connector).await
+            }
         }
-    }
+    })
 }
 
 async fn dial(tls: Client, uri: tonic::transport::Uri) -> io::Result<TokioIo<Box<dyn stream::Io>>> {
